@@ -27,7 +27,7 @@ impl Template {
 
     /// The error is the reason why the event has no valid address.
     pub(crate) fn render(&self, event: &Event) -> Result<String, String> {
-        self.fill(|name| match event.get(name) {
+        self.fill(|name| match event.expanded().get(name) {
             Some(ValueRef::String(text)) => Ok(text.to_owned()),
             Some(value) => Ok(serde_json::to_string(&value).unwrap_or_default().trim_matches('"').to_owned()),
             None => Err(format!("the event has no attribute '{name}' for its {}", self.addressing.attribute())),

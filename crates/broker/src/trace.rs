@@ -133,6 +133,7 @@ fn distance(conjunction: &Conjunction, event: &Event) -> Distance {
 /// The predicates of a conjunction that an event fails, each with its distance.
 fn failing<'a>(conjunction: &'a Conjunction, event: &'a Event) -> impl Iterator<Item = (&'a dyn Display, f64)> {
     let constraints = conjunction.own_constraints().filter_map(|one| {
+        let event = event.expanded();
         let value = event.get(one.attribute());
         let values = if let Test::In(values) = one.test() { Some(values) } else { None };
         (!one.matches(value)).then(|| (one as &dyn Display, value_distance(values, value)))

@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 thread_local! {
     static LAST_ERROR: RefCell<LastError> = RefCell::default();
+    static LAST_WARNING: RefCell<Option<CString>> = const { RefCell::new(None) };
 }
 
 /// The strings that describe a thread's last failure.
@@ -118,6 +119,16 @@ pub(crate) fn ffi_call(work: impl FnOnce(&Runtime) -> Result<(), Failure>) -> en
 pub(crate) fn last_error(part: fn(&LastError) -> &CString) -> *const c_char {
     let exiting = c"the error message is unavailable while the thread exits";
     LAST_ERROR.try_with(|last| part(&last.borrow()).as_ptr()).unwrap_or(exiting.as_ptr())
+}
+
+/// Records what filters cannot see of the event that this thread is about to send.
+pub(crate) fn set_warning(warning: Option<&str>) {
+    // In an `atexit` handler the thread's storage may be gone.
+    let _ = LAST_WARNING.try_with(|last| last.replace(warning.map(c_text)));
+}
+
+pub(crate) fn last_warning() -> *const c_char {
+    LAST_WARNING.try_with(|last| last.borrow().as_ref().map(|it| it.as_ptr())).ok().flatten().unwrap_or(c"".as_ptr())
 }
 
 /// Converts a text to a C string, omitting any NUL characters, which would end it.

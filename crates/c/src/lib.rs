@@ -94,6 +94,13 @@ pub extern "C" fn enroute_error_kind() -> *const c_char {
     last_error(|error| &error.kind)
 }
 
+/// Describes the values that filters cannot see in the last event, request or reply that this thread has sent. The
+/// string is empty if there are none, and is valid until the thread tries to send another.
+#[unsafe(no_mangle)]
+pub extern "C" fn enroute_warning() -> *const c_char {
+    failure::last_warning()
+}
+
 /// Starts a node. `settings` is the text of a configuration file, such as "listen = ['0.0.0.0:7440']", or
 /// "leaf = ['192.0.2.1:7440']" for a leaf broker. It can set `data_dir` for a lasting identity, and `invitation`.
 ///
@@ -274,7 +281,9 @@ pub unsafe extern "C" fn enroute_publish(
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (client, json, payload) = unsafe { (handle(client)?, text(json)?, bytes(payload, payload_length)?) };
-        let (event, _) = JsonReader::default().read(json).map_err(Failure::invalid)?;
+        let (event, dropped) = JsonReader::default().read(json).map_err(Failure::invalid)?;
+        let warning = "an array was dropped because an attribute cannot hold it; use enroute_publish_document()";
+        failure::set_warning((dropped > 0).then_some(warning));
         let event = event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)?;
         runtime.block_on(publish_best_effort(&client.client, event))
     })
@@ -289,8 +298,8 @@ pub unsafe extern "C" fn enroute_publish(
 pub unsafe extern "C" fn enroute_publish_document(client: *const enroute_client, json: *const c_char) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, json) = unsafe { (handle(client)?, text(json)?) };
-        runtime.block_on(publish_best_effort(&client.client, Event::from_document(json).map_err(Failure::invalid)?))
+        let (client, event) = unsafe { (handle(client)?, publish::read_event(json, std::ptr::null(), 0)?) };
+        runtime.block_on(publish_best_effort(&client.client, event))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Publishing with a delivery guarantee.
 
-use crate::failure::{Failure, ffi_call};
+use crate::failure::{Failure, ffi_call, set_warning};
 use crate::pointers::{bytes, handle, into_handle, required, take_handle, text};
 use crate::{enroute_client, enroute_code};
 use ::enroute_client::{Event, Limits, Mode, Publisher};
@@ -35,6 +35,7 @@ pub(crate) unsafe fn read_event(json: *const c_char, payload: *const u8, length:
     // SAFETY: as the caller promises.
     let (json, payload) = unsafe { (text(json)?, bytes(payload, length)?) };
     let event = Event::from_document(json).map_err(Failure::invalid)?;
+    set_warning(event.hidden_warning().as_deref());
     if payload.is_empty() {
         return Ok(event);
     }

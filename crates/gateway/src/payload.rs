@@ -14,7 +14,7 @@ type Attribute = (String, Value);
 #[derive(Debug)]
 pub(crate) struct Converted {
     pub(crate) event: Event,
-    /// Tells the publisher which fields are only in the payload.
+    /// Tells the publisher which fields filters cannot see.
     pub(crate) warning: Option<String>,
 }
 
@@ -184,7 +184,7 @@ mod tests {
             let payload = format!(r#"{{"long":["{}"],"n":1,"short":[1]}}"#, "x".repeat(length));
             let Converted { event, warning } = event(topics::attributes("a/b").unwrap(), payload.into()).unwrap();
             assert!(event.get("n").is_some() && event.array("short").is_some(), "{length}");
-            assert_eq!(warning.is_some_and(|it| it.ends_with(r#": "long""#)), event.array("long").is_none());
+            assert!(warning.is_none() && event.expanded().array("long").is_some(), "{length}");
             outcomes.insert(event.array("long").is_some());
         }
         assert_eq!(outcomes.len(), 2);
@@ -192,7 +192,8 @@ mod tests {
         let many: String = (0..2_000).map(|n| format!(r#""a{n}":[{n}],"#)).collect();
         let converted = event(topics::attributes("a/b").unwrap(), format!(r#"{{{many}"n":1}}"#).into()).unwrap();
         assert_eq!(converted.event.attribute_count(), Limit::Attributes.default_maximum());
-        assert!(converted.event.get("n").is_some() && converted.warning.unwrap().ends_with("and others"));
+        assert!(converted.event.get("n").is_some() && converted.warning.is_none());
+        assert_eq!(converted.event.expanded().array("a1999"), Some("[1999]"));
 
         let deep = format!(r#"{{"a":"\"[","deep":{}{},"short":[[1]]}}"#, "[".repeat(50_000), "]".repeat(50_000));
         assert_eq!(read(&deep), r#"{"a":"\"[","short":[[1]],"topic":"a"}"#);

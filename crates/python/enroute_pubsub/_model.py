@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from . import _native
@@ -18,12 +18,14 @@ class Receipt:
         destinations: The number of other brokers to which the event was sent.
         complete: Whether the broker knew the subscriptions of all reachable brokers.
         duplicate: Whether the broker already had the event under its idempotency key.
+        warnings: The values that filters cannot see, or see changed.
     """
 
     id: str
     destinations: int
     complete: bool
     duplicate: bool
+    warnings: list[str] = field(default_factory=list, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

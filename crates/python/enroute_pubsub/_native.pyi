@@ -24,7 +24,7 @@ __all__ = [
 
 _T_co = TypeVar("_T_co", covariant=True)
 _Gap: TypeAlias = tuple[str, str, str, bool]
-_Receipt: TypeAlias = tuple[str, int, bool, bool]
+_Receipt: TypeAlias = tuple[str, int, bool, bool, list[str]]
 
 VERSION: str
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import logging
 import os
@@ -169,3 +170,9 @@ def _toml(value: object) -> str:
     if not isinstance(value, str | int | float):
         raise error("invalid_settings", f"{value!r} is not a string, number, bool, path, timedelta or list")
     return json.dumps(value, ensure_ascii=False)
+
+
+@functools.lru_cache(maxsize=256)
+def warn_once(warning: str) -> None:
+    """Logs a warning about a published value, unless a recent event had the same one."""
+    logger.warning("%s", warning)

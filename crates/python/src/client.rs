@@ -76,8 +76,12 @@ pub(crate) fn duration(seconds: f64) -> Result<Duration, Failure> {
     Duration::try_from_secs_f64(seconds).map_err(Failure::invalid)
 }
 
-fn receipt_fields(receipt: Receipt, is_duplicate: bool) -> (String, u32, bool, bool) {
-    (receipt.id.to_string(), receipt.destinations, receipt.complete, is_duplicate)
+fn receipt_fields(
+    receipt: Receipt,
+    is_duplicate: bool,
+    warnings: Vec<String>,
+) -> (String, u32, bool, bool, Vec<String>) {
+    (receipt.id.to_string(), receipt.destinations, receipt.complete, is_duplicate, warnings)
 }
 
 /// A position in the log: seconds before now, or a text such as an event id.
@@ -144,8 +148,8 @@ impl Client {
 #[pymethods]
 impl Client {
     fn publish(&self, route: usize, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
-        let (session, event) = (self.session()?, encode::event(data, payload)?);
-        Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?, false)) }))
+        let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
+        Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?, false, warnings)) }))
     }
 
     /// Publishes with an idempotency key. `untraced` identifies the content, because a retry has a new trace context.
@@ -156,13 +160,13 @@ impl Client {
         untraced: &Bound<'_, PyAny>,
         payload: Option<&[u8]>,
     ) -> PyResult<Operation> {
-        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
         let fingerprint = chain_digest(0, encode::event(untraced, payload)?.without_markers().as_bytes());
         session.outbox.check()?;
         let storing = session.client.publish_once_with(key, fingerprint, event);
         Ok(Operation::new(async move {
             let stored = storing.await?;
-            Ok(receipt_fields(stored.receipt, stored.is_duplicate))
+            Ok(receipt_fields(stored.receipt, stored.is_duplicate, warnings))
         }))
     }
 

@@ -10,20 +10,29 @@ use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, P
 use std::fmt::Display;
 
 pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Event> {
+    event_and_warnings(data, payload).map(|(event, _)| event)
+}
+
+/// Also logs and returns the warnings about values that filters cannot see exactly.
+pub(crate) fn event_and_warnings(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<(Event, Vec<String>)> {
     let Some(dict) = as_dict(data)? else {
         return Err(invalid(format_args!("an event must be a dict, not {}", data.get_type().name()?)));
     };
-    let event = match flat::event(&dict) {
-        Some(event) => event,
+    let (event, warnings) = match flat::event(&dict) {
+        Some(event) => (event, Vec::new()),
         None => document_event(&dict)?,
     };
-    match payload.filter(|payload| !payload.is_empty()) {
+    let event = match payload.filter(|payload| !payload.is_empty()) {
         None => Ok(event),
         Some(payload) if event.payload().is_empty() => event.with_payload(payload, &Limits::default()).map_err(invalid),
         Some(_) => {
             Err(invalid("the dict does not fit in the attributes of an event, so it cannot also have a payload"))
         }
+    }?;
+    for warning in &warnings {
+        data.py().import("enroute_pubsub._options")?.call_method1("warn_once", (warning,))?;
     }
+    Ok((event, warnings))
 }
 
 /// Converts a value that an attribute can hold exactly. Returns `None` for any other value.
@@ -59,11 +68,12 @@ fn as_dict<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyDict>
     Ok(Some(dict))
 }
 
-fn document_event(dict: &Bound<'_, PyDict>) -> PyResult<Event> {
+fn document_event(dict: &Bound<'_, PyDict>) -> PyResult<(Event, Vec<String>)> {
     let mut writer = JsonWriter::default();
     writer.object(dict, 1)?;
     let mut reader = JsonEvents::new(JsonReader { times: writer.times, ..JsonReader::default() });
-    reader.read_document(&writer.text).map(|read| read.event).map_err(invalid)
+    let read = reader.read_document(&writer.text).map_err(invalid)?;
+    Ok((read.event, read.warnings.iter().map(ToString::to_string).collect()))
 }
 
 /// Writes a dict as JSON, and refuses every value that would not come back unchanged.

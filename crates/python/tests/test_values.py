@@ -185,3 +185,17 @@ def test_an_error_survives_pickling(local):
         local.subscribe("TRUE").next(0)
     copy = pickle.loads(pickle.dumps(raised.value))
     assert (type(copy), copy.code, str(copy)) == (enroute.TimedOutError, "timeout", str(raised.value))
+
+
+def test_filters_see_a_large_dict(client):
+    data = {"article": "x" * 70_000 + "alert", "created_at": NOON} | {f"r{n}": n for n in range(1_100)}
+    with client.subscribe("article SUFFIX 'alert' AND r1099 = 1099") as subscription:
+        assert client.publish(data).warnings == []
+        assert subscription.next(WAIT).data == data
+
+
+def test_a_hidden_value_is_in_each_receipt_and_is_logged_once(client, caplog):
+    for _ in range(2):
+        (warning,) = client.publish({"twice.named": 1, "twice": {"named": 2}}).warnings
+        assert "twice.named" in warning
+    assert caplog.messages.count(warning) == 1

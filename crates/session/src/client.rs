@@ -365,7 +365,9 @@ impl Client {
     /// # Errors
     /// As [`Client::advertise`], and [`ClientError::Unsendable`] if the broker does not support traces.
     pub async fn trace(&self, event: Event) -> Result<Trace, ClientError> {
-        let constraints = event.attributes().map(|(name, value)| Constraint::compare(name, Comparison::Eq, value));
+        // Filters do not see the markers of the values that they read from the payload.
+        let attributes = event.attributes().filter(|(name, _)| !name.contains(Event::HIDDEN));
+        let constraints = attributes.map(|(name, value)| Constraint::compare(name, Comparison::Eq, value));
         let filter = Conjunction::new(constraints).map_or_else(Filter::always, Filter::from);
         let number = self.shared.traces.fetch_add(1, Ordering::Relaxed);
         let advertisement = AdvertisementGuard { client: self, name: format!("trace {number}") };

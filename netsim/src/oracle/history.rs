@@ -121,14 +121,29 @@ impl Copies {
 }
 
 /// Replaces an event's payload with its publication number. Adding the number instead could exceed the event's limits.
+/// Filters read the payload of a large document, so that stays, followed by the number's bits as spaces and tabs.
 pub fn numbered(event: &Event, number: usize) -> Event {
-    let payload = number.to_le_bytes().to_vec();
+    let bits = (0..usize::BITS).rev().map(|bit| BIT_SYMBOLS[number >> bit & 1]);
+    let payload = match is_large_document(event) {
+        true => event.payload().trim_ascii_end().iter().copied().chain(bits).collect(),
+        false => number.to_le_bytes().to_vec(),
+    };
     event.to_builder().payload(payload).build().unwrap_or_else(|_| event.clone())
 }
 
 /// The number that [`numbered`] has put into an event, if it has one.
 pub fn number_of(event: &Event) -> Option<usize> {
-    event.payload().as_ref().try_into().ok().map(usize::from_le_bytes)
+    let payload = event.payload();
+    let Some(bits) = payload.last_chunk::<{ usize::BITS as usize }>() else {
+        return payload.as_ref().try_into().ok().map(usize::from_le_bytes);
+    };
+    bits.iter().try_fold(0, |number, bit| Some(number << 1 | BIT_SYMBOLS.iter().position(|it| it == bit)?))
+}
+
+const BIT_SYMBOLS: [u8; 2] = *b" \t";
+
+fn is_large_document(event: &Event) -> bool {
+    !event.payload().is_empty() && event.attributes().any(|(name, _)| name.starts_with(Event::HIDDEN))
 }
 
 /// The subscriptions, delivery counts and violations of a run.

@@ -3,7 +3,7 @@
 
 use super::expressions;
 use crate::{Random, ScenarioError};
-use enroute_filter::{Event, Filter, JsonReader};
+use enroute_filter::{Event, Filter, JsonError, JsonReader, Limit};
 use flate2::read::GzDecoder;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -183,7 +183,19 @@ fn string(random: &mut Random, values: u16) -> String {
 /// # Errors
 /// If the line is not a valid event.
 pub fn read_event(line: &str) -> Result<Event, ScenarioError> {
-    JsonReader::default().read(line).map(|(event, _)| event).map_err(|error| ScenarioError::Event(error.to_string()))
+    event_or_document(line).map_err(|error| ScenarioError::Event(error.to_string()))
+}
+
+/// A record that exceeds the limits on attributes is read as a document.
+fn event_or_document(line: &str) -> Result<Event, JsonError> {
+    match JsonReader::default().read(line) {
+        Ok((event, 0)) => Ok(event),
+        Ok((event, _)) => Event::from_document(line).or(Ok(event)),
+        Err(JsonError::Limit(excess)) if matches!(excess.limit, Limit::Attributes | Limit::AttributeData) => {
+            Event::from_document(line)
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Reads a filter.
@@ -203,12 +215,11 @@ pub fn read_events(path: &Path) -> Result<Vec<Event>, ScenarioError> {
     let file = File::open(path).map_err(|error| failed(0, error.to_string()))?;
     let zipped = path.extension().is_some_and(|extension| extension == "gz");
     let bytes: Box<dyn Read> = if zipped { Box::new(GzDecoder::new(file)) } else { Box::new(file) };
-    let reader = JsonReader::default();
     let mut events = Vec::new();
     for (number, line) in BufReader::new(bytes).lines().enumerate() {
         let line = line.map_err(|error| failed(number + 1, error.to_string()))?;
         if !line.trim().is_empty() {
-            events.push(reader.read(&line).map_err(|error| failed(number + 1, error.to_string()))?.0);
+            events.push(event_or_document(&line).map_err(|error| failed(number + 1, error.to_string()))?);
         }
     }
     Ok(events)

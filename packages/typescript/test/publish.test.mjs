@@ -146,3 +146,10 @@ test("errors have a class, a cause and a hint", async (t) => {
     assert.throws(() => enroute.connect(address), { kind: "address" });
   }
 });
+
+test("filters see a large event, and its receipt names only the hidden values", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  const alerts = await client.subscribe("article SUFFIX 'alert'");
+  const { warnings } = await client.publish({ n: 1, article: `${"x".repeat(70_000)}alert`, "a.b": 1, a: { b: 2 } });
+  assert.deepEqual([await take(alerts, 1), warnings.map((warning) => warning.includes('"a.b"'))], [[1], [true]]);
+});

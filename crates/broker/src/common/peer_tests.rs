@@ -69,13 +69,14 @@ impl<'a> Evaluation<'a> {
         if self.steps < STEPS_PER_TEST {
             return false;
         }
-        let length = |name: &Arc<str>| match self.event.get(name) {
+        let event = self.event.expanded();
+        let length = |name: &Arc<str>| match event.get(name) {
             Some(ValueRef::String(text)) => text.len(),
             _ => 0,
         };
         let (names, bytes) = test.formula().attributes().fold((0, 0), |(n, bytes), name| (n + 1, bytes + length(name)));
         // `EXISTS a.*` names no attribute, and may read all of them.
-        let cost = test.cost(if names == 0 { self.event.as_bytes().len() - self.event.payload().len() } else { bytes });
+        let cost = test.cost(if names == 0 { event.as_bytes().len() - event.payload().len() } else { bytes });
         // Finding the cost is work too, even if the test is then skipped.
         self.steps = self.steps.saturating_sub(STEPS_PER_TEST + names);
         let left = self.steps.checked_sub(cost);

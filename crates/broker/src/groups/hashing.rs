@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// The hash of an event's value of an attribute. All events without the attribute assignment one hash.
 pub(super) fn hash_key(event: &Event, attribute: &str) -> u64 {
     let hash = |class: u64, bytes: &[u8]| xxh3_64_with_seed(bytes, class);
-    match event.get(attribute) {
+    match event.expanded().get(attribute) {
         None => 0,
         Some(ValueRef::Bool(value)) => hash(1, &[value.into()]),
         // 1 and 1.0 hash alike.

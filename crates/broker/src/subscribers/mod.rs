@@ -336,6 +336,7 @@ impl Clients {
     /// Checks that a client may publish an event, and widens the scope if it has no advertisement.
     #[inline]
     pub(crate) fn admit_event(&mut self, id: ClientId, event: &Event, net: &mut Network) -> Result<(), Refusal> {
+        net.cx.counters_ext.with_hidden_values += u64::from(event.has_hidden_values());
         if self.clients.get(&id).is_some_and(|client| client.publishes_anything) {
             return Ok(());
         }

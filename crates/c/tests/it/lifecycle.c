@@ -29,7 +29,10 @@ static void exchange_document(void) {
     const char *document = "{\"n\":2,\"a\":{\"tags\":[\"x\"],\"none\":null}}";
     enroute_event *event;
     assert(enroute_publish_document(client, "[1]") == ENROUTE_INVALID);
+    assert(enroute_publish_document(client, "{\"mass\":1e999}") == ENROUTE_OK);
+    assert(strstr(enroute_warning(), "mass") != NULL);
     assert(enroute_publish_document(client, document) == ENROUTE_OK);
+    assert(strcmp(enroute_warning(), "") == 0);
     assert(enroute_next(client, 60000, &event) == ENROUTE_OK);
     assert(strcmp(enroute_event_document(event), document) == 0);
     assert(strcmp(enroute_event_json(event), "{\"a.tags\":[\"x\"],\"n\":2}") == 0);

@@ -1,6 +1,7 @@
 //! Arrays, `--document` and `pub --each`.
 
 use crate::support::{Broker, Scratch};
+use enroute_testkit::documents::widened;
 
 const ORDER: &str = r#"{"order":17,"tags":["rush"],"customer":{"phone":null,"notes":{}},"items":[{"sku":"A","n":1}]}"#;
 const FLAT: &str = r#"{"items":[{"sku":"A","n":1}],"order":17,"tags":["rush"]}"#;
@@ -30,8 +31,28 @@ fn a_large_array_needs_a_document() {
     assert!(flat.stderr.contains("add --document") && flat.stderr.contains("1 array dropped"), "{flat:?}");
     assert_eq!(subscriber.line(), r#"{"n":1}"#);
     let whole = broker.run(&["pub", "--document"], large.replace(",\"", ",\r\n  \"")).succeeds();
-    assert!(whole.stderr.contains("filters cannot see") && !whole.stderr.contains("dropped"), "{whole:?}");
+    assert!(whole.stderr.starts_with("published 1 event") && !whole.stderr.contains("dropped"), "{whole:?}");
     assert_eq!(subscriber.line(), large);
+}
+
+#[test]
+fn a_large_document_is_routed_from_leaf_to_leaf() {
+    let scratch = Scratch::new("large-documents");
+    let near = Broker::start(&["--data-dir", &scratch.path("near")]);
+    let far = Broker::start(&["--data-dir", &scratch.path("far"), "--peer", &near.address]);
+    let source = Broker::start(&["--data-dir", &scratch.path("source"), "--leaf", &near.address]);
+    let sink = Broker::start(&["--data-dir", &scratch.path("sink"), "--leaf", &far.address]);
+    let filter = "device = 'plc-7' AND ANY(l IN logs WHERE l.level = 3)";
+    let subscribe = |options: &[&str]| sink.subscriber(&[&[filter, "--document"], options].concat());
+    let subscribers = [&[][..], &["--group", "workers"], &["--durable", "archive"]].map(subscribe);
+    let wanted = widened(&format!(r#"{{"device":"plc-7","logs":[{{"level":3,"text":"{}"}}]}}"#, "x".repeat(200_000)));
+    let input = [wanted.replace("plc-7", "plc-8"), wanted.replace(":3", ":4"), wanted.clone()].join("\n");
+    source.run(&["pub", "--durable", "--document"], input).succeeds();
+    for mut subscriber in subscribers {
+        assert!(subscriber.line() == wanted);
+    }
+    let replayed = sink.run(&["sub", filter, "--document", "--since", "start", "--count", "1"], "").succeeds();
+    assert!(replayed.stdout.trim_end() == wanted);
 }
 
 #[cfg(unix)]

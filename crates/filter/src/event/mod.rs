@@ -36,6 +36,7 @@ use enroute_tables::Order;
 use std::cmp::Ordering;
 use std::fmt;
 
+mod oversized;
 mod raw;
 mod sorted;
 #[cfg(test)]
@@ -165,6 +166,21 @@ impl Event {
         let table = self.parts().0;
         let text = self.bytes.get(HEADER_BYTES + table.len() * ENTRY_BYTES..).unwrap_or_default();
         RawAttributes { table: table.iter(), text }
+    }
+
+    /// Iterates over the attributes whose names start with a prefix.
+    pub(crate) fn attributes_from(&self, prefix: &str) -> impl Iterator<Item = (RawText<'_>, RawValue<'_>)> {
+        let ((table, text), prefix) = (self.parts(), prefix.as_bytes());
+        // The first byte usually decides, which saves a call of `memcmp`.
+        let is_before = |name: &[u8]| name.first().cmp(&prefix.first()).then_with(|| name.cmp(prefix)).is_lt();
+        let first = table.partition_point(|entry| is_before(text.get(Entry(entry).name()).unwrap_or_default()));
+        let rest = RawAttributes { table: table[first..].iter(), text };
+        rest.take_while(move |(name, _)| name.as_bytes().starts_with(prefix))
+    }
+
+    #[inline]
+    pub(crate) fn has_payload(&self) -> bool {
+        self.bytes.first_chunk().is_some_and(|header| Header::read(header).payload > 0)
     }
 
     /// Returns the number of attributes.
@@ -342,9 +358,9 @@ struct Header {
 
 impl Header {
     fn read(bytes: &[u8; HEADER_BYTES]) -> Header {
-        let [_, _, c0, c1, t0, t1, t2, t3, p0, p1, p2, p3] = *bytes;
+        let [_, c2, c0, c1, t0, t1, t2, t3, p0, p1, p2, p3] = *bytes;
         Header {
-            count: u16::from_le_bytes([c0, c1]) as usize,
+            count: u32::from_le_bytes([c0, c1, c2, 0]) as usize,
             text: u32::from_le_bytes([t0, t1, t2, t3]) as usize,
             payload: u32::from_le_bytes([p0, p1, p2, p3]) as usize,
         }
@@ -352,10 +368,10 @@ impl Header {
 
     /// The casts cannot truncate, because the limits bound all three lengths.
     fn to_bytes(&self) -> [u8; HEADER_BYTES] {
-        let [c0, c1] = (self.count as u16).to_le_bytes();
+        let [c0, c1, c2, _] = (self.count as u32).to_le_bytes();
         let [t0, t1, t2, t3] = (self.text as u32).to_le_bytes();
         let [p0, p1, p2, p3] = (self.payload as u32).to_le_bytes();
-        [VERSION, 0, c0, c1, t0, t1, t2, t3, p0, p1, p2, p3]
+        [VERSION, c2, c0, c1, t0, t1, t2, t3, p0, p1, p2, p3]
     }
 }
 
@@ -366,6 +382,15 @@ impl Entry<'_> {
     /// Returns the offset of the name in the text.
     #[inline]
     fn start(&self) -> usize {
+        if self.0[3] & oversized::FAR != 0 {
+            std::hint::cold_path();
+            return oversized::far_start(self.near_start(), self.0[3]);
+        }
+        self.near_start()
+    }
+
+    #[inline]
+    fn near_start(&self) -> usize {
         u16::from_le_bytes([self.0[0], self.0[1]]) as usize
     }
 
@@ -380,7 +405,7 @@ impl Entry<'_> {
 
     #[inline]
     fn class(&self) -> u8 {
-        self.0[3]
+        self.0[3] & oversized::CLASS_MASK
     }
 
     #[inline]
@@ -477,7 +502,8 @@ fn check_entries(
     let (mut before, mut head_before): (&[u8], u64) = (&[], 0);
     for entry in table.as_chunks::<ENTRY_BYTES>().0 {
         let entry = Entry(entry);
-        let name = entry.name();
+        // The bits that an oversized event adds to the type make it unknown here.
+        let (name, class) = (entry.near_start()..entry.near_start() + entry.name_length(), entry.0[3]);
         if entry.name_length() > longest {
             std::hint::cold_path();
             limits.check(Limit::AttributeName, name.len())?;
@@ -495,10 +521,10 @@ fn check_entries(
             return malformed("names are empty, unsorted or repeated");
         }
         (before, head_before) = (name, head);
-        if matches!(entry.class(), CLASS_INT | CLASS_FLOAT) {
+        if matches!(class, CLASS_INT | CLASS_FLOAT) {
             continue;
         }
-        match (entry.class(), entry.word()) {
+        match (class, entry.word()) {
             (CLASS_BOOL, 0 | 1) | (CLASS_TIME, _) => {}
             (CLASS_STRING, length) if length <= text.len() as u64 => {
                 end += length as usize;

@@ -116,8 +116,19 @@ impl Conjunction {
 
     /// Like [`Conjunction::matches`], but shares parsed arrays with other evaluations for the same event.
     pub fn matches_with(&self, event: &Event, cache: &mut ArrayCache) -> bool {
-        self.constraints.iter().all(|constraint| constraint.matches(event.get(constraint.attribute())))
-            && self.formulas().iter().all(|test| test.matches_with(event, cache))
+        let passes_constraints = match event.is_expandable() {
+            false => self.constraints.iter().all(|constraint| constraint.matches(event.get(constraint.attribute()))),
+            true => self.constraints_match_expanded(event),
+        };
+        passes_constraints && self.formulas().iter().all(|test| test.matches_with(event, cache))
+    }
+
+    /// Parses the payload only if the attributes leave the result open.
+    #[cold]
+    fn constraints_match_expanded(&self, event: &Event) -> bool {
+        let those = |settled| self.constraints.iter().filter(move |it| event.is_settled(it.attribute()) == settled);
+        those(true).all(|it| it.matches(event.get(it.attribute())))
+            && those(false).all(|it| it.matches(event.expanded().get(it.attribute())))
     }
 
     /// Returns whether any constraint has a pattern. Without patterns and [expressions](Conjunction::formulas),

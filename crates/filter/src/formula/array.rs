@@ -5,7 +5,7 @@
 
 use super::bounds::{needles, points, spelling};
 use super::{Formula, Step};
-use crate::{Comparison, Conjunction, Event, Filter, FormulaTest, Limit, Limits, Test, Value, ValueRef, ValueSet};
+use crate::{Comparison, Conjunction, Event, Filter, FormulaTest, Limit, Test, Value, ValueRef, ValueSet};
 use enroute_tables::SortedMap;
 use serde_json::value::RawValue;
 use std::ops::Range;
@@ -200,6 +200,7 @@ impl ArrayCache {
     /// Calls `found` with each boolean, number and string that is an element of the array in `attribute`, such as
     /// `tags[]`.
     pub fn for_each_scalar(&mut self, event: &Event, attribute: &str, mut found: impl FnMut(ValueRef<'_>)) {
+        let event = &*event.expanded();
         let Some(text) = event.get(attribute).and_then(ValueRef::as_str) else { return };
         for element in self.elements(event, attribute, text).unwrap_or_default() {
             with_scalar(&text[element.range.clone()], &mut found);
@@ -258,7 +259,7 @@ fn element_event(json: &str) -> Option<Event> {
     let mut leaves = Vec::new();
     flatten(ELEMENT.to_owned(), json, 0, &mut leaves)?;
     let mut attributes: Vec<_> = leaves.iter().map(|(name, value)| (name.as_str(), value.as_ref())).collect();
-    Event::encode(&mut attributes, &[], &Limits::default()).ok()
+    Event::oversized(&mut attributes)
 }
 
 /// Collects the attributes of a syntactically valid JSON value. Returns `None` if it is nested too deeply.

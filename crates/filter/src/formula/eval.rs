@@ -78,7 +78,7 @@ impl Formula {
 
     /// Like [`Formula::evaluate`], but shares parsed arrays with other evaluations for the same event.
     pub fn evaluate_with(&self, event: &Event, cache: &mut ArrayCache) -> Option<Value> {
-        self.evaluate_borrowed(event, cache).map(|value| value.as_ref().to_value())
+        self.evaluate_borrowed(&event.expanded(), cache).map(|value| value.as_ref().to_value())
     }
 
     /// Old name of [`Formula::evaluate`].
@@ -119,7 +119,8 @@ impl Formula {
 }
 
 fn has_attribute_below(event: &Event, name: &str) -> bool {
-    event.attributes().any(|(attribute, _)| attribute.strip_prefix(name).is_some_and(|rest| rest.starts_with('.')))
+    let mut next_bytes = event.attributes_from(name).filter_map(|(attribute, _)| attribute.as_bytes().get(name.len()));
+    next_bytes.find(|byte| **byte >= b'.') == Some(&b'.')
 }
 
 impl Operation {

@@ -15,9 +15,9 @@ impl Event {
     /// Creates an event from a JSON object, so that [`Event::to_document`] returns an equal JSON value with the same
     /// key order. Filters see the scalars under dotted names, and the arrays.
     ///
-    /// If attributes cannot hold every value, as in a document of more than 64 KiB, the text becomes the payload and
-    /// filters see only the values that fit. [`JsonEvents::read_document`](crate::JsonEvents::read_document) names the
-    /// others, and can also read timestamps.
+    /// If attributes cannot hold every value, as in a document of more than 64 KiB, the text becomes the payload, and
+    /// filters read the other values from there. [`Event::hidden_warning`] names any that they cannot read.
+    /// [`JsonEvents::read_document`](crate::JsonEvents::read_document) can also read timestamps.
     ///
     /// ```
     /// # use enroute_filter::{Event, Filter};

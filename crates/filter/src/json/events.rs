@@ -255,7 +255,7 @@ impl JsonEvents {
     }
 
     /// Reads one JSON object as a document; see [`Event::from_document`]. NaN and infinities become null, and timestamp
-    /// attributes are restored in RFC 3339. With [`JsonReader::strict`], a value that filters could not see is an
+    /// attributes are restored in RFC 3339. With [`JsonReader::strict`], a value without an exact attribute is an
     /// error.
     ///
     /// # Errors

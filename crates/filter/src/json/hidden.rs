@@ -1,27 +1,32 @@
 //! Fits values into the attributes of an event, and marks those that only the payload has.
 //!
-//! To a filter, such a value is absent. The markers let a right tell it from a value that does not exist.
+//! A marker is `FALSE` if filters [read its values from the payload](super::expand), and `TRUE` if one of them is hidden.
+//! To a filter, a hidden value is absent. The markers let a right tell it from a value that does not exist.
 
+use super::array::attribute_name;
+use super::expand::is_metadata;
+use super::payload::warning;
 use super::shape::DEAD_LETTER_PREFIX;
 use super::{PayloadFields, encoded_size};
-use crate::{Event, EventError, Limit, Limits, ValueRef};
-use enroute_tables::Order;
+use crate::{Event, EventError, Limit, Limits, RawValue, ValueRef};
+use enroute_tables::{Order, SortedSet};
 
 /// An event that needs more markers gets only [`Event::HIDDEN`].
-const MAX_MARKERS: usize = 32;
+pub(super) const MAX_MARKERS: usize = 32;
 /// A marker has at most this much of a member's name. A warning keeps more than that of a long name.
 const MAX_MARKED_NAME_BYTES: usize = 32;
 /// Markers can displace values, which then need markers too. This limits the repetitions.
 const MAX_ROUNDS: usize = 4;
-/// The largest encoded size of a value that is preferred because its name has no digit.
+/// The largest encoded size of a value that is preferred for its name.
 const MAX_PREFERRED_BYTES: usize = 256;
-const MARK: ValueRef<'static> = ValueRef::Bool(true);
+const MARK: ValueRef<'static> = ValueRef::Bool(false);
 
 pub(super) type Attribute<'a> = (&'a str, ValueRef<'a>);
 
 impl Event {
-    /// The attribute that marks an event in which any field may be only in the JSON payload, where filters cannot see
-    /// it. If there are few such fields, each has its [own marker](Event::hidden_marker) instead.
+    /// The attribute that marks an event in which any field may be only in the JSON payload. If there are few such
+    /// fields, each has its [own marker](Event::hidden_marker) instead. A marker is `true` if filters cannot see one of
+    /// its fields, and `false` if they read all of them from the payload.
     pub const HIDDEN: &str = "enroute.hidden";
 
     /// Returns the attribute that marks an event in which this field may be only in the payload. All fields of a
@@ -29,6 +34,33 @@ impl Event {
     pub fn hidden_marker(field: &str) -> String {
         let member = top_level_member(field);
         format!("{}.{}", Event::HIDDEN, &member[..member.floor_char_boundary(MAX_MARKED_NAME_BYTES)])
+    }
+
+    /// Returns whether the JSON payload has a value that filters cannot see, such as a number beyond the range of a
+    /// float. The size of a document hides nothing.
+    #[inline]
+    pub fn has_hidden_values(&self) -> bool {
+        self.has_payload() && self.hidden_members().next().is_some()
+    }
+
+    /// Describes the [hidden values](Event::has_hidden_values) for the publisher, if there are any.
+    ///
+    /// ```
+    /// let event = enroute_filter::Event::from_document(r#"{"mass": 1e999}"#)?;
+    /// assert!(event.hidden_warning().is_some_and(|warning| warning.contains("mass")));
+    /// # Ok::<(), enroute_filter::JsonError>(())
+    /// ```
+    pub fn hidden_warning(&self) -> Option<String> {
+        self.has_hidden_values().then(|| {
+            let names: Vec<&str> = self.hidden_members().filter_map(|it| it.strip_prefix('.')).collect();
+            warning(&names, false).unwrap_or_else(|| "filters cannot see some fields of the JSON payload".to_owned())
+        })
+    }
+
+    /// Returns what follows [`Event::HIDDEN`] in each marker that is `true`.
+    fn hidden_members(&self) -> impl Iterator<Item = &str> {
+        let markers = self.attributes_from(Event::HIDDEN).filter(|(_, value)| matches!(value, RawValue::Bool(true)));
+        markers.filter_map(|(name, _)| name.to_str().strip_prefix(Event::HIDDEN))
     }
 
     /// Returns the event as release 0.1.2 encoded it: without markers, and with the fields that they displaced. Digests
@@ -49,12 +81,21 @@ impl Event {
         let mut fields = PayloadFields::read(&payload).unwrap_or_default().values;
         fields.order_by(|a, b| a.0.cmp(&b.0));
         let unique = fields.chunk_by(|a, b| a.0 == b.0).filter(|same_name| same_name.len() == 1).flatten();
-        let optional = unique.map(|(name, value)| (name.as_str(), value.as_ref())).filter(is_displaced).collect();
-        let required = self.attributes().filter(|attribute| !marks(attribute)).collect();
+        // That release did not prefer the fields that the payload cannot supply.
+        let is_preferred = |&(name, value): &Attribute<'_>| {
+            needs_attribute(name, value) && fields.binary_search_by(|field| field.0.as_str().cmp(name)).is_ok()
+        };
+        let (mut optional, required): (Vec<_>, _) = self.attributes().filter(|it| !marks(it)).partition(is_preferred);
+        optional.extend(unique.map(|(name, value)| (name.as_str(), value.as_ref())).filter(is_displaced));
         let mut candidates = Candidates { required, optional, ..Candidates::default() };
-        candidates.order_by_priority(&limits);
+        candidates.optional.order_by_key(|&(name, value)| (encoded_size(name, value), name));
         Event::encode(&mut candidates.select(&[], &limits).0, &payload, &limits).unwrap_or_else(|_| self.clone())
     }
+}
+
+/// Returns whether filters cannot read a field from the payload.
+fn needs_attribute(name: &str, value: ValueRef<'_>) -> bool {
+    matches!(value, ValueRef::Time(_)) || is_metadata(name)
 }
 
 /// Returns `a` for `a`, `a.b` and `a[]`.
@@ -83,7 +124,8 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    /// Encodes the values that fit, and markers for the others. Also returns the names of those that did not fit.
+    /// Encodes the values that fit, and markers for the others. Also returns the names of the optional values that
+    /// filters cannot see.
     pub(super) fn encode(mut self, payload: &[u8], limits: &Limits) -> Result<(Event, Vec<&'a str>), EventError> {
         self.order_by_priority(limits);
         let markers = self.markers(limits).unwrap_or_else(|| vec![Event::HIDDEN.to_owned()]);
@@ -93,7 +135,23 @@ impl<'a> Candidates<'a> {
                 attributes.push((marker, MARK));
             }
         }
-        Ok((Event::encode(&mut attributes, payload, limits)?, left_out))
+        let event = Event::encode(&mut attributes, payload, limits)?;
+        // Only the expansion itself shows reliably what filters will see.
+        let seen = event.expanded().into_owned();
+        let unseen: Vec<&str> = left_out.iter().filter(|it| seen.get(it.0) != Some(it.1)).map(|it| it.0).collect();
+        let is_missing =
+            |name: &&&str| !name.is_empty() && seen.get(name).or(seen.get(&attribute_name(name))).is_none();
+        let names = self.hidden.iter().filter(is_missing).chain(&unseen);
+        let hiding: SortedSet<String> = names.map(|name| Event::hidden_marker(name)).collect();
+        if hiding.is_empty() && !self.has_unknown {
+            return Ok((event, unseen));
+        }
+        for (name, value) in &mut attributes {
+            if *value == MARK && (*name == Event::HIDDEN || hiding.contains(*name)) {
+                *value = ValueRef::Bool(true);
+            }
+        }
+        Ok((Event::encode(&mut attributes, payload, limits)?, unseen))
     }
 
     fn order_by_priority(&mut self, limits: &Limits) {
@@ -102,10 +160,16 @@ impl<'a> Candidates<'a> {
         // Among too many scalars, those that identify a message are rarely the numbered ones. A document keeps its
         // shortest values regardless, because existing filters and producer digests depend on that choice.
         let are_many = self.prefers_scalars && limits.check(Limit::Attributes, scalars).is_err();
-        self.optional.order_by_key(|&(name, value)| {
+        let taken: SortedSet<&str> = self.required.iter().map(|(name, _)| *name).collect();
+        let is_renamed = |name: &str| {
+            let own = name.strip_prefix(PayloadFields::RENAMED).filter(|_| !taken.is_empty());
+            own.is_some_and(|own| taken.contains(own) || is_metadata(own))
+        };
+        self.optional.sort_by_cached_key(|&(name, value)| {
             let size = encoded_size(name, value);
             let is_minor = are_many && (size > MAX_PREFERRED_BYTES || name.bytes().any(|byte| byte.is_ascii_digit()));
-            (self.prefers_scalars && is_array(name), is_minor, size, name)
+            let is_needed = size <= MAX_PREFERRED_BYTES && (needs_attribute(name, value) || is_renamed(name));
+            (self.prefers_scalars && is_array(name), !is_needed, is_minor, size, name)
         });
     }
 
@@ -117,7 +181,8 @@ impl<'a> Candidates<'a> {
         let mut markers = Vec::new();
         for _ in 0..MAX_ROUNDS {
             let (count, (_, left_out)) = (markers.len(), self.select(&markers, limits));
-            for name in self.hidden.iter().chain(&left_out).filter(|name| !name.is_empty()) {
+            for name in self.hidden.iter().chain(left_out.iter().map(|(name, _)| name)).filter(|name| !name.is_empty())
+            {
                 let marker = Event::hidden_marker(name);
                 if !markers.contains(&marker) {
                     markers.push(marker);
@@ -133,8 +198,8 @@ impl<'a> Candidates<'a> {
         None
     }
 
-    /// Returns the values that fit beside these markers, and the names of the others.
-    fn select(&self, markers: &[String], limits: &Limits) -> (Vec<Attribute<'a>>, Vec<&'a str>) {
+    /// Returns the values that fit beside these markers, and the others.
+    fn select(&self, markers: &[String], limits: &Limits) -> (Vec<Attribute<'a>>, Vec<Attribute<'a>>) {
         let (mut kept, mut left_out) = (self.required.clone(), Vec::new());
         let mut bytes: usize = kept.iter().map(|&(name, value)| encoded_size(name, value)).sum();
         bytes += markers.iter().map(|marker| encoded_size(marker, MARK)).sum::<usize>();
@@ -146,7 +211,7 @@ impl<'a> Candidates<'a> {
                 bytes += size;
                 kept.push((name, value));
             } else {
-                left_out.push(name);
+                left_out.push((name, value));
             }
         }
         (kept, left_out)

@@ -9,6 +9,7 @@
 pub(crate) mod array;
 mod document;
 mod events;
+mod expand;
 mod hidden;
 mod layout;
 mod output;
@@ -341,8 +342,9 @@ impl<'r, 't> Flattener<'r, 't> {
     /// Encodes the collected fields as attributes. Arrays take the space that the scalars leave, shortest first, so an
     /// array never displaces a scalar or makes an event invalid.
     fn into_event(mut self) -> Result<JsonEvent, JsonError> {
-        let limits = &self.reader.limits;
-        if self.strictness == Strictness::Lenient {
+        // The limits of an event do not apply to the element of an array.
+        let (limits, is_element) = (&self.reader.limits, self.target == Target::Element);
+        if self.strictness == Strictness::Lenient && !is_element {
             self.fields.drop_long_strings(limits);
         }
         let (leaves, mut arrays) = (take(&mut self.fields.leaves), take(&mut self.fields.arrays));
@@ -351,11 +353,11 @@ impl<'r, 't> Flattener<'r, 't> {
         arrays.order_by(|a, b| (a.0.len() + a.1.len(), &a.0).cmp(&(b.0.len() + b.1.len(), &b.0)));
         for (name, text) in &arrays {
             let size = encoded_size(name, ValueRef::String(text));
-            let fits = limits.check(Limit::Attributes, attributes.len() + 1).is_ok()
-                && limits.check(Limit::AttributeData, bytes + size).is_ok()
-                && limits.check(Limit::AttributeName, name.len()).is_ok()
-                && leaves.iter().all(|(other, _)| other != name);
-            if fits {
+            let fits = is_element
+                || limits.check(Limit::Attributes, attributes.len() + 1).is_ok()
+                    && limits.check(Limit::AttributeData, bytes + size).is_ok()
+                    && leaves.iter().all(|(other, _)| other != name);
+            if fits && limits.check(Limit::AttributeName, name.len()).is_ok() {
                 bytes += size;
                 attributes.push((name, ValueRef::String(text)));
             } else {
@@ -368,7 +370,8 @@ impl<'r, 't> Flattener<'r, 't> {
         if let Some(name) = duplicate(&mut valueless) {
             return Err(JsonError::Duplicate(name.to_string()));
         }
-        let event = Event::encode(&mut attributes, &[], limits)?;
+        let element = is_element.then(|| Event::oversized(&mut attributes)).flatten();
+        let event = element.map_or_else(|| Event::encode(&mut attributes, &[], limits), Ok)?;
         if let Some((name, _)) = leaves.iter().find(|(name, _)| valueless.binary_search(name).is_ok()) {
             return Err(JsonError::Duplicate(name.to_string()));
         }

@@ -37,7 +37,7 @@ impl Event {
             {
                 continue;
             }
-            if matches!(value, Scalar::Bool(true)) && is_marker(name.as_bytes()) {
+            if matches!(value, Scalar::Bool(_)) && is_marker(name.as_bytes()) {
                 continue;
             }
             write_string(name, is_plain, out);
@@ -86,7 +86,7 @@ impl Event {
 
     /// Returns the attributes without the shape and the markers.
     pub(crate) fn visible_attributes(&self) -> Vec<(&str, ValueRef<'_>)> {
-        let marks = |name: &str, value| value == ValueRef::Bool(true) && is_marker(name.as_bytes());
+        let marks = |name: &str, value| matches!(value, ValueRef::Bool(_)) && is_marker(name.as_bytes());
         self.attributes().filter(|&(name, value)| !shape::is_shape(self, name) && !marks(name, value)).collect()
     }
 

@@ -28,7 +28,9 @@ pub struct PayloadFields {
     /// The end of the payload, from the first object that is not valid JSON.
     pub unread: String,
     /// The number of valid objects.
-    objects: usize,
+    pub(super) objects: usize,
+    /// The number of scalars, which precede the arrays in `values`.
+    pub(super) scalars: usize,
 }
 
 impl PayloadFields {
@@ -85,6 +87,7 @@ impl PayloadFields {
         }
         fields.unread = text.get(end..).unwrap_or(text).to_owned();
         fields.hidden.extend(walk.fields.hidden_names());
+        fields.scalars = walk.fields.leaves.len();
         let scalars = walk.fields.leaves.into_iter().map(|(name, leaf)| (name.into(), leaf.as_value().to_value()));
         fields.values = scalars.chain(walk.fields.arrays.into_iter().map(|(name, text)| (name, text.into()))).collect();
         fields
@@ -116,6 +119,11 @@ impl PayloadFields {
         }
     }
 
+    /// Returns whether the payload is anything but one valid object.
+    pub(super) fn has_unknown(&self) -> bool {
+        self.objects > 1 || !self.unread.is_empty()
+    }
+
     /// Builds an event from `attributes`, the fields that fit beside them, and the payload. A field is renamed if its
     /// name is taken or reserved. Also returns a warning for the publisher if filters cannot see every field.
     ///
@@ -128,7 +136,7 @@ impl PayloadFields {
         payload: &[u8],
         limits: &Limits,
     ) -> Result<(Event, Option<String>), EventError> {
-        let has_unknown = self.objects > 1 || !self.unread.is_empty();
+        let has_unknown = self.has_unknown();
         if self.objects > 1 {
             self.values.clear();
         }
@@ -157,7 +165,7 @@ impl PayloadFields {
     }
 }
 
-fn warning(hidden: &[&str], has_unknown: bool) -> Option<String> {
+pub(super) fn warning(hidden: &[&str], has_unknown: bool) -> Option<String> {
     if has_unknown {
         return Some("filters cannot see all fields, because the payload is not one valid JSON object".to_owned());
     }
@@ -166,11 +174,11 @@ fn warning(hidden: &[&str], has_unknown: bool) -> Option<String> {
     if hidden.len() > MAX_NAMED_FIELDS {
         names.push("and others".to_owned());
     }
-    let cause = "filters cannot see fields that are repeated, nested too deeply or beyond the limits on attributes";
+    let cause = "filters cannot see fields that are repeated, nested too deeply, out of range or have unusable names";
     (!names.is_empty()).then(|| format!("{cause}: {}", names.join(", ")))
 }
 
-fn without_suffix(name: &str) -> &str {
+pub(super) fn without_suffix(name: &str) -> &str {
     name.strip_suffix(Event::ARRAY_SUFFIX).unwrap_or(name)
 }
 

@@ -79,7 +79,7 @@ impl Expression {
     ///
     /// This is a reference implementation and is not optimised.
     pub fn evaluate(&self, event: &Event) -> Option<bool> {
-        Condition::from(self).evaluate(event)
+        Condition::from(self).evaluate(&event.expanded())
     }
 }
 

@@ -56,7 +56,7 @@ fn the_payload_keeps_what_attributes_would_lose() {
         (r#""enroute":{"shape":"[0]"}"#.to_owned(), &["k"], "enroute.shape"),
         (r#""t":"9999-01-01T00:00:00Z""#.to_owned(), &["k", "t"], "t"),
         (format!(r#""{long_name}":[]"#), &["k"], &format!("{}…", &long_name[..40])),
-        (format!(r#""a":["{long}"],"b":"{}""#, &long[..60_000]), &["b", "k"], "a"),
+        (format!(r#""a":["{long}"],"b":"{}","topic":"{long}""#, &long[..60_000]), &["b", "k"], "topic"),
     ] {
         let text = format!(r#"{{{members},"k":true}}"#);
         let JsonEvent { event, warnings, left_out, .. } = read(&text);

@@ -5,5 +5,6 @@ mod evaluation;
 mod january;
 mod json;
 mod language;
+mod large_documents;
 mod payloads;
 mod properties;

@@ -70,6 +70,7 @@ const HELP: &[(&str, &str)] = &[
     ("unwanted", "Events received from other brokers that matched no subscription."),
     ("waiting_events", "Events queued for clients and links."),
     ("waiting_publications", "Events held until subscriptions are synchronized."),
+    ("with_hidden_values", "Events from clients whose JSON payload has a value that filters cannot see."),
 ];
 
 /// A metric family: one metric with all its labelled series.

@@ -62,9 +62,9 @@ async fn documents_are_restored_live_and_in_a_replay() {
 }
 
 #[tokio::test]
-async fn a_long_array_stays_in_the_payload_with_a_warning() {
+async fn filters_read_a_long_array_from_the_payload() {
     let site = Site::start().await;
-    let mut stream = subscribe(&site, "n = 1 AND 1 IN short", "&document", "").await;
+    let mut stream = subscribe(&site, "n = 1 AND 1 IN short AND 'a' IN long", "&document", "").await;
     let data = with_long_array("a");
     let headers = "ce-specversion: 1.0\nce-id: 1\nce-source: /a\nce-type: t";
     let structured = format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t","data":{data}}}"#);
@@ -78,7 +78,9 @@ async fn a_long_array_stays_in_the_payload_with_a_warning() {
         ("POST /v1/events", "content-type: application/cloudevents-batch+json", format!("[{structured}]")),
     ] {
         let answer = site.call(line, headers, body).await.json();
-        assert!(answer["warnings"][0].as_str().is_some_and(|it| it.contains(r#""long""#)), "{line}: {answer}");
+        // Only a flat event is meant to have all its values in attributes.
+        let names_array = answer["warnings"][0].as_str().map(|it| it.contains(r#""long""#));
+        assert_eq!(names_array, line.ends_with("?payload").then_some(true), "{line}: {answer}");
         let expected = format!(r#""document":{data},"payload":{}"#, json!(data));
         assert!(content(&mut stream).await == expected, "{line} {headers}");
     }
@@ -192,4 +194,16 @@ async fn explain_and_trace_read_arrays_and_give_hints() {
         assert_eq!(explained.json()["hints"][0]["replacement"], replacement, "{explained:?}");
         assert_eq!(traced["hints"][0]["replacement"], replacement, "{traced}");
     }
+}
+
+#[tokio::test]
+async fn only_hidden_values_are_reported_and_counted() {
+    let site = Site::start().await;
+    for line in ["POST /v1/events?document", "POST /v1/topics/a"] {
+        site.call(line, "", with_long_array("a")).await;
+        let answer = site.call(line, "", with_long_array("a").replace("null", "1e999")).await.json();
+        let warnings = answer["warnings"].to_string();
+        assert!(warnings.contains("none") && !warnings.contains("long"), "{warnings}");
+    }
+    assert_eq!(site.call("GET /status", "", "").await.json()["extension"]["counters"]["with_hidden_values"], 2);
 }

@@ -72,6 +72,7 @@ use predicates::translate::Translator;
 use rows::{ALONE, Predicate, Rows, SHARED, VARIANTS, predicates};
 use sparse::Guards;
 use statistics::{FrequencySketch, Observations};
+use std::borrow::Cow;
 use std::hash::BuildHasher;
 use std::sync::{Mutex, PoisonError};
 use subscribers::owner_tag::OwnerTag;
@@ -333,6 +334,7 @@ impl Enindex {
     /// Replaces the contents of `out` with the subscriptions that match the event, each once and in arbitrary order.
     pub fn matches(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<SubscriptionId>) {
         out.clear();
+        let event = &*self.expand(event);
         let Scratch { marks, state, evaluator, counts, room } = scratch;
         marks.begin(self.subscribers.bound());
         state.wants_ids = true;
@@ -400,6 +402,7 @@ impl Enindex {
     /// After an owner's first match, its other subscriptions are not tested.
     pub fn interested(&self, event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>) {
         out.clear();
+        let event = &*self.expand(event);
         let Scratch { marks, state, evaluator, counts, room } = scratch;
         marks.begin(self.subscribers.owner_bound());
         state.wants_ids = false;
@@ -435,6 +438,12 @@ impl Enindex {
             }
         }
         out.order();
+    }
+
+    /// Returns the event as filters see it. An empty index has no need to parse a payload.
+    #[inline]
+    fn expand<'e>(&self, event: &'e Event) -> Cow<'e, Event> {
+        if self.is_empty() { Cow::Borrowed(event) } else { event.expanded() }
     }
 
     /// Reads the event, and collects the rows that it may match.

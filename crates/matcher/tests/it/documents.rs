@@ -3,7 +3,7 @@
 use crate::checked::CheckedIndex;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Scratch, answer_all};
-use enroute_testkit::documents::{random_event, random_filter};
+use enroute_testkit::documents::{random_event, random_filter, widened};
 use enroute_testkit::{Random, seed};
 
 fn parse(text: &str) -> Filter {
@@ -107,5 +107,23 @@ fn tests_that_need_no_attribute_match_an_empty_event() {
         }
         checked.insert(1_001, 0, &parse("b IS NOT NULL OR c IS NOT NULL OR d IS NOT NULL"));
         assert_eq!(checked.matches(&empty), [0; 0]);
+    }
+}
+
+#[test]
+fn a_large_document_has_the_matches_of_a_small_one() {
+    let mut random = Random(seed(50));
+    for size in [3, 700] {
+        let mut checked = CheckedIndex::default();
+        for id in 0..size {
+            checked.insert(id, id % 9, &random_filter(&mut random));
+        }
+        for _ in 0..40 {
+            let small = random_event(&mut random).to_document();
+            // This member sorts first, so all others lie beyond the offsets of an ordinary event.
+            let large = format!(r#"{{"!":"{}",{}"#, "x".repeat(70_000), &widened(&small)[1..]);
+            let [expected, found] = [&small, &large].map(|text| checked.matches(&Event::from_document(text).unwrap()));
+            assert_eq!(found, expected, "{small}");
+        }
     }
 }

@@ -47,6 +47,8 @@ pub struct CountersExt {
     pub refused_log_full: u64,
     /// Events that stored sessions lost to a limit, to retention or to a conflict. An event counts once per session.
     pub session_dropped: u64,
+    /// Events from this broker's clients whose JSON payload has a value that filters cannot see.
+    pub with_hidden_values: u64,
 }
 
 /// A condition that makes a broker degraded.

@@ -12,8 +12,7 @@ const RENAMED_VALUE: &str = "payload.value";
 
 /// Returns whether a [guarded](super::guard_publish) permission holds for an event's attributes and for its payload.
 pub fn may_publish(permission: &Filter, event: &Event) -> bool {
-    // A message's topic is its address, and is unrelated to a member `topic` of its body.
-    let is_content = |name: &&str| *name != "topic" || event.get("topic").and(event.get("topic.l1")).is_none();
+    let seen = LazyCell::new(|| event.expanded());
     let payload = LazyCell::new(|| {
         let payload = Some(event.payload()).filter(|payload| !payload.is_empty())?;
         let mut names: Vec<&str> = permission.conjunctions().iter().flat_map(fields).collect();
@@ -23,10 +22,25 @@ pub fn may_publish(permission: &Filter, event: &Event) -> bool {
             .or_else(|| Some(PayloadFields::of_scalar(event.get(RENAMED_VALUE)?.to_value())))
     });
     permission.conjunctions().iter().filter(|conjunction| conjunction.matches(event)).any(|conjunction| {
-        fields(conjunction).filter(is_content).all(|name| {
-            payload.as_ref().is_none_or(|it| !may_hide(it, name, event) && agrees(it, name, conjunction, event))
+        fields(conjunction).filter(|name| !is_envelope(name, event)).all(|name| {
+            payload.as_ref().is_none_or(|it| !may_hide(it, name, &seen) && agrees(it, name, conjunction, &seen))
         })
     })
+}
+
+/// Whether an attribute is a message's address or a standard attribute of a CloudEvent. A member of the body with the
+/// same name is unrelated to it.
+fn is_envelope(name: &str, event: &Event) -> bool {
+    let has = |name: &str| event.get(name).is_some();
+    let is_cloud_event = || ["specversion", "id", "source", "type"].into_iter().all(has);
+    match name {
+        "topic" => has(name) && has("topic.l1"),
+        "subject" => has(name) && (has("subject.l1") || is_cloud_event()),
+        "specversion" | "id" | "source" | "type" | "time" | "dataschema" | "datacontenttype" => {
+            has(name) && is_cloud_event()
+        }
+        _ => false,
+    }
 }
 
 /// Whether the tested attribute may be in a part of the payload that could not be read.

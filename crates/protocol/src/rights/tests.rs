@@ -14,6 +14,10 @@ fn no_value_counts_as_absent() {
     for (permission, text, is_permitted) in [
         ("card IS NULL", r#"{"cards":{"n":1},"card":null}"#, true),
         ("card IS NULL", r#"{"notes":"LONG"}"#, true),
+        ("user.ssn IS NULL", r#"{"user":{"notes":"LONG"}}"#, true),
+        ("'secret' NOT IN tags", r#"{"tags":["LONG"]}"#, true),
+        ("'secret' NOT IN tags", r#"{"tags":["LONG","secret"]}"#, false),
+        ("card IS NULL", r#"{"notes":"LONG","card":1e999}"#, false),
         ("card IS NULL", r#"{"card":["1"]}"#, false),
         ("card IS NULL", r#"{"card":{"n":1}}"#, false),
         ("card IS NULL", r#"{"card":"LONG"}"#, false),
@@ -62,6 +66,22 @@ fn a_body_does_not_contradict_the_topic_of_its_message() {
     let event = Event::builder().attribute("topic", "s7/a").payload(r#"{"topic":"news"}"#);
     assert!(!may_publish(&permission, &event.clone().build().unwrap()));
     assert!(may_publish(&permission, &event.attribute("topic.l1", "s7").build().unwrap()));
+}
+
+#[test]
+fn a_body_does_not_contradict_a_subject_or_the_type_of_a_cloud_event() {
+    for (tested, others, is_permitted) in [
+        ("type", &["specversion", "id", "source"][..], true),
+        ("type", &["id", "source"], false),
+        ("site", &["specversion", "id", "source", "type"], false),
+        ("subject", &["subject.l1"], true),
+        ("subject", &[], false),
+    ] {
+        let event = Event::builder().attribute(tested, "a").payload(format!(r#"{{"{tested}":"b"}}"#));
+        let event = others.iter().fold(event, |event, name| event.attribute(*name, "a")).build().unwrap();
+        let permission = guard_publish(&filter(&format!("{tested} = 'a'")));
+        assert_eq!(may_publish(&permission, &event), is_permitted, "{event:?}");
+    }
 }
 
 #[test]

@@ -158,7 +158,8 @@ impl Replay {
         for number in 0.. {
             let Some(received) = self.consumer.recv_past().await else { break };
             let received = self.accept(received);
-            let Some(value) = received.delivery.event.get(attribute).map(|value| format!("{value:?}")) else {
+            let Some(value) = received.delivery.event.expanded().get(attribute).map(|value| format!("{value:?}"))
+            else {
                 continue;
             };
             if newest.get(&value).is_none_or(|(_, earlier)| received.is_newer_than(earlier)) {

@@ -51,6 +51,7 @@ impl Client {
         fingerprint: u64,
         event: Event,
     ) -> impl Future<Output = Result<KeyedReceipt, ClientError>> + Send + use<> {
+        super::warn_of_hidden_values(&event);
         let (answer, response) = oneshot::channel();
         let command = Box::new(CommandExt::PublishOnce(KeyedEvent::new(key, fingerprint, event)));
         let requests = Arc::clone(&self.shared.requests);

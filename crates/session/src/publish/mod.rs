@@ -18,6 +18,7 @@ use receipts::Ticket;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::sync::oneshot;
 
@@ -93,6 +94,7 @@ impl Client {
     }
 
     pub(crate) async fn publish_for(&self, purpose: Purpose, event: Event) -> Result<Publication, ClientError> {
+        warn_of_hidden_values(&event);
         let ticket = match self.shared.requests.try_publish(purpose, event) {
             Ok(ticket) => ticket,
             // The slow path is boxed, because this future is created and moved for every event.
@@ -109,6 +111,18 @@ impl Client {
     /// Old name of [`Client::pending_publications`].
     pub fn handed_over(&self) -> PendingPublications {
         self.pending_publications()
+    }
+}
+
+/// Logs the first event of the process that has hidden values, and then ever fewer of them.
+#[inline]
+fn warn_of_hidden_values(event: &Event) {
+    static EVENTS: AtomicUsize = AtomicUsize::new(0);
+    if event.has_hidden_values() {
+        let events = EVENTS.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
+        if events.is_power_of_two() {
+            tracing::warn!(events, "{}", event.hidden_warning().unwrap_or_default());
+        }
     }
 }
 

@@ -151,3 +151,12 @@ fn array(random: &mut Random, objects: u64) -> String {
     let elements: Vec<String> = (0..random.below(6)).map(|_| element(random)).collect();
     format!("[{}]", elements.join(","))
 }
+
+/// Adds so many short members to a JSON object that they displace its own from the attributes of a document. Only a
+/// number or a boolean with a name of one byte stays.
+pub fn widened(object: &str) -> String {
+    let symbols = || ('0'..='9').chain('A'..='Z');
+    let mut members: Vec<_> = symbols().flat_map(|a| symbols().map(move |b| format!(r#""{a}{b}":0"#))).collect();
+    members.extend(Some(object[1..object.len() - 1].to_owned()).filter(|own| !own.is_empty()));
+    format!("{{{}}}", members.join(","))
+}

@@ -139,7 +139,7 @@ impl SummaryBuilder {
         };
         self.events += 1;
         let mut next = 0;
-        for (name, value) in event.raw_attributes() {
+        for (name, value) in event.expanded().raw_attributes() {
             let same = |kind, key| Some((kind, key, key));
             let keyed = match value {
                 RawValue::Int(number) => same(NUMBER, number_key(number as f64)),

@@ -102,6 +102,7 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     lines.counter("delivered", counters.delivered, "");
     lines.counter("forwarded", counters.forwarded, "");
     lines.counter("dead letters", counters.given_up, "");
+    lines.counter("hidden values", extension.with_hidden_values, "(events with a field that filters cannot see)");
     lines.counter("expired", extension.expired, "");
     lines.counter("discarded", extension.discarded, "(by a purge or a forced filter change)");
     let refused = [

@@ -22,7 +22,7 @@ pub(super) struct Sample {
 
 impl Sample {
     pub(super) fn of(event: &Event) -> Sample {
-        Sample { events: vec![event.clone()] }
+        Sample { events: vec![event.expanded().into_owned()] }
     }
 
     pub(super) fn elements(&self, array: &str) -> Sample {

@@ -2,8 +2,9 @@
 
 use super::client::{Client, message, with_qos};
 use crate::documents::with_long_array;
-use crate::site::Site;
+use crate::site::{Site, scratch};
 use enroute_filter::Event;
+use enroute_node::Node;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::Packet;
 
@@ -25,12 +26,33 @@ async fn filters_select_live_and_retained_messages_by_their_arrays() {
 }
 
 #[tokio::test]
-async fn arrays_beyond_the_limits_are_accepted_with_a_reason_string() {
+async fn filters_select_large_live_and_retained_messages() {
+    for node in [Node::builder(), Node::builder().data_dir(scratch("mqtt-large-documents"))] {
+        let site = Site::of(node, "mqtt = '127.0.0.1:0'").await;
+        let (mut sender, mut reader) = (Client::new(&site, "sender").await, Client::new(&site, "reader").await);
+        // The unwanted messages fill more than one page of the lookup.
+        for name in ["a", "b", "c", "d", "e", "f"] {
+            sender.publish(Publish { retain: true, ..message(name, &with_long_array(name), QoS::AtLeastOnce) }).await;
+        }
+        reader.subscribe_where("#", with_qos(QoS::AtMostOnce), &["'f' IN long"]).await;
+        assert!(reader.message().await.payload == with_long_array("f"));
+        for name in ["a", "f"] {
+            sender.publish(message("live", &with_long_array(name), QoS::AtLeastOnce)).await;
+        }
+        assert!(reader.message().await.payload == with_long_array("f"));
+        site.node.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn hidden_values_are_accepted_with_a_reason_string() {
     let site = Site::mqtt("").await;
     let (mut sender, mut reader) = (Client::new(&site, "sender").await, Client::new(&site, "reader").await);
     reader.subscribe_where("a", with_qos(QoS::AtMostOnce), &["n = 1 AND 1 IN short"]).await;
     let deep = format!(r#"{{"n":1,"short":[1],"deep":{}{}}}"#, "[".repeat(100), "]".repeat(100));
-    for (payload, words) in [(with_long_array("a"), r#""long""#), (deep, "nested too deeply")] {
+    for (payload, words) in
+        [(with_long_array("a").replace("null", "1e999"), r#": "none""#), (deep, "nested too deeply")]
+    {
         sender.send(message("a", &payload, QoS::AtLeastOnce)).await;
         let Packet::PublishAck(ack) = sender.next().await else { panic!("no PUBACK") };
         assert!(ack.reason_code as u8 == 0 && ack.reason_string.as_ref().unwrap().contains(words), "{ack:?}");

@@ -2,7 +2,7 @@ use super::*;
 use crate::envelope::for_request;
 use crate::{BrokerId, EventId, Gap, SummaryBuilder};
 use enroute_filter::{Comparison, Conjunction, Constraint, Limits, Test, Timestamp, Value};
-use enroute_testkit::documents::{random_event, random_filter};
+use enroute_testkit::documents::{random_event, random_filter, widened};
 use enroute_testkit::{Random, seed};
 
 const LONG_NAMES: [&str; 2] = ["a name of more than 16 bytes", "a name of more than 16 bytez"];
@@ -155,4 +155,11 @@ fn a_summary_stays_small_when_every_event_has_new_names() {
         let summary = summary_of((0..5_000).map(|n| published(&event(n))));
         assert!(summary.len() < 14 << 10, "{}", summary.len());
     }
+}
+
+#[test]
+fn a_summary_has_the_fields_of_a_large_document() {
+    let summary = summary_of([published(&Event::from_document(&widened(r#"{"device":"plc-7"}"#)).unwrap())]);
+    assert!(may_need("device = 'plc-7' AND enroute.hidden IS NULL", &summary));
+    assert!(!may_need("device = 'plc-8'", &summary));
 }

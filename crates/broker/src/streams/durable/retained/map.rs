@@ -215,6 +215,9 @@ impl RetainedMap {
                     if expiry(event, *version).is_none_or(|expiry| now <= expiry) && is_wanted(event) {
                         bytes += event.as_bytes().len();
                         page.events.push(event.as_bytes().clone());
+                    } else if event.is_expandable() {
+                        // The filter may have parsed its payload.
+                        bytes += event.as_bytes().len();
                     }
                     Some(slot + 1)
                 }
