@@ -41,7 +41,7 @@ pub(crate) struct Missed {
     pub(crate) source: BrokerId,
     pub(crate) after: Position,
     pub(crate) until: Position,
-    /// The first matching event in the range, or 0.0 if it is unknown. A leaf that has it has missed nothing.
+    /// The first matching event in the range, or 0.0 if it is unknown.
     pub(crate) first: Position,
     /// The least age of the events.
     pub(crate) age: Duration,
@@ -66,6 +66,12 @@ pub(crate) enum Signal {
     /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
     Audit(FeedRequest),
     Missed(Missed),
+    /// The leaf has the event that a report names as its first. The audit continues after it, under a new id.
+    ContinueAudit {
+        id: Position,
+        source: BrokerId,
+        after: Position,
+    },
     /// The audit with this id has reported everything.
     Audited(Position),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
@@ -118,6 +124,9 @@ impl Signal {
                 let positions = [after, until, first].into_iter().flat_map(|at| [at.incarnation, at.number]);
                 (MISSED, [source.0].into_iter().chain(positions).chain([micros(*age)]).collect())
             }
+            Signal::ContinueAudit { id, source, after } => {
+                (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
+            }
             Signal::Audited(id) => (AUDITED, smallvec![id.incarnation, id.number]),
         }
     }
@@ -147,6 +156,11 @@ impl Signal {
                 first: numbers.position()?,
                 age: numbers.duration()?,
             }),
+            CONTINUE_AUDIT => Signal::ContinueAudit {
+                id: numbers.position()?,
+                source: BrokerId(numbers.number()?),
+                after: numbers.position()?,
+            },
             AUDITED => Signal::Audited(numbers.position()?),
             _ => return None,
         })

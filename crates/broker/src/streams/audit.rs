@@ -3,6 +3,7 @@
 //! Those subscriptions get events only as they pass the leaf's core broker, which stores nothing for them. After an
 //! outage, the leaf therefore requests an **audit**. The core broker asks each source for the first matching event
 //! after the last one that the leaf received. The leaf reports a gap unless it has received that event meanwhile.
+//! If that was before the sources had its interest, it may still lack the next one, so it lets the audit continue.
 //!
 //! The gaps that a core broker reports to its own subscribers go down to its leaves too. An audit repeats those that
 //! fell into the outage.
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
 const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
+/// An audit that would have to continue more often than this reports a gap instead.
+const MAX_CONTINUATIONS: u64 = 256;
 /// With more conjunctions than this, an audit asks for all events.
 const MAX_CONJUNCTIONS: usize = 256;
 
@@ -32,11 +35,12 @@ const MAX_CONJUNCTIONS: usize = 256;
 pub(super) struct Audits {
     /// The last event that has arrived from each source, and when.
     received: SortedMap<Origin, (Position, Time)>,
-    /// The first event of each source since the last outage.
+    /// The first event of each source since the last request.
     resumed: SortedMap<Origin, Position>,
     /// The outage of each kind of stream that has not been audited yet.
     outages: [Option<Outage>; 2],
     last_request: u64,
+    continuations: u64,
     auditor: Auditor,
     /// The gaps for the attached leaves, each with the latest time at which its events were published.
     pub(super) gaps: Vec<(Stream, Gap, Time)>,
@@ -73,8 +77,7 @@ impl Streams {
         let Some(&core) = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last()) else { return };
         let margin = QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip());
         let start = before(net.cx.now, margin);
-        let Audits { received, resumed, outages, .. } = &mut self.audits;
-        resumed.clear();
+        let Audits { received, outages, .. } = &mut self.audits;
         for stream in Stream::ALL {
             let last = received.iter().filter(|((_, of), _)| *of == stream);
             let after = last.map(|((source, _), (at, time))| (*source, *at, *time)).collect();
@@ -121,6 +124,8 @@ impl Streams {
             }
             let filter = (wanted.len() <= MAX_CONJUNCTIONS).then(|| Filter::any_of(wanted, &net.cx.config.limits).ok());
             let filter = filter.flatten().unwrap_or_else(Filter::always);
+            self.audits.resumed.retain(|origin, _| origin.1 != stream);
+            self.audits.continuations = 0;
             self.audits.last_request += 1;
             outage.request = self.audits.last_request;
             // The former core broker may have been cut off from a source for this long without reporting it.
@@ -143,14 +148,13 @@ impl Streams {
     /// Reports missed events to the subscribers of this leaf.
     pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
         let Missed { source, after, until, first, age } = missed;
-        let cx = &mut net.cx;
-        let has_first = first != Position::default() && cx.has_seen_event(event_id(source, first));
-        // If that event arrived between two outages, it says nothing about the second.
-        let has_rest = self.audits.resumed.get(&(source, stream)).is_some_and(|resumed| *resumed <= first);
-        if source == cx.identity.id || has_first && (has_rest || first == until) {
+        let has_first = first != Position::default() && net.cx.has_seen_event(event_id(source, first));
+        if source == net.cx.identity.id
+            || has_first && (first == until || self.check_after((source, stream), first, net))
+        {
             return;
         }
-        let after = if has_first { first } else { after };
+        let (after, cx) = (if has_first { first } else { after }, &mut net.cx);
         let (gap, latest) =
             (Gap { after: event_id(source, after), until: event_id(source, until) }, cx.latest_publish_time(age));
         let clients = local.clients.subscribed_by(latest);
@@ -161,6 +165,25 @@ impl Streams {
             is_reported |= self.store_gap_and_cursors(gap, cx);
         }
         cx.counters.gaps += u64::from(is_reported);
+    }
+
+    /// Lets the audit continue after a received event, if later ones may be missing. Returns false if it cannot.
+    fn check_after(&mut self, (source, stream): Origin, after: Position, net: &mut Network) -> bool {
+        let audits = &mut self.audits;
+        let has_rest = audits.resumed.get(&(source, stream)).is_some_and(|resumed| *resumed <= after);
+        if has_rest || !net.supports(core_of(net), Capability::Lineage) {
+            return true;
+        } else if audits.continuations >= MAX_CONTINUATIONS {
+            return false;
+        }
+        audits.continuations += 1;
+        audits.last_request += 1;
+        if let Some(outage) = audits.outages[stream as usize].as_mut().filter(|outage| outage.request != 0) {
+            outage.request = audits.last_request;
+        }
+        let signal = Signal::ContinueAudit { id: net.cx.own_position(audits.last_request), source, after };
+        self.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
+        true
     }
 
     /// Handles a gap of the core broker, which concerns the lower leaves too.

@@ -11,7 +11,7 @@
 //! 2. A live event names its predecessor. If the proxy has not received that one, all readers fall behind and fetch.
 //! 3. A proxy invites itself, and reads the leaf's streams like any other reader.
 //! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
-//!    messages.
+//!    messages. The proxy sends them the matching events that it had to fetch.
 
 use super::relay::{Relayed, is_relay};
 use super::source::Source;

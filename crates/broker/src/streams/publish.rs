@@ -157,13 +157,17 @@ impl Streams {
     ) {
         self.note_arrival(id, stream, &net.cx);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
-        if let Some(event) = event.filter(|_| net.cx.is_new_stream_event(id, stream)) {
-            if stream == Stream::Durable || net.interest.is_authorized(id.origin, &event, &mut net.cx) {
+        let is_new = event.is_some() && net.cx.is_new_stream_event(id, stream);
+        net.cx.counters.seen_again += u64::from(!is_new);
+        let is_allowed =
+            |event: &Event| stream == Stream::Durable || net.interest.is_authorized(id.origin, event, &mut net.cx);
+        match event.filter(is_allowed) {
+            Some(event) if is_new => {
                 let reached = self.deliver_at_leaf(id, stream, &event, None, local, net);
                 net.cx.count_arrival(reached.total());
             }
-        } else {
-            net.cx.counters.seen_again += 1;
+            Some(event) => local.clients.repeat_to_leaves(id, stream, &event, net),
+            None => {}
         }
     }
 }

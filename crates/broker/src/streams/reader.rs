@@ -485,8 +485,14 @@ impl Streams {
             Ok(event)
                 if !net.interest.is_authorized(self.proxy_or_source((id.origin, stream)), &event, &mut net.cx) => {}
             Ok(event) => {
+                let origin = (id.origin, stream);
+                let was_pushed = |_: &_| {
+                    self.proxy_or_source(origin) == net.cx.identity.id
+                        && self.sources[origin].pushed_after.is_some_and(|it| it < id.into())
+                };
+                let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
                 let counts =
-                    (!is_old).then(|| local.clients.deliver_published_by(id, Some(stream), &event, None, latest, net));
+                    (!is_old).then(|| local.clients.deliver_published_by(id, Some(stream), &event, from, latest, net));
                 let mut durable =
                     self.storage.store_for_durable(id, Some(stream), &event, latest, age.total(), &mut net.cx);
                 durable += self.deliver_to_replays(id, Some(stream), &event, age, net);

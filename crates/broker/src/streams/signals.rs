@@ -105,6 +105,9 @@ impl Streams {
             Signal::Ended(Request::Relay(feed)) => self.on_relay_ended(feed, net),
             Signal::Hold(holds) if is_leaf => self.on_hold((from, stream), holds, net),
             Signal::Audit(request) if is_from_leaf => self.audit_for_leaf(from, stream, &request, net),
+            Signal::ContinueAudit { id, source, after } if is_from_leaf => {
+                self.continue_audit(from, (source, stream), id, after, net)
+            }
             Signal::Missed(missed) if is_leaf => self.on_missed(stream, missed, local, net),
             Signal::Audited(id) if is_leaf => self.on_audited(stream, id, &net.cx),
             Signal::Standby(question) if is_leaf => self.on_standby_question(question, net),
@@ -118,6 +121,7 @@ impl Streams {
             Signal::Hold(_)
             | Signal::Standby(_)
             | Signal::Audit(_)
+            | Signal::ContinueAudit { .. }
             | Signal::Missed(_)
             | Signal::Audited(_)
             | Signal::Capabilities { .. }

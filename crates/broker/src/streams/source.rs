@@ -121,6 +121,8 @@ pub(super) struct Source {
     pub(super) readers: SortedMap<BrokerId, Reader>,
     /// The leaf broker's incarnation, if this broker is its proxy.
     pub(super) leaf_incarnation: Option<u64>,
+    /// That leaf has pushed its events after this position, so the leaves in between have delivered them.
+    pub(super) pushed_after: Option<Position>,
     /// Whether that leaf [skips](super::upstream) unwanted events, so that `events` may lack some.
     pub(super) is_partial: bool,
     /// Whether that leaf has been asked to hold back its new events.
@@ -151,6 +153,7 @@ impl Source {
             evicted: Some(head),
             leaf_incarnation: Some(incarnation),
             is_partial,
+            pushed_after: Some(head.0),
             invited: number,
             ..Source::default()
         }
@@ -159,6 +162,7 @@ impl Source {
     /// Records that the proxy has missed events up to a position, so that all readers must fetch.
     pub(super) fn miss(&mut self, upto: Position, now: Time) {
         self.events.clear();
+        self.pushed_after = Some(upto);
         (self.bytes, self.evicted) = (0, Some((upto, now)));
         for reader in self.readers.values_mut() {
             reader.fall_behind();

@@ -28,17 +28,22 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Auditor {
     /// The pending fetches, by number.
     fetches: SortedMap<u64, AuditFetch>,
-    /// The number of those fetches for each leaf and kind of stream.
-    pending: SortedMap<(BrokerId, Stream), usize>,
-    /// The audits that reach back before this broker's start.
-    open: SortedMap<(BrokerId, Stream), Arc<Audit>>,
+    /// The latest audit of each attached leaf.
+    latest: SortedMap<(BrokerId, Stream), Progress>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    audit: Arc<Audit>,
+    id: Position,
+    /// The number of its fetches.
+    pending: usize,
 }
 
 /// A leaf's request.
 #[derive(Debug)]
 struct Audit {
     leaf: BrokerId,
-    id: Position,
     filter: PeerFilter,
     positions: SortedMap<BrokerId, Position>,
     requested_at: Time,
@@ -112,17 +117,17 @@ impl Streams {
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
         let audit = Arc::new(Audit {
             leaf,
-            id: request.feed,
             filter: PeerFilter::new(Arc::new(request.filter.clone())),
             positions: request.after.iter().copied().collect(),
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
         });
+        self.audits
+            .auditor
+            .latest
+            .insert((leaf, stream), Progress { audit: audit.clone(), id: request.feed, pending: 0 });
         let register = |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, &net.cx));
         let numbers: Vec<u64> = origins.into_iter().map(register).collect();
-        if start <= net.cx.started_at {
-            self.audits.auditor.open.insert((leaf, stream), audit);
-        }
         if numbers.is_empty() {
             self.send_signal(leaf, (leaf, stream), Signal::Audited(request.feed), net);
         }
@@ -132,11 +137,31 @@ impl Streams {
         }
     }
 
-    /// Extends the open audits to a stream that this run has read to its end for the first time.
+    /// Looks for the next match after an event that the leaf has.
+    pub(in crate::streams) fn continue_audit(
+        &mut self,
+        leaf: BrokerId,
+        origin: Origin,
+        id: Position,
+        after: Position,
+        net: &mut Network,
+    ) {
+        let is_known = origin.0 == net.cx.identity.id || self.cursors.contains_key(&origin);
+        let progress = self.audits.auditor.latest.get_mut(&(leaf, origin.1));
+        let Some(progress) = progress.filter(|it| is_known && it.pending <= 2 * self.cursors.len()) else { return };
+        progress.id = id;
+        let fetch = AuditFetch { after, scanned: after, ..AuditFetch::new(&progress.audit, origin, &net.cx) };
+        let number = self.register_audit_fetch(fetch);
+        self.send_audit_fetch(number, net);
+    }
+
+    /// Extends the audits to a stream that this run has read to its end for the first time.
     pub(in crate::streams) fn audit_new_stream(&mut self, origin: Origin, was_known: bool, net: &mut Network) {
         // A first fetch brings the recent events, unless an earlier run has stored a position.
-        let may_lack = |audit: &Audit| was_known || audit.age(&net.cx) >= net.cx.config.seen;
-        let open = self.audits.auditor.open.iter();
+        let may_lack = |audit: &Audit| {
+            audit.start() <= net.cx.started_at && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
+        };
+        let open = self.audits.auditor.latest.iter().map(|(key, progress)| (key, &progress.audit));
         let open = open.filter(|((leaf, stream), audit)| *stream == origin.1 && *leaf != origin.0 && may_lack(audit));
         for audit in open.map(|(_, audit)| audit.clone()).collect::<Vec<_>>() {
             let fetch = AuditFetch { has_recent: !was_known, ..AuditFetch::new(&audit, origin, &net.cx) };
@@ -147,7 +172,9 @@ impl Streams {
 
     fn register_audit_fetch(&mut self, fetch: AuditFetch) -> u64 {
         let number = self.replays.next_fetch_number();
-        *self.audits.auditor.pending.entry((fetch.audit.leaf, fetch.origin.1)).or_default() += 1;
+        if let Some(progress) = self.audits.auditor.latest.get_mut(&(fetch.audit.leaf, fetch.origin.1)) {
+            progress.pending += 1;
+        }
         self.audits.auditor.fetches.insert(number, fetch);
         number
     }
@@ -282,17 +309,15 @@ impl Streams {
         net.cx.timers.set(Timer::CheckAudit(number), None);
         let Some(AuditFetch { audit, origin, .. }) = self.audits.auditor.fetches.remove(&number) else { return };
         let leaf = audit.leaf;
-        let Some(pending) = self.audits.auditor.pending.get_mut(&(leaf, origin.1)) else { return };
-        *pending -= 1;
-        if *pending == 0 {
-            self.audits.auditor.pending.remove(&(leaf, origin.1));
-            self.send_signal(leaf, (leaf, origin.1), Signal::Audited(audit.id), net);
+        let Some(progress) = self.audits.auditor.latest.get_mut(&(leaf, origin.1)) else { return };
+        progress.pending -= 1;
+        if let Progress { id, pending: 0, .. } = *progress {
+            self.send_signal(leaf, (leaf, origin.1), Signal::Audited(id), net);
         }
     }
 
     pub(in crate::streams) fn end_audit(&mut self, leaf: BrokerId, stream: Stream, net: &mut Network) {
-        self.audits.auditor.open.remove(&(leaf, stream));
-        if self.audits.auditor.pending.remove(&(leaf, stream)).is_none() {
+        if self.audits.auditor.latest.remove(&(leaf, stream)).is_none_or(|progress| progress.pending == 0) {
             return;
         }
         let ended =
