@@ -2,7 +2,8 @@
 //!
 //! A broker **states** its capabilities in a form that releases before 0.1.3 ignore:
 //!
-//! - Between core brokers, the statement ends each invitation and each fetch.
+//! - Between core brokers, the statement ends each invitation and each fetch. It is also a signal of its own, in
+//!   answer to filters that were widened for lack of it.
 //! - A leaf broker sends a signal up each new path, and its core broker
 //!   answers with one. Each leaf in between removes what it lacks, so a path has the capabilities of all its hops.
 //!
@@ -31,6 +32,8 @@ pub(crate) enum Capability {
     /// Trails and verdicts, and gaps that name their lost range.
     Lineage = 6,
     // Bit 7 is stated for each hop on the channels of stored sessions; see `envelope::session`.
+    /// The broker indexes the expression tests of its peers, so it can be sent any number of them.
+    IndexedTests = 8,
 }
 
 /// A set of capabilities.

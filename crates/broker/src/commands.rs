@@ -129,6 +129,8 @@ impl Broker {
         status.counters = self.net.cx.counters_ext;
         status.starting = self.net.router.is_starting();
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
+        status.scanned_filters = self.net.interest.local().scanned as u64;
+        status.widened_filters = (self.net.interest.widened_count() + self.local.clients.index.widened()) as u64;
         self.streams.storage.add_storage_status(&mut status, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
         self.streams.storage.add_retained_status(&mut status, &self.net.cx);

@@ -507,6 +507,7 @@ impl Broker {
         }
         for &broker in change.vanished.iter().chain(&change.moved) {
             self.streams.on_route_changed(broker, &mut self.net);
+            self.streams.state_if_widened(broker, &mut self.net);
         }
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
@@ -531,6 +532,7 @@ impl Broker {
     fn on_peer_changed(&mut self, broker: BrokerId) {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.invite(broker, &mut self.net);
+        self.streams.state_if_widened(broker, &mut self.net);
         self.streams.storage.repeat_lookups(broker, &mut self.net);
         self.retained.on_core_peer_changed(broker, &self.streams, &mut self.net);
     }

@@ -108,6 +108,10 @@ struct Contents {
     last_id: u64,
     indexed_steps: u64,
     held_weight: u64,
+    /// The number of entries that are widened.
+    widened: usize,
+    /// The number of entries of each owner.
+    owners: SortedMap<Owner, usize>,
 }
 
 struct Entry {
@@ -118,6 +122,8 @@ struct Entry {
     indexed_steps: u64,
     /// Its tests under rule 2.
     tests: Vec<FormulaTest>,
+    /// Whether rule 3 has cost it a test.
+    is_widened: bool,
 }
 
 impl Contents {
@@ -125,7 +131,7 @@ impl Contents {
         let tests: Vec<FormulaTest> = all_tests(conjunction).collect();
         let mut indexed = self.values.acquire(&tests);
         let values = indexed.iter().map(|bound| bound.formula().clone()).collect();
-        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new() };
+        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened: false };
         for test in tests {
             let weight = weight(&test);
             if entry.values.is_empty() && weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
@@ -135,8 +141,12 @@ impl Contents {
             } else if self.held_weight < MAX_HELD_WEIGHT && !indexed.contains(&test) {
                 self.held_weight += weight;
                 entry.tests.push(test);
+            } else {
+                entry.is_widened |= !indexed.contains(&test);
             }
         }
+        self.widened += usize::from(entry.is_widened);
+        *self.owners.entry(owner).or_default() += 1;
         self.last_id += 1;
         let id = SubscriptionId(self.last_id);
         self.matcher_of(&entry).insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
@@ -148,6 +158,8 @@ impl Contents {
         if let Some(entry) = self.entries.remove(&id) {
             self.matcher_of(&entry).remove(id);
             self.values.release(&entry.values);
+            self.widened -= usize::from(entry.is_widened);
+            uncount(&mut self.owners, &entry.owner);
             self.indexed_steps -= entry.indexed_steps;
             self.held_weight -= entry.tests.iter().map(weight).sum::<u64>();
         }
@@ -159,13 +171,22 @@ impl Contents {
 
     fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
         let mut evaluation = Evaluation::new(event);
+        // One match for each owner is enough, however many candidates are left.
+        let mut missing = self.owners.len() - owners.iter().filter(|it| self.owners.contains_key(it)).count();
         for (matcher, scratch) in self.matchers.iter_mut().filter(|(matcher, _)| !matcher.is_empty()) {
+            if missing == 0 {
+                return;
+            }
             matcher.matches(event, scratch, &mut self.candidates);
             for entry in self.candidates.iter().filter_map(|id| self.entries.get(id)) {
                 if let Err(place) = owners.binary_search(&entry.owner)
                     && evaluation.may_pass(&entry.tests)
                 {
                     owners.insert(place, entry.owner);
+                    missing -= 1;
+                    if missing == 0 {
+                        return;
+                    }
                 }
             }
         }
@@ -192,11 +213,15 @@ impl SimpleValues {
 
     fn release(&mut self, values: &[Formula]) {
         for value in values {
-            match self.0.get_mut(value) {
-                Some(uses @ 2..) => *uses -= 1,
-                Some(_) | None => _ = self.0.remove(value),
-            }
+            uncount(&mut self.0, value);
         }
+    }
+}
+
+fn uncount<K: Ord + Clone>(counts: &mut SortedMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(uses @ 2..) => *uses -= 1,
+        Some(_) | None => _ = counts.remove(key),
     }
 }
 
@@ -204,6 +229,11 @@ impl PeerIndex {
     /// The number of filters.
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |contents| contents.filters.len())
+    }
+
+    /// The number of conjunctions whose tests were not all kept.
+    pub(crate) fn widened(&self) -> usize {
+        self.0.as_ref().map_or(0, |contents| contents.widened)
     }
 
     /// Adds a filter under a new id.
@@ -371,6 +401,9 @@ mod tests {
         index.0.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
         index.insert(SubscriptionId(1), Owner(1), &[marked]);
         assert_eq!(owners(&mut index, &text_event(1)), [Owner(1)]);
+        assert_eq!(index.widened(), 1);
+        index.remove(SubscriptionId(1));
+        assert_eq!(index.widened(), 0);
     }
 
     #[test]

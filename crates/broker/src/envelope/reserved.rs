@@ -172,6 +172,8 @@ pub(crate) mod attribute {
     /// Starts the attribute that carries an [expression test](super::super::test_marks). It sorts after a group's
     /// marker.
     pub(crate) const TEST_PREFIX: &str = "\u{1}test\u{1}";
+    /// The mark that replaces the tests of a filter for a broker that is not known to index them.
+    pub(crate) const WIDENED_MARK: &str = "\u{1}test\u{1}!";
     /// An event whose attributes all start with this is a revocation, which every broker may send and receive.
     pub(crate) const REVOCATION_PREFIX: &str = "enroute.revocation";
     /// The event's time to live, in seconds.

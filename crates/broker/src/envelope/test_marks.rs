@@ -12,7 +12,8 @@
 //! and dropping a mark only widens, because a test with a missing part is ignored. Filters are stored, forwarded and
 //! digested with their marks. They are decoded only to match events, or to be shown.
 
-use super::reserved::attribute::TEST_PREFIX;
+use super::reserved::attribute::{TEST_PREFIX, WIDENED_MARK};
+use crate::AnnouncedFilter;
 use data_encoding::BASE64URL_NOPAD;
 use enroute_filter::{Conjunction, Constraint, Filter, FormulaTest, Limit, Limits, Test};
 use xxhash_rust::xxh3::xxh3_64;
@@ -95,6 +96,25 @@ pub(crate) fn has_tests(conjunction: &Conjunction) -> bool {
 pub(crate) fn plain_part(conjunction: &Conjunction) -> Conjunction {
     let constraints = conjunction.constraints().iter().filter(|it| !is_mark(it.attribute())).cloned();
     Conjunction::new(constraints).unwrap_or_else(Conjunction::always)
+}
+
+/// Replaces the marks of a filter with [`WIDENED_MARK`], which carries no test.
+pub(crate) fn widen(filter: &AnnouncedFilter) -> AnnouncedFilter {
+    let widened = filter.conjunction().ok().filter(has_tests).and_then(|marked| {
+        let plain = marked.constraints().iter().filter(|it| !is_mark(it.attribute())).cloned();
+        Conjunction::new(plain.chain([Constraint::new(WIDENED_MARK, Test::Absent)]))
+    });
+    widened.as_ref().map_or_else(|| filter.clone(), AnnouncedFilter::of)
+}
+
+/// Whether a filter has marks. It is not decoded, so a literal that looks like a mark counts too.
+pub(crate) fn may_have_marks(filter: &AnnouncedFilter) -> bool {
+    filter.0.windows(TEST_PREFIX.len()).any(|bytes| bytes == TEST_PREFIX.as_bytes())
+}
+
+/// Like [`may_have_marks`], for the results of [`widen`].
+pub(crate) fn may_be_widened(filter: &AnnouncedFilter) -> bool {
+    filter.0.windows(WIDENED_MARK.len()).any(|bytes| bytes == WIDENED_MARK.as_bytes())
 }
 
 /// Decodes the tests that a conjunction's marks carry, one at a time. Incomplete and unreadable tests are skipped.

@@ -8,7 +8,9 @@ use super::Interests;
 use super::local::LocalInterest;
 use super::sync::sender::{FILTER_OVERHEAD, InterestSender};
 use super::sync::snapshot::ChunkedSnapshots;
+use crate::capabilities::Capabilities;
 use crate::context::Context;
+use crate::envelope::has_tests;
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
@@ -27,6 +29,8 @@ pub(crate) struct Announcements {
     pub(super) version: u64,
     /// The marked filters of group members. All other announced filters are in the forests.
     marked: SortedMap<AnnouncedFilter, Arc<Conjunction>>,
+    /// The number of announced filters that have expression tests.
+    with_tests: usize,
     senders: SortedMap<BrokerId, InterestSender>,
     /// The parts of the last step, while a channel still holds them. Equal steps for other brokers share them.
     last: Vec<Weak<InterestPart>>,
@@ -105,6 +109,22 @@ impl Interests {
     pub(crate) fn announced_count(&self) -> usize {
         self.local.announced_count() + self.announcements.marked.len()
     }
+
+    /// The number of conjunctions that a limit has cost their tests: at all publishers, at the one that is sent the
+    /// fewest, or here.
+    pub(crate) fn widened_count(&self) -> usize {
+        let senders = self.announcements.senders.values().chain(self.leaves.senders());
+        let senders = senders.chain(self.uplink.as_ref().map(|uplink| &uplink.sender));
+        let for_one = senders.map(|sender| sender.marks.widened()).max().unwrap_or(0);
+        self.local.marked.widened + self.marked_members.widened() + for_one + self.remote.filters.widened()
+    }
+
+    /// Applies the capabilities that a core broker has stated to the announcements for it.
+    pub(crate) fn on_statement(&mut self, of: BrokerId, stated: Capabilities, router: &mut Router, cx: &mut Context) {
+        if self.announcements.senders.get_mut(&of).is_some_and(|sender| sender.on_capabilities(stated)) {
+            self.announce_next(of, router, cx);
+        }
+    }
 }
 
 /// The filters of a full sync, if all its parts are still alive.
@@ -143,6 +163,10 @@ impl Interests {
         let version = self.announcements.version;
         let added = change.added.iter().map(|conjunction| (conjunction, true));
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
+            if has_tests(conjunction) {
+                let count = &mut self.announcements.with_tests;
+                *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
+            }
             let filter = LazyCell::new(|| AnnouncedFilter::of(conjunction));
             for (&broker, senders) in &mut self.announcements.senders {
                 if router.topology().scope(broker).overlaps(conjunction) {
@@ -179,7 +203,7 @@ impl Interests {
     /// Sends the next step to a broker. Returns whether another step may follow immediately.
     fn announce_step(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
         let Interests { local, announcements, .. } = self;
-        let Announcements { version, marked, senders, last, full_sync_version, snapshots } = announcements;
+        let Announcements { version, marked, with_tests, senders, last, full_sync_version, snapshots } = announcements;
         let Some(senders) = senders.get_mut(&to) else { return false };
         let scope = router.topology().scope(to);
         let wants_all = *scope == ScopeView::Anything;
@@ -190,8 +214,16 @@ impl Interests {
             match known.or_else(|| encode_if_small(overlapping(local, marked, scope))) {
                 Some(all) => whole = all,
                 None => {
-                    let of = (*version, (!wants_all).then_some(to));
-                    snapshots.begin(of, || overlapping(local, marked, scope).cloned().collect());
+                    let all = || overlapping(local, marked, scope);
+                    let is_limited = !senders.marks.is_lifted && *with_tests > 0;
+                    let tested = all().take_while(|_| is_limited).filter(|it| has_tests(it)).map(AnnouncedFilter::of);
+                    let tested = senders.marks.replace(tested.collect());
+                    let is_exact = senders.marks.widened() == 0;
+                    let of = (*version, (!wants_all || !is_exact).then_some(to));
+                    snapshots.begin(of, || {
+                        let forms = tested.iter().filter(|_| !is_exact).map(AnnouncedFilter::or_always);
+                        all().filter(|it| is_exact || !has_tests(it)).cloned().chain(forms).collect()
+                    });
                     senders.begin_snapshot(of);
                 }
             }
@@ -202,7 +234,7 @@ impl Interests {
         }
         let Some(step) = senders.next_step(*version, false, || whole) else { return false };
         let scope_version = senders.scope_version;
-        *full_sync_version = (wants_all && step.since == 0).then_some(*version);
+        *full_sync_version = (wants_all && step.since == 0 && senders.marks.widened() == 0).then_some(*version);
         let mut last_sequence = 0;
         for part in self.announcements.share(step.parts) {
             last_sequence = router.send_reliably(to, Payload::Interest(Interest { scope_version, part }), cx);

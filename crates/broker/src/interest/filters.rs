@@ -53,6 +53,11 @@ pub trait RemoteFilters: Send {
     /// Appends the origins that have a matching filter, ordered by id.
     fn interested(&mut self, event: &Event, origins: &mut Vec<Owner>);
 
+    /// The number of conjunctions that are matched without some of their expression tests, because of a limit.
+    fn widened(&self) -> usize {
+        0
+    }
+
     /// Matches the next events on several threads. This is an optional optimisation.
     fn look_ahead(&mut self, _events: &[Event], _threads: usize) {}
 
@@ -171,6 +176,10 @@ impl RemoteFilters for PrivateFilters {
         if !self.garbage.is_empty() {
             origins.retain(|origin| self.sets.contains_key(&BrokerId(origin.0)));
         }
+    }
+
+    fn widened(&self) -> usize {
+        self.tests.widened()
     }
 
     fn expect_events(&mut self, events: &[&Event]) {

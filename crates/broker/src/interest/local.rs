@@ -7,6 +7,7 @@ use crate::envelope::{is_mark, without_marker};
 use crate::routing::Router;
 use crate::{AnnouncedFilter, Changes, LinkId};
 use enroute_covering::{Forest, Joined, Merging, MergingConfig, Part, PredicateSummary, RootChange};
+use enroute_filter::keys::is_scanned;
 use enroute_filter::{Conjunction, Event};
 use enroute_matcher::SubscriptionId;
 use std::borrow::Cow;
@@ -29,7 +30,9 @@ pub(crate) enum Source {
 pub(crate) struct LocalInterest {
     forests: Joined,
     merging: Option<Merging>,
-    marked: MarkedSubscriptions,
+    pub(super) marked: MarkedSubscriptions,
+    /// The number of the clients' conjunctions that no index can find by a key.
+    pub(crate) scanned: usize,
 }
 
 /// The clients' forest comes first, because it can be much larger.
@@ -39,7 +42,7 @@ const LEAVES: Part = Part::Second;
 impl LocalInterest {
     pub(super) fn new(config: MergingConfig) -> LocalInterest {
         let merging = (config != MergingConfig::default()).then(|| Merging::new(config));
-        LocalInterest { forests: Joined::default(), merging, marked: MarkedSubscriptions::default() }
+        LocalInterest { forests: Joined::default(), merging, marked: MarkedSubscriptions::default(), scanned: 0 }
     }
 
     /// The forest over the clients' subscriptions.
@@ -90,6 +93,9 @@ impl LocalInterest {
 
     /// Adds and removes client subscriptions. Returns the change of the roots of the clients' forest.
     pub(super) fn change(&mut self, added: &[Subscribed], removed: &[Subscribed]) -> RootChange {
+        let scanned =
+            |all: &[Subscribed]| all.iter().flat_map(|it| it.1.conjunctions()).filter(|it| is_scanned(it)).count();
+        self.scanned = (self.scanned + scanned(added)).saturating_sub(scanned(removed));
         let removed: Vec<_> = removed.iter().map(|(id, filter)| (id.0, self.marked.remove(*id, filter))).collect();
         let added: Vec<_> = added.iter().map(|(id, filter)| (id.0, self.marked.add(*id, filter))).collect();
         let [added, removed] = [&added, &removed]

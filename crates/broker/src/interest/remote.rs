@@ -6,6 +6,7 @@ use super::filters::RemoteFilters;
 use super::sync::receiver::{InterestReceiver, Progress, Step};
 use crate::common::CleanupBudget;
 use crate::context::{Context, Timer, stretch};
+use crate::envelope::may_be_widened;
 use crate::envelope::reserved::PARENT;
 use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
@@ -28,6 +29,8 @@ struct PeerSync {
     is_resync_requested: bool,
     /// The number of consecutive full syncs that failed their digest.
     failures: u32,
+    /// Whether it has sent a widened filter in or since its last full sync.
+    has_widened: bool,
 }
 
 /// The filters of all other brokers.
@@ -61,6 +64,11 @@ impl RemoteInterest {
     pub(crate) fn answered(&self, by: BrokerId, scope_version: u64) -> bool {
         let answers = |interest: &InterestReceiver| interest.is_verified && interest.scope_version == scope_version;
         self.peers.get(&by).is_some_and(|peer| answers(&peer.interest))
+    }
+
+    /// Whether a broker widens its filters, as it does until it knows this broker's capabilities.
+    pub(crate) fn is_widened_by(&self, broker: BrokerId) -> bool {
+        self.peers.get(&broker).is_some_and(|peer| peer.has_widened)
     }
 
     /// The filters of all brokers, with repetitions.
@@ -108,8 +116,9 @@ impl Interests {
         }
         let Interest { scope_version, part } = interest;
         let RemoteInterest { peers, filters, .. } = &mut self.remote;
-        let received = &mut peers.entry(from).or_default().interest;
+        let PeerSync { interest: received, has_widened, .. } = peers.entry(from).or_default();
         let (progress, changes) = received.apply(scope_version, part, limit, |Step { whole, added, removed }| {
+            *has_widened = (*has_widened && !whole) || added.iter().any(may_be_widened);
             (filters.change(from, whole, added, removed), filters.count(from))
         });
         self.remote_interest_changed(changes, router, cx);
@@ -216,7 +225,7 @@ impl Interests {
         let changes = self.remote.filters.change(from, true, everything, Vec::new());
         let interest = InterestReceiver::trusted(scope_version, &changes);
         self.remote_interest_changed(changes, router, cx);
-        self.remote.peers.insert(from, PeerSync { interest, is_resync_requested: false, failures: MAX_FAILED_SYNCS });
+        self.remote.peers.insert(from, PeerSync { interest, is_resync_requested: false, failures: MAX_FAILED_SYNCS, has_widened: false });
         cx.timers.start(Timer::Resync(from), cx.now + RESYNC_DELAY);
     }
 

@@ -5,7 +5,7 @@
 
 use super::Streams;
 use super::upstream::core_of;
-use crate::capabilities::Capabilities;
+use crate::capabilities::{Capabilities, Capability};
 use crate::envelope::{Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventFrame, LinkId};
@@ -31,6 +31,17 @@ impl Streams {
         }
     }
 
+    /// States this core broker's capabilities to another one that widens its filters for lack of them. The statement
+    /// may be lost, so it is repeated after each step and each new route.
+    pub(crate) fn state_if_widened(&mut self, by: BrokerId, net: &mut Network) {
+        if net.interest.remote().is_widened_by(by)
+            && net.supports(by, Capability::Signals)
+            && net.cx.stated_capabilities() != Capabilities::NONE
+        {
+            self.send_message(by, net.cx.own_stream(Stream::Durable), &statement(net.cx.capabilities(), net), net);
+        }
+    }
+
     /// Passes the statement of a leaf below upstream, or records and answers it at the core broker.
     pub(super) fn on_statement_from_leaf(
         &mut self,
@@ -42,6 +53,7 @@ impl Streams {
     ) {
         let (leaf, path) =
             (frame.id.origin, if_from(net.interest.leaves.control_capable_leaf(link), hop, capabilities));
+        net.interest.leaves.on_statement(link, leaf, path, &mut net.cx);
         if net.interest.uplink.is_none() {
             net.cx.statements.set(leaf, path);
             if path != Capabilities::NONE {
@@ -58,6 +70,7 @@ impl Streams {
     pub(super) fn on_statement_from_core(&mut self, core: BrokerId, path: Capabilities, net: &mut Network) {
         if core == core_of(net) {
             net.cx.statements.set(core, path);
+            net.interest.on_path_statement(path, &mut net.cx);
         }
     }
 }

@@ -110,6 +110,11 @@ impl SubscriptionIndex {
         self.matcher.len() + self.leaf_tests.len()
     }
 
+    /// The number of leaves' filters that are matched without some of their tests.
+    pub(crate) fn widened(&self) -> usize {
+        self.leaf_tests.widened()
+    }
+
     /// Prefetches the memory for inserting these filters.
     pub(crate) fn prefetch_insertions(&self, client: ClientId, filters: &[&Filter]) {
         if !self.matcher.is_deferring() {

@@ -271,7 +271,7 @@ pub(super) fn spelling(value: ValueRef<'_>) -> Option<String> {
 }
 
 /// Returns the values of a set that consists of single booleans, numbers and strings.
-pub(super) fn points(set: &ValueSet) -> Option<Vec<ValueRef<'_>>> {
+pub(crate) fn points(set: &ValueSet) -> Option<Vec<ValueRef<'_>>> {
     if set.has_patterns() || !set.times().is_empty() {
         return None;
     }

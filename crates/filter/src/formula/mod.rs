@@ -22,6 +22,7 @@ pub use array::ArrayCache;
 pub(crate) use array::{
     ARRAY_SUFFIX, ELEMENT, Index, MAX_ARRAY_DEPTH, Quantifier, Quantity, after_variable, array_name,
 };
+pub(crate) use bounds::points;
 pub(crate) use check::{Check, CheckKind, MAX_REGEXES};
 pub(crate) use eval::casefold;
 pub(crate) use fold::Folded;

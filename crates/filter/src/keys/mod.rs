@@ -8,9 +8,11 @@
 //! A test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
 
 mod cells;
+mod conditions;
 mod literals;
 
 pub use cells::{Cell, Grid, Grids, cells};
+pub use conditions::{describe_keys, is_scanned};
 pub(crate) use literals::string_literals;
 pub use literals::{literals, pattern_literals};
 

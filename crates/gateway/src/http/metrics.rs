@@ -32,6 +32,7 @@ const HELP: &[(&str, &str)] = &[
     ("dropped_for_clients", "Events dropped for slow clients, including clients that have disconnected."),
     ("dropped_for_links", "Events dropped for slow links, including links that have closed."),
     ("durable_failed", "1 if the log has failed and the broker refuses durable events."),
+    ("scanned_filters", "Conjunctions of subscriptions that have an expression or a pattern, but no index key."),
     ("durable_subscriptions", "Durable subscriptions stored at this broker."),
     ("durable_unstored_bytes", "Bytes of durable events waiting to be written to disk."),
     ("durable_waiting", "Total backlog of all durable subscriptions and persistent MQTT sessions."),
@@ -70,6 +71,7 @@ const HELP: &[(&str, &str)] = &[
     ("unwanted", "Events received from other brokers that matched no subscription."),
     ("waiting_events", "Events queued for clients and links."),
     ("waiting_publications", "Events held until subscriptions are synchronized."),
+    ("widened_filters", "Conjunctions that are announced or matched without their expressions, because of a limit."),
     ("with_hidden_values", "Events from clients whose JSON payload has a value that filters cannot see."),
 ];
 

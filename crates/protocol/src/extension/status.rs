@@ -24,6 +24,10 @@ pub struct StatusExt {
     pub starting: bool,
     /// The same as [`Status::complete`](crate::Status::complete).
     pub ready: bool,
+    /// The conjunctions of subscriptions that have an expression or a pattern, but no key for the index.
+    pub scanned_filters: u64,
+    /// The conjunctions that this broker announces or matches without their expression tests, because of a limit.
+    pub widened_filters: u64,
     /// The map of retained messages. It is all zeros if this broker keeps none.
     pub retained: RetainedStatus,
     /// The conditions that make the broker degraded.

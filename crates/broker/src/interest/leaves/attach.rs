@@ -32,6 +32,7 @@ impl Leaves {
                 peer_id: neighbour.peer_id,
                 incarnation: neighbour.incarnation,
                 capabilities: Capabilities::of_start(neighbour.start_nonce),
+                stated: Capabilities::NONE,
                 epoch: None,
                 has_never_moved: false,
                 table: 0,

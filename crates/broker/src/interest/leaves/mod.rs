@@ -31,6 +31,8 @@ struct Leaf {
     peer_id: Arc<str>,
     incarnation: u64,
     capabilities: Capabilities,
+    /// The capabilities that it has stated on this link.
+    stated: Capabilities,
     /// The number of its attachment, or `None` before it has attached.
     epoch: Option<u64>,
     /// Whether this is its first parent in its current incarnation.

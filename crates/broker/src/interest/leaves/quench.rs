@@ -9,6 +9,7 @@
 //! parent cancels the lease of a leaf that keeps an acknowledgement waiting for too long, as if its link had failed.
 
 use super::Leaves;
+use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::LEASE_SECONDS_SHIFT;
 use crate::envelope::{has_group_marker, without_marker};
@@ -137,6 +138,20 @@ impl Leaves {
         self.by_link.values().filter_map(|leaf| Some(leaf.quenched.as_ref()?.requested)).max().unwrap_or_default()
     }
 
+    /// Applies a statement that came over a link, if it is that of the leaf at its end.
+    pub(crate) fn on_statement(&mut self, link: LinkId, of: BrokerId, stated: Capabilities, cx: &mut Context) {
+        let Some(leaf) = self.by_link.get_mut(&link).filter(|leaf| leaf.id == of) else { return };
+        leaf.stated = stated;
+        if leaf.quenched.as_mut().is_some_and(|quenched| quenched.sender.on_capabilities(stated)) {
+            self.send_steps(link, cx);
+        }
+    }
+
+    /// The senders for the quenched leaves.
+    pub(crate) fn senders(&self) -> impl Iterator<Item = &InterestSender> {
+        self.by_link.values().filter_map(|leaf| Some(&leaf.quenched.as_ref()?.sender))
+    }
+
     fn send_steps_to_all(&mut self, cx: &mut Context) {
         for link in self.attached() {
             self.send_steps(link, cx);
@@ -190,6 +205,7 @@ impl Interests {
         }
         let quenched = leaf.quenched.get_or_insert_default();
         quenched.is_match_all = false;
+        quenched.sender.on_capabilities(leaf.stated);
         quenched.sender.request_full_sync(scope_version);
         if !self.leaves.quench.is_active() {
             self.collect_wanted();

@@ -4,6 +4,8 @@
 //! set. While [`STEP_WINDOW`] steps are unacknowledged, changes are queued and opposite ones cancel out. Urgent steps
 //! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`].
 
+use super::mark_limit::MarkLimit;
+use crate::capabilities::{Capabilities, Capability};
 use crate::interest::SnapshotKey;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use enroute_tables::SortedSet;
@@ -32,6 +34,7 @@ pub(crate) struct InterestSender {
     filters: u64,
     /// The number of steps so far.
     steps: u64,
+    pub(crate) marks: MarkLimit,
     /// `None` while the sender is idle.
     pending: Option<Box<Pending>>,
 }
@@ -109,13 +112,15 @@ impl InterestSender {
         if pending.full_sync_due.is_some() {
             return;
         }
+        let form = if is_added { self.marks.add(filter.clone()) } else { self.marks.remove(filter.clone()) };
+        let Some(filter) = form else { return self.release_if_idle() };
         if pending.has_no_changes() {
             pending.oldest_queued_version = version;
         }
         let Pending { added, removed, .. } = &mut **pending;
         let (same, opposite) = if is_added { (added, removed) } else { (removed, added) };
-        if !opposite.remove(filter) {
-            same.insert(filter.clone());
+        if !opposite.remove(&filter) {
+            same.insert(filter);
         }
         self.release_if_idle();
     }
@@ -125,6 +130,19 @@ impl InterestSender {
         let pending = self.pending.get_or_insert_default();
         pending.full_sync_due = Some(scope_version);
         (pending.added, pending.removed) = Default::default();
+    }
+
+    /// Lifts the limit on marks if the receiver's capabilities allow it. Returns whether that needs a full sync, which
+    /// is then due.
+    pub(crate) fn on_capabilities(&mut self, capabilities: Capabilities) -> bool {
+        let needs_sync = capabilities.supports(Capability::IndexedTests)
+            && !std::mem::replace(&mut self.marks.is_lifted, true)
+            && self.marks.widened() > 0;
+        if needs_sync {
+            let due = self.pending.as_ref().and_then(|pending| pending.full_sync_due);
+            self.request_full_sync(due.unwrap_or(self.scope_version));
+        }
+        needs_sync
     }
 
     /// The number of the next step, counted from 1.
@@ -148,7 +166,7 @@ impl InterestSender {
         let (since, added, removed) = match pending.full_sync_due.take() {
             Some(scope_version) => {
                 (self.scope_version, self.digest, self.filters) = (scope_version, Digest::default(), 0);
-                (0, whole(), Vec::new())
+                (0, self.marks.replace(whole()), Vec::new())
             }
             None => {
                 let mut budget = if is_urgent { usize::MAX } else { STEP_BYTES };

@@ -1,5 +1,6 @@
 //! Announces the interest and the scope of a leaf, including those of its own leaves, to its parent.
 
+use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::interest::Interests;
 use crate::routing::Router;
@@ -31,6 +32,13 @@ impl Interests {
             self.send_up(LeafMessage::Interest(Interest::new(scope_version, part)), cx);
         }
         self.announce_up(cx);
+    }
+
+    /// Applies the capabilities of the path to the core to the announcements for the parent.
+    pub(crate) fn on_path_statement(&mut self, stated: Capabilities, cx: &mut Context) {
+        if self.uplink.as_mut().is_some_and(|uplink| uplink.sender.on_capabilities(stated)) {
+            self.announce_up(cx);
+        }
     }
 
     /// Handles the acknowledgement of a step, which has reached the parent and all relevant brokers beyond it.

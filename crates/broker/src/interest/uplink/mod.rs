@@ -40,7 +40,7 @@ pub(crate) struct Uplink {
     epoch: u64,
     /// The most recent path to the core.
     previous: Vec<BrokerId>,
-    sender: InterestSender,
+    pub(super) sender: InterestSender,
     /// The time at which the last step was sent.
     announced_at: Time,
     /// The number of brokers that the last acknowledged step has reached.

@@ -5,6 +5,7 @@ use crate::event_text::{EventOptions, warn_of_timestamp_arithmetic};
 use crate::failure::{Context, Failure};
 use crate::input::json_argument;
 use crate::output::Output;
+use enroute_filter::keys::{describe_keys, is_scanned};
 use enroute_filter::{Class, Conjunction, Constraint, Event, Explanation, Hint, Test, ValueSet};
 use serde::Serialize;
 use std::io::{self, Read};
@@ -35,6 +36,10 @@ struct Part {
     indexed: String,
     /// The formulas that are evaluated on the index's candidates, if any.
     tested: String,
+    /// The conditions by which the index can find it. A broker picks the most selective one.
+    keys: Vec<String>,
+    /// Whether its expressions or patterns are evaluated without a key.
+    scanned: bool,
 }
 
 pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
@@ -57,11 +62,15 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
     output.line(format_args!("mentions:  {}", list(&mentioned)))?;
     if parts.iter().all(|part| part.tested.is_empty()) {
         output.line(format_args!("indexed:   the whole filter"))?;
+        for part in &parts {
+            output.line(format_args!("  key:     {}", part.key()))?;
+        }
     } else {
-        for Part { indexed, tested } in parts {
+        for part @ Part { indexed, tested, .. } in &parts {
             output.line(format_args!("indexed:   {indexed}"))?;
-            let tested = if tested.is_empty() { "nothing" } else { &tested };
+            let tested = if tested.is_empty() { "nothing" } else { tested };
             output.line(format_args!("  tested:  {tested}"))?;
+            output.line(format_args!("  key:     {}", part.key()))?;
         }
     }
     for warning in warnings {
@@ -100,7 +109,21 @@ impl Part {
         if indexed.is_empty() && !tested.is_empty() {
             indexed.push("nothing".to_owned());
         }
-        Part { indexed: indexed.join(" AND "), tested: tested.join(" AND ") }
+        Part {
+            indexed: indexed.join(" AND "),
+            tested: tested.join(" AND "),
+            keys: describe_keys(conjunction),
+            scanned: is_scanned(conjunction),
+        }
+    }
+
+    fn key(&self) -> String {
+        match &self.keys[..] {
+            [] if self.scanned => "none, so it is scanned; add a selective comparison with AND".to_owned(),
+            [] => "none".to_owned(),
+            [key] => key.clone(),
+            keys => format!("the most selective of {}", keys.join("; ")),
+        }
     }
 }
 

@@ -49,6 +49,12 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
     lines.add("clients", count(broker.clients));
     let announced = counted(broker.announced, "filter", "filters");
     lines.add("subscriptions", format!("{} ({announced} announced to other brokers)", count(broker.subscriptions)));
+    if let Some(extension) = &report.extension {
+        lines.parts(&[
+            ("scanned filters (no index key)", extension.scanned_filters),
+            ("widened filters (more events cross links)", extension.widened_filters),
+        ]);
+    }
     let (subscriptions, backlog) = match &report.extension {
         Some(extension) => (extension.durable_subscriptions, extension.durable_waiting),
         None => {

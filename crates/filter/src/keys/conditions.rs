@@ -1,0 +1,85 @@
+//! The conditions of a conjunction that can serve as its key.
+
+use super::{cells, literals};
+use crate::formula::{number_or_time, points};
+use crate::{Class, Conjunction, Constraint, FormulaTest, Test};
+use std::fmt::Display;
+
+/// Returns the conditions by which an index can find a conjunction. The choice among them depends on the events.
+pub fn describe_keys(conjunction: &Conjunction) -> Vec<String> {
+    let mut all = Vec::new();
+    any_key(conjunction, &mut |key| {
+        all.extend(Some(key.to_string()).filter(|key| !all.contains(key)));
+        false
+    });
+    all
+}
+
+/// Returns whether a conjunction has an expression or a pattern but no key, so that it is evaluated for nearly every
+/// event with its attributes.
+pub fn is_scanned(conjunction: &Conjunction) -> bool {
+    (!conjunction.formulas().is_empty() || conjunction.has_patterns()) && !any_key(conjunction, &mut |_| true)
+}
+
+/// Offers the keys to `accept` until it returns true.
+fn any_key(conjunction: &Conjunction, accept: &mut dyn FnMut(&dyn Display) -> bool) -> bool {
+    let is_key = |constraint: &&Constraint| is_selective(constraint.test());
+    conjunction.constraints().iter().filter(is_key).any(|key| accept(key))
+        || conjunction.formulas().iter().any(|test| {
+            if test.membership().is_some() || is_on_shared_value(test) {
+                return accept(test);
+            }
+            test.bounds().iter().filter(is_key).any(|key| accept(key))
+                || test.derived_bounds().iter().filter(|it| is_on_shared_value(it)).any(|key| accept(key))
+        })
+}
+
+/// Returns whether a test selects by a value that other filters can share, such as `LOWER(name)` or `price * quantity`.
+fn is_on_shared_value(test: &FormulaTest) -> bool {
+    let formula = test.formula();
+    formula.is_without_constants()
+        && formula.class() != Some(Class::Bool)
+        && is_selective(&Test::In(test.values().clone()))
+}
+
+/// Returns whether a test asks for more than a type or the exclusion of some values.
+fn is_selective(test: &Test) -> bool {
+    let Test::In(set) = test else { return false };
+    if set.has_patterns() {
+        return literals(set).is_some() || cells(set).is_some();
+    }
+    let excludes_points = || matches!(test.complement(), Test::In(rest) if !rest.is_empty() && points(&rest).is_some());
+    !test.is_any() && (points(set).is_some() || (*test != number_or_time() && !excludes_points()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Filter;
+
+    #[test]
+    fn keys_are_the_selective_constraints_and_bounds() {
+        let cases: [(&str, &[&str], bool); 11] = [
+            ("a = 1 AND b > 2 AND c <> 3 AND d", &["a = 1", "b > 2", "d = TRUE"], false),
+            ("a <> 1", &[], false),
+            ("a NOT CONTAINS 'x'", &[], true),
+            ("a - b > c AND d <> 'x'", &[], true),
+            ("a * b > 5", &["a * b > 5"], false),
+            ("'x' IN tags", &["'x' IN tags"], false),
+            ("a ILIKE '%Word%'", &["CASEFOLD(a) CONTAINS 'word'"], false),
+            ("a NOT ILIKE '%Word%'", &[], true),
+            (r"a MATCHES '.*\bword\b.*'", &["a CONTAINS 'word'"], false),
+            ("a MATCHES '[0-9]+'", &[], true),
+            (
+                "IN_POLYGON(y, p[0], 'POLYGON((1 0, 9 0, 9 4, 1 0))')",
+                &["y BETWEEN 0 AND 4", "p[0] BETWEEN 1 AND 9"],
+                false,
+            ),
+        ];
+        for (text, keys, scanned) in cases {
+            let filter = Filter::parse(text).unwrap();
+            assert_eq!(describe_keys(&filter.conjunctions()[0]), keys, "{text}");
+            assert_eq!(is_scanned(&filter.conjunctions()[0]), scanned, "{text}");
+        }
+    }
+}
