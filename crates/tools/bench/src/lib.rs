@@ -2,7 +2,8 @@
 //! systems. All workloads are reproducible. The modules are grouped in folders by what they measure:
 //!
 //! - `matching/`: [`measure`] and [`report`] compare the engines of [`contender`] and [`atree`]. [`churn`],
-//!   [`formulas`] and [`threads`] measure one engine, and [`paper`] repeats the papers' experiments.
+//!   [`formulas`] and [`threads`] measure one engine, and [`paper`] repeats the papers' experiments. [`shapes`]
+//!   measures filters on real kinds of values.
 //! - `interest/`: [`covering`], [`merging`] and [`leaves`] measure how brokers reduce the filters that they announce.
 //! - `broker/`: [`arrays`], [`placing`] and [`steps`] measure the core, and [`restart`] and [`siege`] a broker process.
 //!   [`mqtt`] and [`filtering`] compare that process with MQTT brokers and with RabbitMQ, and [`replay`] measures

@@ -2,6 +2,7 @@
 //!
 //! The exit code is 0 on success, 1 if a result was wrong or a file could not be written, and 2 for a usage error.
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Parser};
 use enroute_bench::allocation::CountingAllocator;
 use enroute_bench::driver::{Driver, cannot_write, count};
@@ -11,7 +12,7 @@ use enroute_bench::{
     arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, replay, restart, siege, steps,
     threads, uplink,
 };
-use enroute_bench::{filtering, mqtt};
+use enroute_bench::{filtering, mqtt, shapes};
 use enroute_covering::{Budget, MergingConfig};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,7 +24,10 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 #[derive(Parser)]
 #[command(name = "enroute-bench", version)]
 enum Command {
-    /// Measure engines on one workload
+    /// Measure engines on one workload, or on filters of common shapes
+    #[command(mut_arg("workload", |workload| {
+        workload.required(false).required_unless_present("shapes").default_value_if("shapes", ArgPredicate::IsPresent, "w1")
+    }))]
     Match(Benchmark<MatchOptions>),
     /// Replace an engine's subscriptions repeatedly, and check that its speed and size stay the same
     Churn(Benchmark<churn::Plan>),
@@ -85,6 +89,8 @@ struct MatchOptions {
     /// Instead, measure the speed-up of `enroute` with this many threads
     #[arg(long, value_parser = count(2..=256))]
     threads: Option<usize>,
+    #[command(flatten)]
+    shapes: shapes::Options,
 }
 
 #[derive(Args)]
@@ -205,6 +211,10 @@ fn run(command: Command) -> Result<(), String> {
 
 fn run_match(driver: &Driver, options: MatchOptions) -> Result<(), String> {
     let mut plan = measure::Plan { seed: driver.seed, ..options.plan };
+    if options.shapes.shapes.is_some() {
+        println!("{}", Circumstances::now());
+        return shapes::run(&options.shapes, &plan);
+    }
     if let Some(threads) = options.threads {
         println!("{}", Circumstances::now());
         let measure::Plan { subscriptions, events, rounds, seed, .. } = plan;

@@ -1,13 +1,15 @@
 //! Runs other messaging systems in the roles of `enroute-bench forward`. Zenoh uses its own library. NATS uses either
 //! its own library or a minimal client, and Mosquitto a minimal client, which is cheaper than any library.
 //!
-//! With the argument `rabbitmq`, it is RabbitMQ's client in `enroute-bench filtering`.
+//! With the argument `rabbitmq`, it is RabbitMQ's client in `enroute-bench filtering`. With `quamina`, it runs that
+//! matcher for `enroute-bench match --shapes`.
 
 mod jetstream;
 mod mqtt;
 mod nats;
 #[cfg(feature = "nats-library")]
 mod nats_library;
+mod quamina_engine;
 mod rabbitmq;
 /// Included by path, so that this program builds without Enroute.
 #[path = "../../src/forward/role.rs"]
@@ -26,6 +28,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match &arguments[..] {
         [name, ports] if name == "rabbitmq" => rabbitmq::serve(ports),
+        [name] if name == "quamina" => quamina_engine::serve(),
         [role] if let Ok(role) = serde_json::from_str(role) => play(role),
         _ => {
             eprintln!("enroute-bench-peers: only enroute-bench starts this program");

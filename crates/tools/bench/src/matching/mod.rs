@@ -8,4 +8,5 @@ pub mod formulas;
 pub mod measure;
 pub mod paper;
 pub mod report;
+pub mod shapes;
 pub mod threads;
