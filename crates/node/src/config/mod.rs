@@ -385,6 +385,15 @@ mod tests {
     }
 
     #[test]
+    fn a_single_address_needs_no_brackets() {
+        let read = |value: &str| {
+            let config = NodeConfig::from_toml(&format!("listen = {value}\npeers = {value}")).unwrap();
+            (config.listen, config.peers)
+        };
+        assert_eq!(read("'127.0.0.1:7441'"), read("['127.0.0.1:7441']"));
+    }
+
+    #[test]
     fn errors_name_the_field() {
         for (text, word) in [
             ("lisen = []", "lisen"),

@@ -4,14 +4,18 @@ use crate::NodeConfig;
 use enroute_session::SlowSubscriber;
 use enroute_transport::{AddressError, parse_address, parse_peer_id};
 use libp2p::{Multiaddr, PeerId};
-use serde::{Deserialize, Deserializer, de::Error};
+use serde::de::value::{SeqAccessDeserializer, StrDeserializer};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use std::fmt;
+use std::marker::PhantomData;
 
 pub(crate) fn addresses<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr>, D::Error> {
-    Ok(Vec::<Parsed<Multiaddr>>::deserialize(from)?.into_iter().map(|parsed| parsed.0).collect())
+    Ok(from.deserialize_seq(OneOrMore::<Parsed<Multiaddr>>(PhantomData))?.into_iter().map(|parsed| parsed.0).collect())
 }
 
 pub(crate) fn listen<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Multiaddr>, D::Error> {
-    Ok(Vec::<Listen>::deserialize(from)?.into_iter().map(|listen| listen.0).collect())
+    Ok(from.deserialize_seq(OneOrMore::<Listen>(PhantomData))?.into_iter().map(|listen| listen.0).collect())
 }
 
 pub(crate) fn peer_ids<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<PeerId>, D::Error> {
@@ -35,6 +39,25 @@ pub(crate) fn slow_subscriber<'de, D: Deserializer<'de>>(from: D) -> Result<Slow
         Policy::Disconnect => SlowSubscriber::Disconnect,
         Policy::Block => SlowSubscriber::PushBack,
     })
+}
+
+/// Reads a list of addresses, or a single one without brackets. TOML offers a string even if a list is asked for.
+struct OneOrMore<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for OneOrMore<T> {
+    type Value = Vec<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an address in quotes, or a list of them")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Vec<T>, E> {
+        Ok(vec![T::deserialize(StrDeserializer::<E>::new(text))?])
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Vec<T>, A::Error> {
+        Vec::deserialize(SeqAccessDeserializer::new(list))
+    }
 }
 
 /// One element of a list, parsed separately so that an error points at it.
