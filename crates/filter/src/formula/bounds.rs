@@ -136,7 +136,7 @@ impl FormulaTest {
 }
 
 /// Splits steps that leave several values on the stack into the steps of each value.
-fn operands(steps: &[Step]) -> Vec<&[Step]> {
+pub(crate) fn operands(steps: &[Step]) -> Vec<&[Step]> {
     let mut starts = Vec::new();
     for (index, step) in steps.iter().enumerate() {
         // A result starts where its first operand does.
@@ -169,6 +169,7 @@ fn check_bounds(check: &Check, steps: &[Step]) -> Option<Vec<Bound>> {
             }
             Some(bounds)
         }
+        Compiled::Area(_) => None,
         Compiled::Polygon(polygon) => {
             let [latitude, longitude] = operands(steps)[..] else { return None };
             let side = |axis: usize| Test::between(polygon.least[axis], polygon.greatest[axis]);

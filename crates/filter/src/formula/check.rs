@@ -1,5 +1,6 @@
 //! Tests whose last argument is a literal that has to be compiled: `MATCHES`, `IN_CIDR` and `IN_POLYGON`.
 
+use super::area::Area;
 use super::eval::StackValue;
 use crate::Class;
 use regex_lite::RegexBuilder;
@@ -17,9 +18,15 @@ const MAX_REGEX_BYTES: usize = 256;
 /// the first that suffices serves as the estimate. The last is the limit.
 const COMPILED_REGEX_BYTES: [usize; 3] = [1024, 4 * 1024, 16 * 1024];
 /// Maximum number of points in a polygon, including the one that closes it.
-const MAX_POLYGON_POINTS: usize = 256;
+pub(super) const MAX_POLYGON_POINTS: usize = 256;
 /// Maximum magnitude of a polygon's coordinates. Integers up to this are exact as floats.
 const MAX_COORDINATE: f64 = 1e15;
+
+pub(super) const EXPECTED_POLYGON: &str =
+    "a POLYGON or MULTIPOLYGON with longitude before latitude, such as 'POLYGON((0 0, 10 0, 10 4, 0 0))'";
+pub(super) const EXPECTED_RING: &str = "a polygon with at least three corners, whose last point repeats the first";
+const WITHOUT_UNICODE_CLASSES: &str = "a regular expression without \\p (list the letters, as in [A-Za-zА-яЁё], or \
+    write [[:alpha:][:^ascii:]] for ASCII letters and all characters beyond ASCII)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum CheckKind {
@@ -61,9 +68,17 @@ pub(crate) struct Check {
 type Search = Box<dyn Fn(&str) -> bool + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 pub(super) enum Compiled {
-    Regex { is_match: Search, bytes: usize },
-    Block { address: IpAddr, prefix_bits: u32 },
+    Regex {
+        is_match: Search,
+        bytes: usize,
+    },
+    Block {
+        address: IpAddr,
+        prefix_bits: u32,
+    },
     Polygon(Polygon),
+    /// It occurs only in the syntax tree, and is lowered to tests of single rings.
+    Area(Area),
 }
 
 impl Check {
@@ -75,6 +90,27 @@ impl Check {
             CheckKind::InPolygon => Compiled::Polygon(Polygon::parse(text)?),
         };
         Ok(Check { kind, text: text.into(), compiled })
+    }
+
+    /// Like [`Check::new`], but also accepts the [areas](Area) that only the text of a filter may have.
+    pub(crate) fn parse(kind: CheckKind, text: &str) -> Result<Check, String> {
+        Check::new(kind, text).or_else(|expected| match kind {
+            CheckKind::InPolygon => Ok(Check { kind, text: text.into(), compiled: Compiled::Area(Area::parse(text)?) }),
+            CheckKind::Matches | CheckKind::InCidr => Err(expected),
+        })
+    }
+
+    pub(crate) fn as_area(&self) -> Option<&Area> {
+        if let Compiled::Area(area) = &self.compiled { Some(area) } else { None }
+    }
+
+    /// Returns the points of a polygon or an area, each with the longitude first.
+    pub(crate) fn points(&self) -> Vec<[f64; 2]> {
+        match &self.compiled {
+            Compiled::Polygon(polygon) => polygon.points.clone(),
+            Compiled::Area(area) => area.polygons.iter().flatten().flatten().flat_map(|it| it.ring.points()).collect(),
+            Compiled::Regex { .. } | Compiled::Block { .. } => Vec::new(),
+        }
     }
 
     /// Applies the test to its operands. Returns `None` if the result is unknown.
@@ -93,6 +129,7 @@ impl Check {
             Compiled::Polygon(polygon) => {
                 polygon.contains(operands[1].number()?.to_f64_rounded(), operands[0].number()?.to_f64_rounded())
             }
+            Compiled::Area(area) => area.contains(operands)?,
         })
     }
 
@@ -103,14 +140,23 @@ impl Check {
 
 fn regex(pattern: &str) -> Result<Compiled, String> {
     if pattern.len() > MAX_REGEX_BYTES {
-        return Err(format!("a regular expression of at most {MAX_REGEX_BYTES} bytes, not {}", pattern.len()));
+        return Err(format!(
+            "a regular expression of at most {MAX_REGEX_BYTES} bytes, not {} (join several with OR)",
+            pattern.len()
+        ));
     }
     let [.., limit] = COMPILED_REGEX_BYTES;
-    let too_large = || format!("a regular expression that compiles to at most {limit} bytes (use smaller repetitions)");
+    let too_large = || {
+        let advice = "replace a large repetition with + or *, and limit the size with LENGTH(name) <= n";
+        format!("a regular expression that compiles to at most {limit} bytes ({advice})")
+    };
     // The pattern must be valid on its own, or `a)|(b` would escape from the anchors.
     if let Err(error) = RegexBuilder::new(pattern).size_limit(limit).build() {
-        let is_too_large = error.to_string().contains("size limit");
-        return Err(if is_too_large { too_large() } else { format!("a valid regular expression ({error})") });
+        return Err(match error.to_string() {
+            error if error.contains("size limit") => too_large(),
+            error if error.contains("Unicode character classes") => WITHOUT_UNICODE_CLASSES.to_owned(),
+            error => format!("a valid regular expression ({error})"),
+        });
     }
     // With the flag `x`, a comment at the end of the pattern needs a line break, which that flag then ignores.
     for anchored in [format!(r"\A(?:{pattern})\z"), format!("\\A(?:{pattern}\n)\\z")] {
@@ -143,23 +189,16 @@ pub(super) struct Polygon {
 impl Polygon {
     /// Parses well-known text (WKT) with a single ring.
     fn parse(text: &str) -> Result<Polygon, String> {
-        const EXPECTED: &str = "a polygon with longitude before latitude, such as 'POLYGON((0 0, 10 0, 10 4, 0 0))'";
-        fn inside_parentheses(text: &str) -> Option<&str> {
-            text.trim().strip_prefix('(')?.strip_suffix(')')
-        }
-        let (word, rest) = text.trim_start().split_at_checked("POLYGON".len()).ok_or(EXPECTED)?;
+        let (word, rest) = text.trim_start().split_at_checked("POLYGON".len()).ok_or(EXPECTED_POLYGON)?;
         let ring = inside_parentheses(rest).and_then(inside_parentheses);
-        let ring = ring.filter(|_| word.eq_ignore_ascii_case("POLYGON")).ok_or(EXPECTED)?;
-        if ring.contains('(') {
-            return Err("a polygon with one ring (for a hole, add AND NOT IN_POLYGON(…))".to_owned());
-        }
+        let ring = ring.filter(|_| word.eq_ignore_ascii_case("POLYGON")).ok_or(EXPECTED_POLYGON)?;
         let count = ring.split(',').count();
         if count > MAX_POLYGON_POINTS {
             return Err(format!("a polygon of at most {MAX_POLYGON_POINTS} points, not {count}"));
         }
-        let points: Vec<_> = ring.split(',').map(point).collect::<Option<_>>().ok_or(EXPECTED)?;
+        let points: Vec<_> = ring.split(',').map(point).collect::<Option<_>>().ok_or(EXPECTED_POLYGON)?;
         if count < 4 || points.first() != points.last() {
-            return Err("a polygon with at least three corners, whose last point repeats the first".to_owned());
+            return Err(EXPECTED_RING.to_owned());
         }
         let corner = |pick: fn(f64, f64) -> f64| {
             points.iter().fold(points[0], |[x, y], point| [pick(x, point[0]), pick(y, point[1])])
@@ -180,7 +219,11 @@ impl Polygon {
     }
 }
 
-fn point(text: &str) -> Option<[f64; 2]> {
+pub(super) fn inside_parentheses(text: &str) -> Option<&str> {
+    text.trim().strip_prefix('(')?.strip_suffix(')')
+}
+
+pub(super) fn point(text: &str) -> Option<[f64; 2]> {
     let mut words = text.split_whitespace();
     let mut coordinate = || words.next()?.parse().ok().filter(|number: &f64| number.abs() <= MAX_COORDINATE);
     let point = [coordinate()?, coordinate()?];

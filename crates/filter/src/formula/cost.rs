@@ -66,6 +66,7 @@ fn of_step(step: &Step) -> Cost {
                 (states, states * 1024)
             }
             Compiled::Block { .. } => (4, 0),
+            Compiled::Area(_) => (check.points().len() as u64, 0),
             Compiled::Polygon(polygon) => (polygon.points.len() as u64, 0),
         },
         Step::Size(_) => (10, SPLIT_ARRAY),

@@ -5,6 +5,7 @@
 //! dropping it needs no recursion, except into the body of a quantifier, whose nesting is limited.
 
 mod address;
+mod area;
 mod array;
 mod bounds;
 mod check;
@@ -18,11 +19,12 @@ mod predicate;
 mod regex_patterns;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
+pub(crate) use area::{Area, Band};
 pub use array::ArrayCache;
 pub(crate) use array::{
     ARRAY_SUFFIX, ELEMENT, Index, MAX_ARRAY_DEPTH, Quantifier, Quantity, after_variable, array_name,
 };
-pub(crate) use bounds::points;
+pub(crate) use bounds::{operands, points};
 pub(crate) use check::{Check, CheckKind, MAX_REGEXES};
 pub(crate) use eval::casefold;
 pub(crate) use fold::Folded;

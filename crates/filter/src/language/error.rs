@@ -103,7 +103,10 @@ impl ParseError {
 
     /// Creates the error for an exceeded limit, which needs no list of alternatives.
     pub(super) fn limit(excess: LimitExceeded, span: Range<usize>) -> ParseError {
-        ParseError::new(ParseErrorKind::Limit(excess), span, "")
+        let is_text = excess.limit == crate::Limit::FilterText;
+        let expected =
+            if is_text { "a shorter text (pass a long literal, such as a polygon, as a parameter)" } else { "" };
+        ParseError::new(ParseErrorKind::Limit(excess), span, expected)
     }
 
     /// Formats the error with the source line and a caret under the position. `source` must be the parsed text.

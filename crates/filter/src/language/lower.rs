@@ -7,6 +7,7 @@
 
 use super::condition::Condition;
 use super::expression::Operator;
+use super::rewrite;
 use crate::formula::{Constant, Folded, Formula, Operation, Quantifier, Step};
 use crate::{Comparison, Conjunction, Constraint, Filter, FormulaTest, LimitExceeded, Limits, Test, Value};
 use crate::{ValueRef, ValueSet};
@@ -43,7 +44,12 @@ pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Re
         (Condition::Holds(formula), _) => match formula.folded()? {
             Folded::Unknown => Ok(Filter::never()),
             Folded::Constant(constant) => Ok(always_if(constant == Constant::Bool(!negated))),
-            Folded::Open(formula) => Filter::any_of(has_truth_value(formula, !negated)?, limits),
+            Folded::Open(formula) => match formula.steps() {
+                [position @ .., Step::Check(check)] if let Some(area) = check.as_area() => {
+                    lower(&rewrite::area(area, position, !negated)?, false, limits)
+                }
+                _ => Filter::any_of(has_truth_value(formula, !negated)?, limits),
+            },
         },
         (Condition::Quantified { quantity, array, body }, _) => {
             let quantity = if negated { quantity.dual() } else { *quantity };

@@ -53,6 +53,7 @@ mod parameters;
 mod parser;
 mod print;
 mod reference;
+mod rewrite;
 mod suggest;
 
 pub use error::{ParseError, ParseErrorKind};
@@ -95,12 +96,22 @@ fn parse_condition(text: &str, parameters: Parameters<'_>, limits: &Limits) -> R
 
 /// Lowers the syntax tree of `text` to the canonical form.
 fn canonical(condition: &Condition, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
-    lower::lower(condition, false, limits).map_err(|excess| {
+    let lowered = lower::lower(condition, false, limits).or_else(|excess| {
+        // Only a filter that would be refused is rewritten, so all others keep their canonical form.
+        let mut joined = condition.clone();
+        if excess.limit == Limit::Patterns && excess.maximum == Limit::Patterns.default_maximum() {
+            rewrite::join_patterns(&mut joined);
+        }
+        if joined == *condition { Err(excess) } else { lower::lower(&joined, false, limits).or(Err(excess)) }
+    });
+    lowered.map_err(|excess| {
         let expected = match excess.limit {
             Limit::Tokens => "fewer expressions (each counts once per conjunction after normalisation)",
             Limit::Patterns if excess.maximum == MAX_REGEXES && limits.maximum(Limit::Patterns) != MAX_REGEXES => {
                 "fewer regular expressions (join alternatives with |)"
             }
+            Limit::Patterns => "fewer patterns (alternatives multiply under AND, except in MATCHES '.*(one|two).*')",
+            Limit::Conjunctions | Limit::FilterBytes => "a smaller filter (divide it among several subscriptions)",
             _ => "",
         };
         ParseError::new(ParseErrorKind::Limit(excess), 0..text.len(), expected)

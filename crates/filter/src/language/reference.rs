@@ -74,14 +74,20 @@ fn passes(check: &Check, operands: &[Value]) -> Option<bool> {
         }
         (CheckKind::InPolygon, [latitude, longitude]) => {
             let (x, y) = (float(longitude)?, float(latitude)?);
-            let numbers: Vec<f64> =
-                check.text.split(['(', ')', ',', ' ']).filter_map(|word| word.parse().ok()).collect();
-            let mut is_inside = false;
-            for edge in numbers.windows(4).step_by(2) {
-                let (x1, y1, x2, y2) = (edge[0], edge[1], edge[2], edge[3]);
-                is_inside ^= (y1 > y) != (y2 > y) && x < x1 + (y - y1) * (x2 - x1) / (y2 - y1);
-            }
-            Some(is_inside)
+            let is_in_ring = |ring: &str| {
+                let numbers: Vec<f64> = ring.split(['(', ',', ' ']).filter_map(|word| word.parse().ok()).collect();
+                let mut is_inside = false;
+                for edge in numbers.windows(4).step_by(2) {
+                    let (x1, y1, x2, y2) = (edge[0], edge[1], edge[2], edge[3]);
+                    is_inside ^= (y1 > y) != (y2 > y) && x < x1 + (y - y1) * (x2 - x1) / (y2 - y1);
+                }
+                is_inside
+            };
+            let text = check.text.split_whitespace().collect::<Vec<_>>().join(" ").replace(" )", ")");
+            Some(text.split("))").any(|polygon| {
+                let mut rings = polygon.split(')');
+                rings.next().is_some_and(is_in_ring) && !rings.any(is_in_ring)
+            }))
         }
         _ => None,
     }

@@ -208,7 +208,17 @@ proptest! {
     fn formulas_can_be_written_and_sent(text in filter()) {
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         let written = filter.to_string();
-        prop_assert_eq!(Filter::parse(&written), Ok(filter.clone()), "{} as {}", text, written);
+        // The canonical form can have more tokens than a text may. Its conjunctions are then read back one by one.
+        let parts = if is_within_text_limits(&written) {
+            vec![filter.clone()]
+        } else {
+            filter.conjunctions().iter().cloned().map(Filter::from).collect()
+        };
+        for part in parts {
+            let written = part.to_string();
+            prop_assume!(is_within_text_limits(&written));
+            prop_assert_eq!(Filter::parse(&written), Ok(part), "{} as {}", text, written);
+        }
         for conjunction in filter.conjunctions() {
             for sent in [conjunction.clone(), conjunction.with_bounds(), conjunction.without_formulas()] {
                 prop_assert_eq!(Conjunction::from_bytes(&sent.to_bytes()), Ok(sent), "{}", text);
@@ -221,7 +231,64 @@ proptest! {
         // Nested ORs are printed without parentheses and parse back as one, so compare after one round trip.
         let written = |text: &str| parse_condition(text, &[], &Limits::default()).map(|condition| condition.to_string());
         let once = written(&text).expect("a filter");
+        prop_assume!(is_within_text_limits(&once));
         prop_assert_eq!(written(&once), Ok(once), "{}", text);
+    }
+}
+
+fn is_within_text_limits(text: &str) -> bool {
+    !parse_condition(text, &[], &Limits::default()).is_err_and(|error| {
+        matches!(error.kind, ParseErrorKind::Limit(it) if matches!(it.limit, Limit::Tokens | Limit::FilterText))
+    })
+}
+
+/// Checks a condition and its negation against the reference, after a round trip through their encoding.
+fn assert_agrees_with_reference(text: &str, events: &[Event]) {
+    for text in [text.to_owned(), format!("NOT ({text})")] {
+        let condition = parse_condition(&text, &[], &Limits::default()).unwrap();
+        let filter = Filter::from_bytes(&Filter::parse(&text).unwrap().to_bytes()).unwrap();
+        for event in events {
+            assert_eq!(filter.matches(event), condition.evaluate(event) == Some(true), "{event:?} in {text}");
+        }
+        assert!(events.iter().any(|event| filter.matches(event)), "{text}");
+    }
+}
+
+#[test]
+fn areas_agree_with_the_reference() {
+    // Whole coordinates put many positions on corners, on edges and between two bands.
+    let star = |points: u32, east: f64, radius: f64| {
+        let point = |number: u32| {
+            let angle = f64::from(number % points) / f64::from(points) * std::f64::consts::TAU;
+            let radius = radius + f64::from(number % points * 7 % 5);
+            format!("{} {}", (east + radius * angle.cos()).round(), (radius * angle.sin()).round())
+        };
+        format!("({})", (0..=points).map(point).collect::<Vec<_>>().join(","))
+    };
+    let position = |x: i32, y: i32| format!(r#"{{"x":{x},"y":{y},"p":[{x},{y}]}}"#);
+    let grid = (-7..12).flat_map(|x| (-36..36).map(move |y| position(5 * x, y)));
+    let texts = grid.chain([r#"{"y":3}"#, r#"{"x":3,"y":"a"}"#].map(String::from));
+    let events: Vec<_> = texts.map(|text| crate::JsonReader::default().read(&text).unwrap().0).collect();
+    let (outer, hole, island, overlapping) =
+        (star(900, 0.0, 30.0), star(300, 0.0, 15.0), star(5, 0.0, 4.0), star(9, 40.0, 12.0));
+    for position in ["y, x", "p[1], p[0]"] {
+        for area in
+            [format!("POLYGON({outer})"), format!("multipolygon ( ({outer}, {hole} ) , ({island}),({overlapping}))")]
+        {
+            assert_agrees_with_reference(&format!("IN_POLYGON({position}, '{area}')"), &events);
+        }
+    }
+}
+
+#[test]
+fn groups_of_patterns_beyond_the_limit_agree_with_the_reference() {
+    let word = |number: u64| format!("É{}.{}", number / 6 % 4, number % 6);
+    let text = |number| (0..7).map(|at| word(enroute_tables::hash_number(number, at)) + "\n").collect::<String>();
+    let events = (0..300).map(|number| Event::builder().attribute("a", text(number).replacen('.', "x", 1)));
+    let events: Vec<_> = events.chain([Event::builder().attribute("a", 1)]).map(|it| it.build().unwrap()).collect();
+    for (groups, shape) in [(3, "a ILIKE '%#%'"), (4, "a CONTAINS '#'"), (3, "a LIKE '_%#_%'")] {
+        let group = |at: u64| Vec::from_iter((0..6).map(|it| shape.replace('#', &word(6 * at + it)))).join(" OR ");
+        assert_agrees_with_reference(&format!("({})", Vec::from_iter((0..groups).map(group)).join(") AND (")), &events);
     }
 }
 

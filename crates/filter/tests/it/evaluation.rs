@@ -107,14 +107,17 @@ fn limits_are_stated_in_the_refusal() {
     let regexes = |count: usize| (0..count).map(|n| format!("a MATCHES '{n}'")).collect::<Vec<_>>().join(" OR ");
     let regex = |length: usize| format!("a MATCHES '{}'", "a".repeat(length));
     let repeated = |count: usize| format!("a MATCHES '(?:a{{20}}){{{count}}}'");
-    let polygon = |points: usize| format!("IN_POLYGON(y, x, 'POLYGON(({}0 0))')", "0 0, ".repeat(points - 1));
+    let polygon = |points: usize| {
+        let zigzag: String = (1..points).map(|number| ["1 1, ", "0 0, "][number % 2]).collect();
+        format!("IN_POLYGON(y, x, 'POLYGON(({zigzag}0 0))')")
+    };
     for (within, beyond, message) in [
         (quantifiers(8), quantifiers(9), "9 levels of nesting, at most 8"),
         (indexes(8), indexes(9), "9 levels of nesting, at most 8"),
         (regexes(16), regexes(17), "at most 16 allowed: expected fewer regular expressions"),
         (regex(256), regex(257), "at most 256 bytes, not 257"),
         (repeated(10), repeated(1_000_000), "compiles to at most 16384 bytes"),
-        (polygon(256), polygon(257), "at most 256 points, not 257"),
+        (polygon(256), polygon(257), "at most 256 points around one latitude (simplify"),
     ] {
         assert_eq!(Filter::from_bytes(&parse(&within).to_bytes()), Ok(parse(&within)));
         let error = Filter::parse(&beyond).unwrap_err().message();
@@ -125,6 +128,8 @@ fn limits_are_stated_in_the_refusal() {
 #[test]
 fn errors_name_the_form_that_works() {
     for (text, advice) in [
+        (r"a MATCHES '\p{L}+'", "[[:alpha:][:^ascii:]]"),
+        ("a MATCHES 'x.{1,280}'", "LENGTH(name)"),
         ("'a' = ANY(tags)", "'value' IN array"),
         ("items[*].sku = 'A'", "ANY(i IN array WHERE"),
         ("ANY(i IN items WHERE qty > 5)", "such as i.qty"),

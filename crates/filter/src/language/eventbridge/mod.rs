@@ -16,6 +16,7 @@ mod tests;
 mod writer;
 
 use crate::{Filter, Limit, Limits};
+use enroute_tables::SortedSet;
 use pattern::Part;
 use serde::Serialize;
 use writer::Writer;
@@ -75,12 +76,23 @@ impl EventBridgeFilter {
             return Err(EventBridgeError::too_large(&format!("it is longer than {} bytes", Self::MAX_PATTERN_BYTES)));
         }
         let parts = pattern::read(pattern)?;
+        let mut converted = Self::with_arrays(&parts, arrays)?;
+        for path in SortedSet::from_iter(pattern::paths_missing_null(&parts, "")) {
+            converted.warnings.push(format!(
+                "anything-but matches a null in {path:?}, but this filter misses it; add {{\"exists\": false}} to that \
+                 field's list to match both null and an absent field"
+            ));
+        }
+        Ok(converted)
+    }
+
+    fn with_arrays(parts: &[Part], arrays: Option<&[&str]>) -> Result<EventBridgeFilter, EventBridgeError> {
         let Some(arrays) = arrays else {
-            return Self::write(&parts, None, usize::MAX).or_else(|_| Self::with_fewer_arrays(&parts));
+            return Self::write(parts, None, usize::MAX).or_else(|_| Self::with_fewer_arrays(parts));
         };
         let arrays: Vec<&str> = arrays.iter().map(|path| path.strip_suffix("[]").unwrap_or(path)).collect();
-        let mut converted = Self::write(&parts, Some(&arrays), usize::MAX)?;
-        for path in arrays.iter().filter(|path| !pattern::has_path(&parts, path)) {
+        let mut converted = Self::write(parts, Some(&arrays), usize::MAX)?;
+        for path in arrays.iter().filter(|path| !pattern::has_path(parts, path)) {
             converted.warnings.push(format!("the pattern has no field {path:?}; array paths start at its top level"));
         }
         Ok(converted)

@@ -80,6 +80,12 @@ impl Values {
         !self.literals.is_empty() || !self.tests.is_empty()
     }
 
+    /// Returns whether `anything-but` accepts a `null` that the filter takes for an absent field and rejects.
+    pub(super) fn misses_null(&self) -> bool {
+        let is_anything_but = |test: &ValueTest| matches!(test, ValueTest::AllIfString(_) | ValueTest::IfNumber(_));
+        !self.accepts_absence && self.tests.iter().any(is_anything_but)
+    }
+
     /// Returns the literal if it is the only value that matches.
     pub(super) fn only_literal(&self) -> Option<&str> {
         if let ([literal], []) = (&self.literals[..], &self.tests[..]) { Some(literal) } else { None }

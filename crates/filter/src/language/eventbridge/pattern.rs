@@ -56,6 +56,17 @@ pub(super) fn has_path(parts: &[Part], path: &str) -> bool {
     })
 }
 
+/// Returns the dotted paths of the fields that [miss a `null`](Values::misses_null), with repetitions.
+pub(super) fn paths_missing_null(parts: &[Part], path: &str) -> Vec<String> {
+    let of_part = |part: &Part| match part {
+        Part::Values(values) => Vec::from_iter(values.misses_null().then(|| path.to_owned())),
+        Part::Field(key, parts) if path.is_empty() => paths_missing_null(parts, key),
+        Part::Field(key, parts) => paths_missing_null(parts, &format!("{path}.{key}")),
+        Part::Or(alternatives) => alternatives.iter().flat_map(|parts| paths_missing_null(parts, path)).collect(),
+    };
+    parts.iter().flat_map(of_part).collect()
+}
+
 pub(super) fn read(text: &str) -> Result<Vec<Part>, EventBridgeError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let json =

@@ -133,3 +133,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn anything_but_warns_that_it_misses_null() {
+    let warnings = |pattern| EventBridgeFilter::convert(pattern, None).unwrap().warnings;
+    let found = warnings(r#"{"a": {"b": [{"anything-but": 5}]}, "c": [1]}"#);
+    assert!(matches!(&found[..], [only] if only.contains(r#"a null in "a.b""#)), "{found:?}");
+    assert!(warnings(r#"{"a": [{"anything-but": "x"}, {"exists": false}]}"#).is_empty());
+}

@@ -1,6 +1,7 @@
 //! Explains a filter: its canonical form, its attributes, and warnings about likely mistakes.
 
 mod attributes;
+mod functions;
 mod review;
 mod strings;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Walks a syntax tree and collects warnings.
 
 use super::attributes::{self, Usage};
-use super::{Warning, WarningKind, strings};
+use super::{Warning, WarningKind, functions, strings};
 use crate::formula::{Formula, Quantity, contradict_each_other};
 use crate::language::condition::Condition;
 use crate::language::expression::Operator;
@@ -145,7 +145,9 @@ impl<'e> Review<'e> {
             Condition::Holds(formula) if negated => self.skips_required(formula, condition),
             _ => {}
         }
-        for message in attributes::check(condition, &self.usage, self.limits) {
+        for message in
+            attributes::check(condition, &self.usage, self.limits).into_iter().chain(functions::check(condition))
+        {
             self.warn(WarningKind::NeverTrue, message);
         }
         self.is_never(condition, negated)
@@ -153,7 +155,6 @@ impl<'e> Review<'e> {
 
     /// Warns if a part is never true.
     fn is_never(&mut self, part: &Condition, negated: bool) -> bool {
-        // The whole filter was lowered within the limits, so each part is too.
         let is_never = lower(part, negated, self.limits).is_ok_and(|filter| is_impossible(&filter));
         if is_never {
             let part = if negated { Condition::Not(Box::new(part.clone())) } else { part.clone() };

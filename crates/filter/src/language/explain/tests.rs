@@ -146,3 +146,24 @@ fn ordinary_filters_draw_no_warning() {
         assert_eq!(warnings(text), Vec::<String>::new(), "{text}");
     }
 }
+
+#[test]
+fn swapped_coordinates_and_letters_beyond_ascii_draw_warnings() {
+    let right = "'POLYGON((-122.3 47, -122 47, -122 48, -122.3 47))'";
+    let swapped = "'MULTIPOLYGON(((47 -122.3, 47 -122, 48 -122, 47 -122.3)))'";
+    for (text, expected) in [
+        ("IN_POLYGON(lon, lat, RIGHT)", Some("swap the two arguments")),
+        ("IN_POLYGON(g.coordinates[0], g.coordinates[1], RIGHT)", Some("swap the two arguments")),
+        ("IN_POLYGON(lat, lon, SWAPPED)", Some("has the latitude -122.3")),
+        ("1 + DISTANCE(pickupLng, pickup_lat, 47, 8) < 5", Some("swap the two arguments")),
+        ("DISTANCE(lat, lon, -122.3, 47) < 5", Some("-122.3 is not a latitude")),
+        (r"a MATCHES '.*\bМосква\b.*'", Some("for a whole word")),
+        (r"a MATCHES 'Москв\w+'", Some("to add others")),
+        ("a MATCHES '(?si)ärger'", Some("CASEFOLD")),
+        ("IN_POLYGON(lat, lon, RIGHT) AND IN_POLYGON(y, x, SWAPPED) AND DISTANCE(lat, lon, 47, -122.3) < 5", None),
+        (r"a MATCHES '(?i).*\bword\w' AND b MATCHES 'Москв[\w[:^ascii:]]\\b'", None),
+    ] {
+        let found = warnings(&text.replace("RIGHT", right).replace("SWAPPED", swapped));
+        assert!(expected.map_or(found.is_empty(), |it| found.concat().contains(it)), "{text}: {found:?}");
+    }
+}

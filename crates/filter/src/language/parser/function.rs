@@ -8,6 +8,7 @@ use crate::language::condition::Condition;
 use crate::language::error::{ParseError, ParseErrorKind};
 use crate::language::expression::Operator;
 use crate::language::lexer::{Keyword, TokenKind};
+use crate::language::rewrite::counted_class;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -86,9 +87,21 @@ impl Parser<'_> {
     /// Parses the literal of a check and applies the check to the operands.
     pub(super) fn check(&mut self, kind: CheckKind, operands: Vec<Operand>) -> Result<Condition, ParseError> {
         let span = self.token.span.clone();
-        let check = Check::new(kind, &self.string_or_parameter()?);
-        let check = check.map_err(|expected| self.unexpected_at(span, expected))?;
-        self.holds(Step::Check(Arc::new(check)), operands)
+        let text = self.string_or_parameter()?;
+        match Check::parse(kind, &text) {
+            Ok(check) => self.holds(Step::Check(Arc::new(check)), operands),
+            Err(_)
+                if kind == CheckKind::Matches
+                    && let Some((class, length)) = counted_class(&text) =>
+            {
+                let class = self.holds(Step::Check(Arc::new(class)), operands.clone())?;
+                Ok(Condition::And(vec![
+                    class,
+                    apply_test(self.apply(Step::Apply(Operation::Length), operands)?, length)?,
+                ]))
+            }
+            Err(expected) => Err(self.unexpected_at(span, expected)),
+        }
     }
 
     fn holds(&self, step: Step, operands: Vec<Operand>) -> Result<Condition, ParseError> {
