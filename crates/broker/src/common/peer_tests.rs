@@ -16,7 +16,7 @@
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_tables::SortedMap;
+use enroute_tables::{Pages, SortedMap};
 use std::sync::Arc;
 
 const MAX_INDEXED_STEPS: u64 = 250_000;
@@ -102,10 +102,9 @@ struct Contents {
     values: SimpleValues,
     candidates: Vec<SubscriptionId>,
     /// The conjunctions, by their ids in the matcher.
-    entries: SortedMap<SubscriptionId, Entry>,
+    entries: Pages<Option<Entry>>,
     /// The conjunctions of each filter.
     filters: SortedMap<SubscriptionId, Vec<SubscriptionId>>,
-    last_id: u64,
     indexed_steps: u64,
     held_weight: u64,
     /// The number of entries that are widened.
@@ -147,15 +146,15 @@ impl Contents {
         }
         self.widened += usize::from(entry.is_widened);
         *self.owners.entry(owner).or_default() += 1;
-        self.last_id += 1;
-        let id = SubscriptionId(self.last_id);
+        let id = SubscriptionId(self.entries.insert(None).into());
         self.matcher_of(&entry).insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
-        self.entries.insert(id, entry);
+        self.entries[id.0 as u32] = Some(entry);
         id
     }
 
     fn remove(&mut self, id: SubscriptionId) {
-        if let Some(entry) = self.entries.remove(&id) {
+        if let Some(entry) = self.entries[id.0 as u32].take() {
+            self.entries.vacate(id.0 as u32);
             self.matcher_of(&entry).remove(id);
             self.values.release(&entry.values);
             self.widened -= usize::from(entry.is_widened);
@@ -178,7 +177,7 @@ impl Contents {
                 return;
             }
             matcher.matches(event, scratch, &mut self.candidates);
-            for entry in self.candidates.iter().filter_map(|id| self.entries.get(id)) {
+            for entry in self.candidates.iter().filter_map(|id| self.entries[id.0 as u32].as_ref()) {
                 if let Err(place) = owners.binary_search(&entry.owner)
                     && evaluation.may_pass(&entry.tests)
                 {

@@ -9,6 +9,7 @@ use enroute_filter::{Conjunction, Filter};
 use enroute_matcher::SubscriptionId;
 use enroute_tables::{SortedMap, SortedSet};
 use std::borrow::Cow;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The most bytes of conjunctions with marks.
 const MAX_MARKED_BYTES: usize = 64 << 20;
@@ -44,7 +45,7 @@ impl Budget {
 #[derive(Debug, Default)]
 pub(super) struct MarkedSubscriptions {
     /// Those that are announced with marks, each with its subscriptions.
-    marked: SortedMap<Conjunction, SortedSet<SubscriptionId>>,
+    marked: SortedMap<(u64, Conjunction), SortedSet<SubscriptionId>>,
     /// The number of the others.
     pub(super) widened: usize,
     budget: Budget,
@@ -54,11 +55,11 @@ impl MarkedSubscriptions {
     /// Returns the conjunctions to announce for a new subscription.
     pub(super) fn add<'a>(&mut self, id: SubscriptionId, filter: &'a Filter) -> Cow<'a, [Conjunction]> {
         announced(filter, |conjunction| {
-            let subscriptions = self.marked.entry(conjunction.clone()).or_default();
+            let subscriptions = self.marked.entry(key(conjunction)).or_default();
             if !subscriptions.is_empty() || self.budget.take(conjunction) {
                 return subscriptions.insert(id);
             }
-            self.marked.remove(conjunction);
+            self.marked.remove(&key(conjunction));
             self.widened += 1;
             false
         })
@@ -67,18 +68,23 @@ impl MarkedSubscriptions {
     /// Returns the conjunctions that were announced for a subscription that has ended.
     pub(super) fn remove<'a>(&mut self, id: SubscriptionId, filter: &'a Filter) -> Cow<'a, [Conjunction]> {
         announced(filter, |conjunction| {
-            let Some(subscriptions) = self.marked.get_mut(conjunction).filter(|it| it.contains(&id)) else {
+            let Some(subscriptions) = self.marked.get_mut(&key(conjunction)).filter(|it| it.contains(&id)) else {
                 self.widened = self.widened.saturating_sub(1);
                 return false;
             };
             subscriptions.remove(&id);
             if subscriptions.is_empty() {
-                self.marked.remove(conjunction);
+                self.marked.remove(&key(conjunction));
                 self.budget.release(conjunction);
             }
             true
         })
     }
+}
+
+/// The hash comes first, because similar conjunctions are slow to compare.
+fn key(conjunction: &Conjunction) -> (u64, Conjunction) {
+    (xxh3_64(&conjunction.to_bytes()), conjunction.clone())
 }
 
 fn announced(filter: &Filter, mut is_marked: impl FnMut(&Conjunction) -> bool) -> Cow<'_, [Conjunction]> {

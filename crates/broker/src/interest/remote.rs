@@ -225,7 +225,10 @@ impl Interests {
         let changes = self.remote.filters.change(from, true, everything, Vec::new());
         let interest = InterestReceiver::trusted(scope_version, &changes);
         self.remote_interest_changed(changes, router, cx);
-        self.remote.peers.insert(from, PeerSync { interest, is_resync_requested: false, failures: MAX_FAILED_SYNCS, has_widened: false });
+        self.remote.peers.insert(
+            from,
+            PeerSync { interest, is_resync_requested: false, failures: MAX_FAILED_SYNCS, has_widened: false },
+        );
         cx.timers.start(Timer::Resync(from), cx.now + RESYNC_DELAY);
     }
 

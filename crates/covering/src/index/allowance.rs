@@ -7,6 +7,8 @@ use std::cell::Cell;
 
 /// The steps after which a search without a result ends. One step is the work of reading a root's record.
 const MAX_STEPS: usize = 2_048;
+/// The steps until the first result among so many roots that a search sees only a sample of them anyway.
+const SAMPLE_STEPS: usize = 256;
 /// The steps for comparing two conjunctions.
 const COMPARISON_STEPS: usize = 64;
 /// The same after pattern bits have screened the root. That usually leaves few, but hundreds if the bits collide.
@@ -19,8 +21,10 @@ const SIGNATURES_PER_STEP: usize = 16;
 pub(super) struct Allowance(Cell<usize>);
 
 impl Allowance {
-    pub(super) fn new(is_limited: bool) -> Allowance {
-        Allowance(Cell::new(if is_limited { MAX_STEPS } else { usize::MAX }))
+    /// `crowd` is the number of roots on a crowded attribute of the query. Without one, the search is not limited.
+    pub(super) fn new(crowd: Option<usize>) -> Allowance {
+        let steps = |roots| if roots > 2 * MAX_STEPS { SAMPLE_STEPS } else { MAX_STEPS };
+        Allowance(Cell::new(crowd.map_or(usize::MAX, steps)))
     }
 
     /// Charges for the signatures of a block, and returns whether the search continues.

@@ -217,7 +217,9 @@ impl RootIndex {
         let mut narrowest: Option<Narrowest> = None;
         let mut fewest = usize::MAX;
         let constraints = || query.spans.iter().zip(&query.digests).enumerate();
-        let allowance = Allowance::new(constraints().any(|(_, (span, digest))| self.is_crowded(span, digest)));
+        let crowded = constraints().find(|(_, (span, digest))| self.is_crowded(span, digest));
+        let allowance =
+            Allowance::new(crowded.map(|(_, (_, digest))| self.attributes[digest.attribute as usize].len()));
         // Single values are the fastest to look up, and a rare one makes further lookups unnecessary.
         let points = constraints().filter(|(_, (_, digest))| digest.compact.is_point());
         let others = constraints().filter(|(_, (_, digest))| !digest.compact.is_point());

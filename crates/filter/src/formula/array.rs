@@ -55,6 +55,12 @@ impl Index {
             let elements = cache.elements(event, name, text)?;
             let distance = usize::try_from(position.unsigned_abs()).ok()?;
             let at = if *position < 0 { elements.len().checked_sub(distance)? } else { distance };
+            if **next == *ELEMENT {
+                // The element is itself the scalar, and needs no flattening.
+                let mut value = None;
+                with_scalar(&text[elements.get(at)?.range.clone()], |found| value = Some(found.to_value()));
+                return value;
+            }
             let (element, inner) = elements.get_mut(at)?.open(text)?;
             (event, cache, name) = (element, inner, next);
         }

@@ -6,7 +6,7 @@
 use super::array::{ARRAY_SUFFIX, ELEMENT, Quantifier, Quantity};
 use super::check::{Check, Compiled};
 use super::distance::{latitude_reach, longitude_reach};
-use super::regex_patterns::{Widened, widen};
+use super::regex_patterns::Widened;
 use super::{Constant, Formula, FormulaTest, Operation, Step, address};
 use crate::keys::string_literals;
 use crate::{Conjunction, Constraint, Filter, Limit, Test, ValueRef, ValueSet};
@@ -95,15 +95,20 @@ impl FormulaTest {
     /// This method is internal to Enroute. Its results must not be encoded.
     #[doc(hidden)]
     pub fn simple_bounds(&self) -> Vec<FormulaTest> {
+        if self.is_on_simple_value() {
+            return vec![self.clone()];
+        }
+        self.derived_bounds().into_iter().filter(FormulaTest::is_on_simple_value).collect()
+    }
+
+    /// See [`FormulaTest::simple_bounds`]. This method is internal to Enroute.
+    #[doc(hidden)]
+    pub fn is_on_simple_value(&self) -> bool {
         use Operation::{Address, Casefold, Lower, Upper};
-        let is_simple = |test: &FormulaTest| {
-            matches!(
-                test.formula().steps(),
-                [Step::Index(_)]
-                    | [Step::Attribute(_) | Step::Index(_), Step::Apply(Address | Casefold | Lower | Upper)]
-            )
-        };
-        if is_simple(self) { vec![self.clone()] } else { self.derived_bounds().into_iter().filter(is_simple).collect() }
+        matches!(
+            self.formula().steps(),
+            [Step::Index(_)] | [Step::Attribute(_) | Step::Index(_), Step::Apply(Address | Casefold | Lower | Upper)]
+        )
     }
 
     fn all_bounds(&self) -> Vec<Bound> {
@@ -151,8 +156,8 @@ pub(crate) fn operands(steps: &[Step]) -> Vec<&[Step]> {
 fn check_bounds(check: &Check, steps: &[Step]) -> Option<Vec<Bound>> {
     let applied = |operation| [steps, &[Step::Apply(operation)]].concat();
     match &check.compiled {
-        Compiled::Regex { .. } => {
-            let Widened { strings, is_folded } = widen(&check.text)?;
+        Compiled::Regex { widened, .. } => {
+            let Widened { strings, is_folded } = widened.clone()?;
             let source = if is_folded { applied(Operation::Casefold) } else { steps.to_vec() };
             Some(vec![(source, Test::In(strings.into()))])
         }

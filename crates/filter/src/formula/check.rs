@@ -2,6 +2,8 @@
 
 use super::area::Area;
 use super::eval::StackValue;
+use super::regex_patterns::{Widened, widen};
+use super::regex_window::Window;
 use crate::Class;
 use regex_lite::RegexBuilder;
 use std::cmp::Ordering;
@@ -71,6 +73,7 @@ pub(super) enum Compiled {
     Regex {
         is_match: Search,
         bytes: usize,
+        widened: Option<Widened>,
     },
     Block {
         address: IpAddr,
@@ -150,7 +153,12 @@ fn regex(pattern: &str) -> Result<Compiled, String> {
         let advice = "replace a large repetition with + or *, and limit the size with LENGTH(name) <= n";
         format!("a regular expression that compiles to at most {limit} bytes ({advice})")
     };
-    // The pattern must be valid on its own, or `a)|(b` would escape from the anchors.
+    // The pattern must be valid on its own, or `a)|(b` would escape from the anchors. That takes a parenthesis.
+    if !pattern.contains(')')
+        && let Some(compiled) = anchored(pattern, "")
+    {
+        return Ok(compiled);
+    }
     if let Err(error) = RegexBuilder::new(pattern).size_limit(limit).build() {
         return Err(match error.to_string() {
             error if error.contains("size limit") => too_large(),
@@ -159,14 +167,16 @@ fn regex(pattern: &str) -> Result<Compiled, String> {
         });
     }
     // With the flag `x`, a comment at the end of the pattern needs a line break, which that flag then ignores.
-    for anchored in [format!(r"\A(?:{pattern})\z"), format!("\\A(?:{pattern}\n)\\z")] {
-        for bytes in COMPILED_REGEX_BYTES {
-            if let Ok(regex) = RegexBuilder::new(&anchored).size_limit(bytes).build() {
-                return Ok(Compiled::Regex { is_match: Box::new(move |text| regex.is_match(text)), bytes });
-            }
-        }
-    }
-    Err(too_large())
+    anchored(pattern, "").or_else(|| anchored(pattern, "\n")).ok_or_else(too_large)
+}
+
+fn anchored(pattern: &str, end: &str) -> Option<Compiled> {
+    let text = format!(r"\A(?:{pattern}{end})\z");
+    let build = |bytes| Some((RegexBuilder::new(&text).size_limit(bytes).build().ok()?, bytes));
+    let (regex, bytes) = COMPILED_REGEX_BYTES.into_iter().find_map(build)?;
+    let window = Window::of(pattern);
+    let is_match = Box::new(move |text: &str| window.cut(text).is_some_and(|part| regex.is_match(part)));
+    Some(Compiled::Regex { is_match, bytes, widened: widen(pattern) })
 }
 
 /// Parses CIDR notation (RFC 4632). An address without a prefix length is a block of its own.

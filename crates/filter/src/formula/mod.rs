@@ -17,6 +17,7 @@ mod order;
 mod outline;
 mod predicate;
 mod regex_patterns;
+mod regex_window;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
 pub(crate) use area::{Area, Band};

@@ -16,6 +16,7 @@ const MAX_SYMBOLS: usize = 1_024;
 type Alternatives = Vec<Vec<Symbol>>;
 
 /// A superset of the strings that a regular expression matches entirely.
+#[derive(Clone)]
 pub(super) struct Widened {
     pub(super) strings: StringSet,
     /// Whether the set has the strings after [`casefold`].

@@ -75,18 +75,28 @@ pub(crate) enum Evaluation {
     Attribute(Arc<str>),
 }
 
+/// When a formula becomes a new computed attribute.
+#[derive(Clone, Copy)]
+pub(crate) enum Promotion {
+    Never,
+    WhenShared,
+    /// At its first use, while most places are free. Otherwise its first entries would stay without a key.
+    Early,
+}
+
 impl Formulas {
-    /// Adds a reference to a test's formula, and decides how the test is evaluated. Only with `may_promote` can the
-    /// formula become a new computed attribute.
-    pub(crate) fn acquire(&mut self, test: &FormulaTest, may_promote: bool, slots: &mut Slots) -> Evaluation {
+    /// Adds a reference to a test's formula, and decides how the test is evaluated.
+    pub(crate) fn acquire(&mut self, test: &FormulaTest, promotion: Promotion, slots: &mut Slots) -> Evaluation {
         let number = self.formulas.acquire(test.formula());
         if let Some(computed) = self.attributes.iter().find(|computed| computed.number == number) {
             return Evaluation::Attribute(Arc::clone(&computed.name));
         }
-        if !may_promote
-            || self.formulas.references(number) < PROMOTION_THRESHOLD
-            || self.attributes.len() == MAX_COMPUTED
-        {
+        let is_promoted = match promotion {
+            Promotion::Never => false,
+            Promotion::Early if self.attributes.len() < MAX_COMPUTED / 4 => true,
+            Promotion::Early | Promotion::WhenShared => self.formulas.references(number) >= PROMOTION_THRESHOLD,
+        };
+        if !is_promoted || self.attributes.len() == MAX_COMPUTED {
             return Evaluation::Test(self.tests.acquire(&(test.clone(), number)));
         }
         let name: Arc<str> = format!("{number:0>NAME_BYTES$}").into();

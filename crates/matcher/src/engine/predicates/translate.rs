@@ -18,7 +18,7 @@
 
 use super::codes::{Key, code_of, implied_low, is_least_of_code, string_code};
 use super::elements::{self, TextBuffer};
-use super::formulas::Evaluation;
+use super::formulas::{Evaluation, Promotion};
 use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
 use crate::engine::PerPredicate;
@@ -101,7 +101,12 @@ impl Translator<'_> {
                 constants.extend(more);
                 continue;
             }
-            match self.sets.formulas.acquire(test, predicates.is_empty() || !is_condition(test), self.slots) {
+            let promotion = match is_condition(test) {
+                true if !predicates.is_empty() => Promotion::Never,
+                false if is_alone && test.is_on_simple_value() => Promotion::Early,
+                true | false => Promotion::WhenShared,
+            };
+            match self.sets.formulas.acquire(test, promotion, self.slots) {
                 Evaluation::Attribute(name) => {
                     predicates.push(self.acquire(&Constraint::new(name, Test::In(test.values().clone()))));
                 }
