@@ -302,6 +302,11 @@ impl Broker {
             for change in &changes.remote {
                 local.groups.update_remote_members(change, &mut local.requests, net);
             }
+            if changes.needs_statements {
+                for broker in Vec::from_iter(net.router.topology().reachable()) {
+                    streams.state_if_needed(broker, net);
+                }
+            }
             for broker in changes.unconfirmed {
                 streams.resync_streams(broker, net);
             }
@@ -507,7 +512,7 @@ impl Broker {
         }
         for &broker in change.vanished.iter().chain(&change.moved) {
             self.streams.on_route_changed(broker, &mut self.net);
-            self.streams.state_if_widened(broker, &mut self.net);
+            self.streams.state_if_needed(broker, &mut self.net);
         }
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
@@ -532,7 +537,7 @@ impl Broker {
     fn on_peer_changed(&mut self, broker: BrokerId) {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.invite(broker, &mut self.net);
-        self.streams.state_if_widened(broker, &mut self.net);
+        self.streams.state_if_needed(broker, &mut self.net);
         self.streams.storage.repeat_lookups(broker, &mut self.net);
         self.retained.on_core_peer_changed(broker, &self.streams, &mut self.net);
     }

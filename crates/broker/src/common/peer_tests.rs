@@ -127,10 +127,13 @@ struct Entry {
 
 impl Contents {
     fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> SubscriptionId {
-        let tests: Vec<FormulaTest> = all_tests(conjunction).collect();
+        let plain = plain_part(conjunction);
+        // Decoding compiles regular expressions. That is wasted if there is no room, and their literals are known.
+        let is_widened = self.held_weight >= MAX_HELD_WEIGHT && plain.has_patterns() && has_tests(conjunction);
+        let tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
         let mut indexed = self.values.acquire(&tests);
         let values = indexed.iter().map(|bound| bound.formula().clone()).collect();
-        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened: false };
+        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
         for test in tests {
             let weight = weight(&test);
             if entry.values.is_empty() && weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
@@ -147,7 +150,7 @@ impl Contents {
         self.widened += usize::from(entry.is_widened);
         *self.owners.entry(owner).or_default() += 1;
         let id = SubscriptionId(self.entries.insert(None).into());
-        self.matcher_of(&entry).insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
+        self.matcher_of(&entry).insert(id, owner, &and_tests(plain, indexed).into());
         self.entries[id.0 as u32] = Some(entry);
         id
     }

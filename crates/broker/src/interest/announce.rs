@@ -6,9 +6,10 @@
 
 use super::Interests;
 use super::local::LocalInterest;
+use super::sync::mark_limit::MAX_MARKED;
 use super::sync::sender::{FILTER_OVERHEAD, InterestSender};
 use super::sync::snapshot::ChunkedSnapshots;
-use crate::capabilities::Capabilities;
+use crate::capabilities::{Capabilities, Statements};
 use crate::context::Context;
 use crate::envelope::has_tests;
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
@@ -31,6 +32,8 @@ pub(crate) struct Announcements {
     marked: SortedMap<AnnouncedFilter, Arc<Conjunction>>,
     /// The number of announced filters that have expression tests.
     with_tests: usize,
+    /// The statements that core brokers have signalled in their current incarnations.
+    pub(super) stated: Statements,
     senders: SortedMap<BrokerId, InterestSender>,
     /// The parts of the last step, while a channel still holds them. Equal steps for other brokers share them.
     last: Vec<Weak<InterestPart>>,
@@ -119,11 +122,26 @@ impl Interests {
         self.local.marked.widened + self.marked_members.widened() + for_one + self.remote.filters.widened()
     }
 
-    /// Applies the capabilities that a core broker has stated to the announcements for it.
-    pub(crate) fn on_statement(&mut self, of: BrokerId, stated: Capabilities, router: &mut Router, cx: &mut Context) {
+    /// Whether filters are or will be widened between this and another core broker, for lack of a statement.
+    pub(crate) fn needs_statements(&self, with: BrokerId) -> bool {
+        let Announcements { with_tests, stated, .. } = &self.announcements;
+        self.remote.is_widened_by(with) || (*with_tests >= MAX_MARKED.into() && stated.of(with) == Capabilities::NONE)
+    }
+
+    /// Applies a core broker's statement to the announcements for it. Returns whether it is that broker's first.
+    pub(crate) fn on_statement(
+        &mut self,
+        of: BrokerId,
+        stated: Capabilities,
+        router: &mut Router,
+        cx: &mut Context,
+    ) -> bool {
+        let is_first = self.announcements.stated.of(of) == Capabilities::NONE && stated != Capabilities::NONE;
+        self.announcements.stated.set(of, stated);
         if self.announcements.senders.get_mut(&of).is_some_and(|sender| sender.on_capabilities(stated)) {
             self.announce_next(of, router, cx);
         }
+        is_first
     }
 }
 
@@ -166,6 +184,7 @@ impl Interests {
             if has_tests(conjunction) {
                 let count = &mut self.announcements.with_tests;
                 *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
+                self.changes.needs_statements |= is_added && *count == usize::from(MAX_MARKED);
             }
             let filter = LazyCell::new(|| AnnouncedFilter::of(conjunction));
             for (&broker, senders) in &mut self.announcements.senders {
@@ -191,7 +210,9 @@ impl Interests {
             return self.withdraw_announcement(to, router, cx);
         }
         let scope_version = router.topology().scope_version(to).sequence;
-        self.announcements.senders.entry(to).or_default().request_full_sync(scope_version);
+        let sender = self.announcements.senders.entry(to).or_default();
+        sender.on_capabilities(self.announcements.stated.of(to));
+        sender.request_full_sync(scope_version);
         self.announce_next(to, router, cx);
     }
 
@@ -203,7 +224,8 @@ impl Interests {
     /// Sends the next step to a broker. Returns whether another step may follow immediately.
     fn announce_step(&mut self, to: BrokerId, router: &mut Router, cx: &mut Context) -> bool {
         let Interests { local, announcements, .. } = self;
-        let Announcements { version, marked, with_tests, senders, last, full_sync_version, snapshots } = announcements;
+        let Announcements { version, marked, with_tests, senders, last, full_sync_version, snapshots, .. } =
+            announcements;
         let Some(senders) = senders.get_mut(&to) else { return false };
         let scope = router.topology().scope(to);
         let wants_all = *scope == ScopeView::Anything;

@@ -18,6 +18,7 @@ mod uplink;
 mod view;
 mod watch;
 
+use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::routing::Router;
 use crate::{BrokerId, Config};
@@ -81,11 +82,13 @@ pub(crate) struct InterestChanges {
     pub(crate) remote: Vec<Changes>,
     /// Brokers without whose acknowledgement a subscription was confirmed. Their streams may have skipped events.
     pub(crate) unconfirmed: Vec<BrokerId>,
+    /// Whether there are now so many expression tests that the capabilities of other brokers matter.
+    pub(crate) needs_statements: bool,
 }
 
 impl InterestChanges {
     fn is_empty(&self) -> bool {
-        !self.is_remote_cleared && self.remote.is_empty() && self.unconfirmed.is_empty()
+        !self.is_remote_cleared && self.remote.is_empty() && self.unconfirmed.is_empty() && !self.needs_statements
     }
 }
 
@@ -215,6 +218,7 @@ impl Interests {
     /// The broker's next incarnation would take those acknowledgements for its own.
     pub(crate) fn on_channel_dropped(&mut self, broker: BrokerId) {
         self.leaves.drop_deferred_acks(broker);
+        self.announcements.stated.set(broker, Capabilities::NONE);
         self.announcements.forget(broker);
     }
 

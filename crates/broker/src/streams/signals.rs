@@ -112,9 +112,7 @@ impl Streams {
             Signal::Capabilities { capabilities, .. } if is_leaf => {
                 self.on_statement_from_core(from, capabilities, net)
             }
-            Signal::Capabilities { capabilities, .. } => {
-                net.interest.on_statement(from, capabilities, &mut net.router, &mut net.cx)
-            }
+            Signal::Capabilities { capabilities, .. } => self.on_statement_from_peer(from, capabilities, net),
             Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, local, net),
             Signal::Verdict(verdict) if is_from_leaf => self.send_verdict(verdict.reader, theirs, verdict, net),
             Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),

@@ -1,4 +1,5 @@
-//! The exchange of [capabilities](crate::capabilities) along the path between a leaf broker and its core broker.
+//! The exchange of [capabilities](crate::capabilities) along the path between a leaf broker and its core broker, and
+//! between core brokers that have many expression tests.
 //!
 //! A leaf of an earlier release forwards a statement unchanged. Each statement therefore names the hop that last
 //! handled it, and counts as empty unless that is the neighbour from which it came.
@@ -31,14 +32,27 @@ impl Streams {
         }
     }
 
-    /// States this core broker's capabilities to another one that widens its filters for lack of them. The statement
-    /// may be lost, so it is repeated after each step and each new route.
-    pub(crate) fn state_if_widened(&mut self, by: BrokerId, net: &mut Network) {
-        if net.interest.remote().is_widened_by(by)
-            && net.supports(by, Capability::Signals)
-            && net.cx.stated_capabilities() != Capabilities::NONE
+    /// States this core broker's capabilities to another one if their filters depend on it. The statement may be lost,
+    /// so it is repeated after each step and each new route.
+    pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
+        if net.interest.needs_statements(to) {
+            self.state_to_peer(to, net);
+        }
+    }
+
+    /// Records the statement of another core broker, and answers its first.
+    pub(super) fn on_statement_from_peer(&mut self, from: BrokerId, stated: Capabilities, net: &mut Network) {
+        if net.router.topology().route(from).is_some()
+            && net.interest.on_statement(from, stated, &mut net.router, &mut net.cx)
         {
-            self.send_message(by, net.cx.own_stream(Stream::Durable), &statement(net.cx.capabilities(), net), net);
+            self.state_to_peer(from, net);
+        }
+    }
+
+    fn state_to_peer(&mut self, to: BrokerId, net: &mut Network) {
+        let own = net.cx.stated_capabilities();
+        if own != Capabilities::NONE && to != net.cx.identity.id && net.supports(to, Capability::Signals) {
+            self.send_message(to, net.cx.own_stream(Stream::Durable), &statement(own, net), net);
         }
     }
 

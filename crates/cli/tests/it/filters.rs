@@ -165,6 +165,14 @@ fn parameters_are_text_unless_they_are_said_to_be_literals() {
 }
 
 #[test]
+fn explain_names_the_key_or_the_scan() {
+    let ended = run(&["filter", "explain", "a ILIKE '%Word%' OR b > c"], "");
+    for line in ["  key:     CASEFOLD(a) CONTAINS 'word'\n", "  key:     none, so it is scanned"] {
+        assert!(ended.stdout.contains(line), "{}", ended.stdout);
+    }
+}
+
+#[test]
 fn explain_warns_of_negations() {
     let ended = run(&["filter", "explain", "x <> 1"], "");
     assert!(ended.stdout.contains("warning:   "), "{}", ended.stdout);

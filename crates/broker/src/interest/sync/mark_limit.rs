@@ -10,7 +10,7 @@ use crate::envelope::{has_group_marker, may_be_widened, may_have_marks, widen};
 use enroute_tables::{SortedMap, SortedSet};
 
 /// The limit for the filters of subscriptions, and again for those of groups.
-const MAX_MARKED: u16 = 1_024;
+pub(crate) const MAX_MARKED: u16 = 1_024;
 
 /// The state of the limit for one receiver.
 #[derive(Debug, Default)]

@@ -234,16 +234,22 @@ fn each_publisher_gets_its_own_form_of_a_full_sync() {
     // The larger sync is sent in chunks.
     for count in [1_100, 12_000] {
         let (mut world, [_, new, to, _]) = chain_where([true; 4]);
+        let late = world.start_with_log("late");
+        world.await_publish(late, 9, event(0));
         world.config_ext.run = None;
         let old = world.start_with_log("old");
         world.link(old, to);
         subscribe_keywords(&mut world, to, count);
-        for from in [old, new] {
-            world.publish_as(from, 9, Purpose::default(), event(count));
+        world.await_publish(new, 9, event(0));
+        assert!(prunes(&mut world, new), "the first sync has all tests");
+        world.link(late, to);
+        world.advance(SETTLE_TIME);
+        for from in [old, new, late] {
+            world.await_publish(from, 9, event(count));
         }
         world.advance(SETTLE_TIME);
-        assert_eq!(world.values(to, 1), [count; 2]);
-        assert_eq!([prunes(&mut world, old), prunes(&mut world, new)], [false, true]);
+        assert_eq!(world.values(to, 1), [count; 3]);
+        assert_eq!([old, new, late].map(|from| prunes(&mut world, from)), [false, true, true]);
         assert_eq!(world.broker(to).status_ext().widened_filters, count as u64 - 1_024);
         assert_eq!(world.status(to).counters.resyncs, 0);
     }
