@@ -12,9 +12,10 @@
 //! 4. Up to [`MAX_SIMPLE_VALUES`] values such as `LOWER(text)` or `point[0]` are computed at most once per event. A test
 //!    of such a value, or a bound that another test implies for it, then costs what a constraint on an attribute does,
 //!    and goes into a matcher. The other tests of its conjunction fall under rule 2.
+//! 5. A conjunction whose only test is `'text' IN array` goes into a matcher, which looks up each element once.
 
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
-use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
+use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, Value, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use enroute_tables::{Pages, SortedMap};
 use std::sync::Arc;
@@ -127,10 +128,13 @@ struct Entry {
 
 impl Contents {
     fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> SubscriptionId {
-        let plain = plain_part(conjunction);
+        let mut plain = plain_part(conjunction);
         // Decoding compiles regular expressions. That is wasted if there is no room, and their literals are known.
         let is_widened = self.held_weight >= MAX_HELD_WEIGHT && plain.has_patterns() && has_tests(conjunction);
-        let tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
+        let mut tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
+        if matches!(&tests[..], [only] if matches!(only.membership(), Some((_, Value::String(_))))) {
+            plain = as_written(&plain, std::mem::take(&mut tests));
+        }
         let mut indexed = self.values.acquire(&tests);
         let values = indexed.iter().map(|bound| bound.formula().clone()).collect();
         let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
@@ -416,6 +420,14 @@ mod tests {
             let event = Event::builder().attribute("text", "a".repeat(60_000) + "w77X").build().expect("an event");
             assert_eq!(owners(&mut index, &event), [Owner(77)], "{shape}");
         }
+    }
+
+    #[test]
+    fn memberships_are_exact_without_being_held() {
+        let mut index = index_of((0..50).map(|number| with_marks(&conjunction(&format!("'u{number}' IN tags")))));
+        let event = Event::builder().attribute("tags[]", r#"["u7",["u8"]]"#).build().expect("an event");
+        assert_eq!(owners(&mut index, &event), [Owner(7)]);
+        assert_eq!(index.0.map(|contents| contents.held_weight), Some(0));
     }
 
     #[test]
