@@ -12,11 +12,12 @@
 //! 4. Up to [`MAX_SIMPLE_VALUES`] values such as `LOWER(text)` or `point[0]` are computed at most once per event. A test
 //!    of such a value, or a bound that another test implies for it, then costs what a constraint on an attribute does,
 //!    and goes into a matcher. The other tests of its conjunction fall under rule 2.
+//! 5. A conjunction whose only test is `'text' IN array` goes into a matcher, which looks up each element once.
 
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
-use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, ValueRef};
+use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, Value, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_tables::SortedMap;
+use enroute_tables::{Pages, SortedMap};
 use std::sync::Arc;
 
 const MAX_INDEXED_STEPS: u64 = 250_000;
@@ -102,12 +103,15 @@ struct Contents {
     values: SimpleValues,
     candidates: Vec<SubscriptionId>,
     /// The conjunctions, by their ids in the matcher.
-    entries: SortedMap<SubscriptionId, Entry>,
+    entries: Pages<Option<Entry>>,
     /// The conjunctions of each filter.
     filters: SortedMap<SubscriptionId, Vec<SubscriptionId>>,
-    last_id: u64,
     indexed_steps: u64,
     held_weight: u64,
+    /// The number of entries that are widened.
+    widened: usize,
+    /// The number of entries of each owner.
+    owners: SortedMap<Owner, usize>,
 }
 
 struct Entry {
@@ -118,14 +122,22 @@ struct Entry {
     indexed_steps: u64,
     /// Its tests under rule 2.
     tests: Vec<FormulaTest>,
+    /// Whether rule 3 has cost it a test.
+    is_widened: bool,
 }
 
 impl Contents {
     fn insert(&mut self, owner: Owner, conjunction: &Conjunction) -> SubscriptionId {
-        let tests: Vec<FormulaTest> = all_tests(conjunction).collect();
+        let mut plain = plain_part(conjunction);
+        // Decoding compiles regular expressions. That is wasted if there is no room, and their literals are known.
+        let is_widened = self.held_weight >= MAX_HELD_WEIGHT && plain.has_patterns() && has_tests(conjunction);
+        let mut tests: Vec<FormulaTest> = if is_widened { Vec::new() } else { all_tests(conjunction).collect() };
+        if matches!(&tests[..], [only] if matches!(only.membership(), Some((_, Value::String(_))))) {
+            plain = as_written(&plain, std::mem::take(&mut tests));
+        }
         let mut indexed = self.values.acquire(&tests);
         let values = indexed.iter().map(|bound| bound.formula().clone()).collect();
-        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new() };
+        let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
         for test in tests {
             let weight = weight(&test);
             if entry.values.is_empty() && weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
@@ -135,19 +147,25 @@ impl Contents {
             } else if self.held_weight < MAX_HELD_WEIGHT && !indexed.contains(&test) {
                 self.held_weight += weight;
                 entry.tests.push(test);
+            } else {
+                entry.is_widened |= !indexed.contains(&test);
             }
         }
-        self.last_id += 1;
-        let id = SubscriptionId(self.last_id);
-        self.matcher_of(&entry).insert(id, owner, &and_tests(plain_part(conjunction), indexed).into());
-        self.entries.insert(id, entry);
+        self.widened += usize::from(entry.is_widened);
+        *self.owners.entry(owner).or_default() += 1;
+        let id = SubscriptionId(self.entries.insert(None).into());
+        self.matcher_of(&entry).insert(id, owner, &and_tests(plain, indexed).into());
+        self.entries[id.0 as u32] = Some(entry);
         id
     }
 
     fn remove(&mut self, id: SubscriptionId) {
-        if let Some(entry) = self.entries.remove(&id) {
+        if let Some(entry) = self.entries[id.0 as u32].take() {
+            self.entries.vacate(id.0 as u32);
             self.matcher_of(&entry).remove(id);
             self.values.release(&entry.values);
+            self.widened -= usize::from(entry.is_widened);
+            uncount(&mut self.owners, &entry.owner);
             self.indexed_steps -= entry.indexed_steps;
             self.held_weight -= entry.tests.iter().map(weight).sum::<u64>();
         }
@@ -159,13 +177,22 @@ impl Contents {
 
     fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
         let mut evaluation = Evaluation::new(event);
+        // One match for each owner is enough, however many candidates are left.
+        let mut missing = self.owners.len() - owners.iter().filter(|it| self.owners.contains_key(it)).count();
         for (matcher, scratch) in self.matchers.iter_mut().filter(|(matcher, _)| !matcher.is_empty()) {
+            if missing == 0 {
+                return;
+            }
             matcher.matches(event, scratch, &mut self.candidates);
-            for entry in self.candidates.iter().filter_map(|id| self.entries.get(id)) {
+            for entry in self.candidates.iter().filter_map(|id| self.entries[id.0 as u32].as_ref()) {
                 if let Err(place) = owners.binary_search(&entry.owner)
                     && evaluation.may_pass(&entry.tests)
                 {
                     owners.insert(place, entry.owner);
+                    missing -= 1;
+                    if missing == 0 {
+                        return;
+                    }
                 }
             }
         }
@@ -192,11 +219,15 @@ impl SimpleValues {
 
     fn release(&mut self, values: &[Formula]) {
         for value in values {
-            match self.0.get_mut(value) {
-                Some(uses @ 2..) => *uses -= 1,
-                Some(_) | None => _ = self.0.remove(value),
-            }
+            uncount(&mut self.0, value);
         }
+    }
+}
+
+fn uncount<K: Ord + Clone>(counts: &mut SortedMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(uses @ 2..) => *uses -= 1,
+        Some(_) | None => _ = counts.remove(key),
     }
 }
 
@@ -204,6 +235,11 @@ impl PeerIndex {
     /// The number of filters.
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |contents| contents.filters.len())
+    }
+
+    /// The number of conjunctions whose tests were not all kept.
+    pub(crate) fn widened(&self) -> usize {
+        self.0.as_ref().map_or(0, |contents| contents.widened)
     }
 
     /// Adds a filter under a new id.
@@ -371,6 +407,9 @@ mod tests {
         index.0.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
         index.insert(SubscriptionId(1), Owner(1), &[marked]);
         assert_eq!(owners(&mut index, &text_event(1)), [Owner(1)]);
+        assert_eq!(index.widened(), 1);
+        index.remove(SubscriptionId(1));
+        assert_eq!(index.widened(), 0);
     }
 
     #[test]
@@ -381,6 +420,14 @@ mod tests {
             let event = Event::builder().attribute("text", "a".repeat(60_000) + "w77X").build().expect("an event");
             assert_eq!(owners(&mut index, &event), [Owner(77)], "{shape}");
         }
+    }
+
+    #[test]
+    fn memberships_are_exact_without_being_held() {
+        let mut index = index_of((0..50).map(|number| with_marks(&conjunction(&format!("'u{number}' IN tags")))));
+        let event = Event::builder().attribute("tags[]", r#"["u7",["u8"]]"#).build().expect("an event");
+        assert_eq!(owners(&mut index, &event), [Owner(7)]);
+        assert_eq!(index.0.map(|contents| contents.held_weight), Some(0));
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! The exchange of [capabilities](crate::capabilities) along the path between a leaf broker and its core broker.
+//! The exchange of [capabilities](crate::capabilities) along the path between a leaf broker and its core broker, and
+//! between core brokers that have many expression tests.
 //!
 //! A leaf of an earlier release forwards a statement unchanged. Each statement therefore names the hop that last
 //! handled it, and counts as empty unless that is the neighbour from which it came.
 
 use super::Streams;
 use super::upstream::core_of;
-use crate::capabilities::Capabilities;
+use crate::capabilities::{Capabilities, Capability};
 use crate::envelope::{Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventFrame, LinkId};
@@ -31,6 +32,30 @@ impl Streams {
         }
     }
 
+    /// States this core broker's capabilities to another one if their filters depend on it. The statement may be lost,
+    /// so it is repeated after each step and each new route.
+    pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
+        if net.interest.needs_statements(to) {
+            self.state_to_peer(to, net);
+        }
+    }
+
+    /// Records the statement of another core broker, and answers its first.
+    pub(super) fn on_statement_from_peer(&mut self, from: BrokerId, stated: Capabilities, net: &mut Network) {
+        if net.router.topology().route(from).is_some()
+            && net.interest.on_statement(from, stated, &mut net.router, &mut net.cx)
+        {
+            self.state_to_peer(from, net);
+        }
+    }
+
+    fn state_to_peer(&mut self, to: BrokerId, net: &mut Network) {
+        let own = net.cx.stated_capabilities();
+        if own != Capabilities::NONE && to != net.cx.identity.id && net.supports(to, Capability::Signals) {
+            self.send_message(to, net.cx.own_stream(Stream::Durable), &statement(own, net), net);
+        }
+    }
+
     /// Passes the statement of a leaf below upstream, or records and answers it at the core broker.
     pub(super) fn on_statement_from_leaf(
         &mut self,
@@ -42,6 +67,7 @@ impl Streams {
     ) {
         let (leaf, path) =
             (frame.id.origin, if_from(net.interest.leaves.control_capable_leaf(link), hop, capabilities));
+        net.interest.leaves.on_statement(link, leaf, path, &mut net.cx);
         if net.interest.uplink.is_none() {
             net.cx.statements.set(leaf, path);
             if path != Capabilities::NONE {
@@ -58,6 +84,7 @@ impl Streams {
     pub(super) fn on_statement_from_core(&mut self, core: BrokerId, path: Capabilities, net: &mut Network) {
         if core == core_of(net) {
             net.cx.statements.set(core, path);
+            net.interest.on_path_statement(path, &mut net.cx);
         }
     }
 }
