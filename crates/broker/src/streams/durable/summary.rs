@@ -128,7 +128,7 @@ impl Default for SummaryBuilder {
 
 impl SummaryBuilder {
     /// The version of the summaries. A driver must discard stored summaries of any other version.
-    pub const VERSION: u32 = 1;
+    pub const VERSION: u32 = 2;
 
     /// Adds an entry of [`Output::Append`](crate::Output::Append) to the current block.
     pub fn add(&mut self, entry: &Bytes) {
