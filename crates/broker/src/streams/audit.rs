@@ -148,7 +148,7 @@ impl Streams {
     /// Reports missed events to the subscribers of this leaf.
     pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
         let Missed { source, after, until, first, age } = missed;
-        let has_first = first != Position::default() && net.cx.has_seen_event(event_id(source, first));
+        let has_first = first != Position::default() && self.has_delivered(event_id(source, first), stream, &net.cx);
         if source == net.cx.identity.id
             || has_first && (first == until || self.check_after((source, stream), first, net))
         {

@@ -199,10 +199,11 @@ impl Streams {
         } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
             return;
         }
-        if let StreamMessage::Live { event, .. } = message
+        if let StreamMessage::Live { event, previous } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
         {
             self.deliver_in_transit(link, frame.id, stream, &event, local, net);
+            self.transit.record(frame.id, stream, *previous, 2 * net.cx.config.brokers);
             if net.interest.has_old_parent() {
                 net.interest.send_event_up(frame.id, hop_limit, &event, &mut net.cx);
             }

@@ -48,6 +48,7 @@ mod signals;
 mod source;
 mod standby;
 mod statements;
+mod transit;
 mod unconfirmed;
 mod unreachable;
 mod upstream;
@@ -79,6 +80,7 @@ use source::Source;
 use standby::Standby;
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
+use transit::Transit;
 use unconfirmed::Unconfirmed;
 use upstream::Upstream;
 
@@ -148,6 +150,7 @@ pub(crate) struct Streams {
     /// At a leaf broker: the state of each of its streams on the current path.
     upstreams: [Upstream; 2],
     audits: Audits,
+    transit: Transit,
     feed: Feed,
     /// The feed requests that have not been sent upstream yet, by the leaf that made them.
     held_feed_requests: SortedMap<BrokerId, HeldRequest>,

@@ -2,7 +2,8 @@
 //! receive besides the plain subscriptions.
 
 use super::Streams;
-use crate::context::Timer;
+use crate::capabilities::Capability;
+use crate::context::{Context, Timer};
 use crate::envelope::{Age, Stream, max_event_bytes};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -112,6 +113,11 @@ impl Streams {
         self.storage.has_durable_subscriptions() || self.replays.has_replays()
     }
 
+    /// Whether this leaf remembers that it has delivered an event.
+    pub(super) fn has_delivered(&self, id: EventId, stream: Stream, cx: &Context) -> bool {
+        cx.has_seen_event(id) || self.transit.contains(id, stream)
+    }
+
     /// Delivers a live event of a leaf broker that passes through this leaf on its way to the core.
     pub(crate) fn deliver_in_transit(
         &mut self,
@@ -123,7 +129,12 @@ impl Streams {
         net: &mut Network,
     ) {
         self.note_arrival(id, stream, &net.cx);
-        if net.cx.is_new_stream_event(id, stream) {
+        let is_new = match net.parent_supports(Capability::Signals) {
+            true => !self.has_delivered(id, stream, &net.cx),
+            // That parent sends reliable events as plain ones, which only the window recognises.
+            false => net.cx.is_new_stream_event(id, stream),
+        };
+        if is_new {
             self.deliver_at_leaf(id, stream, event, Some(link), local, net);
         }
     }
@@ -157,7 +168,7 @@ impl Streams {
     ) {
         self.note_arrival(id, stream, &net.cx);
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
-        let is_new = event.is_some() && net.cx.is_new_stream_event(id, stream);
+        let is_new = event.is_some() && !self.transit.contains(id, stream) && net.cx.is_new_stream_event(id, stream);
         net.cx.counters.seen_again += u64::from(!is_new);
         let is_allowed =
             |event: &Event| stream == Stream::Durable || net.interest.is_authorized(id.origin, event, &mut net.cx);

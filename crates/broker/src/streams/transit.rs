@@ -1,0 +1,54 @@
+//! The events of lower leaves that this leaf has delivered on their way to the core.
+//!
+//! The proxy sends down the events that it has had to fetch, which can be far older than the pushed ones and can repeat
+//! some of them long afterwards. The window for duplicates would drop the former and forget the latter.
+
+use crate::envelope::{Origin, Stream, is_same_run};
+use crate::{EventId, Position};
+use enroute_tables::SortedMap;
+
+/// The most ranges that are remembered for a stream.
+const MAX_RANGES: usize = 16;
+
+/// The unbroken ranges of each stream, each with the position before it and its last event.
+#[derive(Debug, Default)]
+pub(super) struct Transit(SortedMap<Origin, Vec<[Position; 2]>>);
+
+impl Transit {
+    pub(super) fn contains(&self, id: EventId, stream: Stream) -> bool {
+        let (at, mut ranges) = (Position::from(id), self.0.get(&(id.origin, stream)).into_iter().flatten());
+        ranges.any(|[after, last]| *after < at && at <= *last)
+    }
+
+    /// Records a pushed event, which follows the position `previous`.
+    pub(super) fn record(&mut self, id: EventId, stream: Stream, previous: Position, max_streams: usize) {
+        let (at, ranges) = (Position::from(id), self.0.entry((id.origin, stream)).or_default());
+        match ranges.last_mut() {
+            Some([_, last]) if *last == previous && is_same_run(previous, at) => *last = at,
+            _ => ranges.push([Position { number: at.number.saturating_sub(1), ..at }, at]),
+        }
+        if ranges.len() > MAX_RANGES {
+            ranges.remove(0);
+        }
+        if self.0.len() > max_streams {
+            self.0.pop_first();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::BrokerId;
+
+    #[test]
+    fn a_backlog_between_pushed_events_is_not_covered() {
+        let (mut transit, id) =
+            (Transit::default(), |sequence| EventId { origin: BrokerId(7), incarnation: 1, sequence });
+        for (previous, pushed) in [(0, 1), (1, 3), (100_000, 100_001)] {
+            transit.record(id(pushed), Stream::Durable, id(previous).into(), 1);
+        }
+        let covered = [1, 3, 4, 100_000, 100_001].map(|sequence| transit.contains(id(sequence), Stream::Durable));
+        assert_eq!(covered, [true, true, false, false, true]);
+    }
+}
