@@ -5,8 +5,9 @@
 
 use super::bounds::{needles, points, spelling};
 use super::{Formula, Step};
+use crate::json::object_members;
 use crate::{Comparison, Conjunction, Event, Filter, FormulaTest, Limit, Test, Value, ValueRef, ValueSet};
-use enroute_tables::SortedMap;
+use enroute_tables::Order;
 use serde_json::value::RawValue;
 use std::ops::Range;
 use std::sync::Arc;
@@ -280,15 +281,34 @@ fn flatten(mut name: String, json: &str, depth: usize, leaves: &mut Vec<(String,
     match json.as_bytes().first()? {
         b'{' if depth == Limit::Nesting.default_maximum() => return None,
         b'{' => {
-            let members: SortedMap<String, &RawValue> = serde_json::from_str(json).ok()?;
-            for (key, member) in members.iter().filter(|(key, _)| !key.ends_with(ARRAY_SUFFIX)) {
-                flatten(format!("{name}.{key}"), member.get(), depth + 1, leaves)?;
+            let mut members = object_members(json)?;
+            members.retain(|(key, _)| !key.ends_with(ARRAY_SUFFIX));
+            members.order_by(|a, b| a.0.cmp(&b.0));
+            for same_key in members.chunk_by(|a, b| a.0 == b.0) {
+                let (name, member) = (format!("{name}.{}", same_key[0].0), same_key[0].1.get());
+                // Parsers disagree about which value of a repeated key counts.
+                if same_key[1..].iter().all(|(_, other)| other.get() == member) {
+                    flatten(name, member, depth + 1, leaves)?;
+                } else {
+                    leaves.push(unreadable(name));
+                }
             }
         }
         b'[' => leaves.push((name, Value::String(json.to_owned()))),
-        _ => with_scalar(json, |value| leaves.push((name, value.to_value()))),
+        b'n' => {}
+        _ => {
+            let mut scalar = None;
+            with_scalar(json, |value| scalar = Some(value.to_value()));
+            leaves.push(if let Some(value) = scalar { (name, value) } else { unreadable(name) });
+        }
     }
     Some(())
+}
+
+/// Represents a member that has no single readable value as an invalid array. Filters then treat the member as absent,
+/// while rights, which do not count an array as absent, fail closed.
+fn unreadable(name: String) -> (String, Value) {
+    (name + ARRAY_SUFFIX, Value::String(String::new()))
 }
 
 /// Calls `found` if a syntactically valid JSON value is a boolean, a number or a string.

@@ -10,6 +10,7 @@ use crate::{Event, Limit, LimitExceeded, Limits};
 use serde::de::Deserializer;
 use serde::ser::{Error, Serialize, Serializer};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
 
 impl Event {
     /// The end of the name of an attribute that holds an array: the array `tags` is the string attribute `tags[]`.
@@ -38,6 +39,11 @@ pub(crate) fn array_elements(text: &str) -> Option<Vec<&str>> {
     Some(elements.into_iter().map(RawValue::get).collect())
 }
 
+/// Splits the text of an object into its members, including those with a repeated key.
+pub(crate) fn object_members(text: &str) -> Option<Vec<(Cow<'_, str>, &RawValue)>> {
+    serde_json::Deserializer::from_str(text).deserialize_map(FieldsVisitor).ok()
+}
+
 /// Flattens one of the [`array_elements`] like the member `variable` of an object. Returns `None` if the result is not
 /// a valid event.
 pub(crate) fn element_event(element: &str, variable: &str) -> Option<Event> {
@@ -62,7 +68,7 @@ pub(crate) fn checked(text: &str) -> Option<String> {
 #[derive(Default)]
 pub(super) struct Canonical {
     pub(super) text: String,
-    /// NaN or an infinity, which became null.
+    /// An infinity, or else NaN, which became null.
     pub(super) non_finite: Option<String>,
     /// A number beyond the range of an `f64`, which became null.
     pub(super) out_of_range: Option<String>,
@@ -93,6 +99,7 @@ impl Canonical {
                 Some(b'"') if token.contains('\\') => array.push_escaped(token),
                 Some(b'-' | b'0'..=b'9') => match repaired.and_then(|repaired| repaired.written(token)) {
                     Some(written) => {
+                        array.non_finite.take_if(|first| is_nan(first) && !is_nan(written));
                         array.non_finite.get_or_insert_with(|| written.to_owned());
                         array.text.push_str("null");
                     }
@@ -133,6 +140,10 @@ impl Canonical {
 /// Returns the stored spelling of an array that serde_json has written for a member of the top-level object.
 pub(crate) fn canonical(json: &str) -> Result<String, LimitExceeded> {
     Canonical::new(json, 1, &Limits::default(), None).map(|array| array.text)
+}
+
+pub(super) fn is_nan(number: &str) -> bool {
+    number.trim_start_matches(['-', '+']).eq_ignore_ascii_case("NaN")
 }
 
 pub(super) fn is_integer(number: &str) -> bool {

@@ -1,5 +1,6 @@
 //! Lenient reading of many JSON events, with warnings instead of errors wherever the event can still be used.
 
+use super::array::is_nan;
 use super::hidden::Candidates;
 use super::layout::FastPath;
 use super::{Fields, JsonError, JsonReader, Leaf, Strictness, Target, shortened};
@@ -61,10 +62,11 @@ pub struct JsonEvent {
 impl JsonEvent {
     /// Returns the event with the text that it was read from as its payload. Unlike [`Event::with_payload`], this
     /// [marks](Event::HIDDEN) the dropped values, so that access rules do not treat them as absent. A document that has
-    /// a payload already keeps it.
+    /// a payload already keeps it. This is internal to Enroute's crates.
     ///
     /// # Errors
     /// Returns [`EventError::Limit`] if the text is too long.
+    #[doc(hidden)]
     pub fn with_text(&self, text: &[u8]) -> Result<Event, EventError> {
         if !self.event.payload().is_empty() {
             return Ok(self.event.clone());
@@ -309,12 +311,14 @@ impl JsonEvents {
 impl Fields<'_> {
     /// Returns the names of the values that have no attribute. NaN stands for a missing value, like null.
     pub(super) fn hidden_names(&self) -> Vec<String> {
-        let is_hidden = |warning: &&JsonWarning| match warning {
-            JsonWarning::NoNumber { value, .. } => !value.trim_start_matches(['-', '+']).eq_ignore_ascii_case("NaN"),
-            JsonWarning::Array(_) | JsonWarning::PayloadOnly { .. } => true,
-            other => other.is_dropped(),
+        let hidden_name = |warning: &JsonWarning| match warning {
+            JsonWarning::NoNumber { value, .. } | JsonWarning::NullElement { value, .. } if is_nan(value) => None,
+            // The array itself has an attribute, so this names a part of it.
+            JsonWarning::NullElement { attribute, .. } => Some(format!("{attribute}.*")),
+            JsonWarning::Array(attribute) | JsonWarning::PayloadOnly { attribute, .. } => Some(attribute.clone()),
+            other => other.is_dropped().then(|| other.attribute().to_owned()),
         };
-        self.warnings.iter().filter(is_hidden).map(|warning| warning.attribute().to_owned()).collect()
+        self.warnings.iter().filter_map(hidden_name).collect()
     }
 
     /// Drops the longest strings, as few as necessary, if the attributes exceed the size limit.

@@ -25,12 +25,14 @@ pub(super) type Attribute<'a> = (&'a str, ValueRef<'a>);
 
 impl Event {
     /// The attribute that marks an event in which any field may be only in the JSON payload. If there are few such
-    /// fields, each has its [own marker](Event::hidden_marker) instead. A marker is `true` if filters cannot see one of
+    /// fields, each has its own marker, `enroute.hidden.NAME`. A marker is `true` if filters cannot see one of
     /// its fields, and `false` if they read all of them from the payload.
     pub const HIDDEN: &str = "enroute.hidden";
 
     /// Returns the attribute that marks an event in which this field may be only in the payload. All fields of a
-    /// top-level member share one marker: that of `user.notes` is `enroute.hidden.user`.
+    /// top-level member share one marker: that of `user.notes` is `enroute.hidden.user`. This is internal to
+    /// Enroute's crates.
+    #[doc(hidden)]
     pub fn hidden_marker(field: &str) -> String {
         let member = top_level_member(field);
         format!("{}.{}", Event::HIDDEN, &member[..member.floor_char_boundary(MAX_MARKED_NAME_BYTES)])

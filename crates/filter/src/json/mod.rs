@@ -24,7 +24,7 @@ pub use payload::PayloadFields;
 pub use scanner::JsonScanner;
 pub use selector::{JsonBoundary, JsonSelector};
 
-pub(crate) use array::{array_elements, element_event};
+pub(crate) use array::{array_elements, element_event, object_members};
 pub(crate) use shape::extend_shape;
 
 use crate::event::ENTRY_BYTES;

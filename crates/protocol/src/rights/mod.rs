@@ -61,7 +61,10 @@ fn without_objects(conjunction: &Conjunction) -> Option<Conjunction> {
 }
 
 fn without_hidden(conjunction: &Conjunction) -> Option<Conjunction> {
-    let markers = optional_fields(conjunction).flat_map(|name| {
+    // A hidden number is null in its array, which matters if a quantifier tests for absence.
+    let tests_elements = conjunction.has_narrowed_body(guard_containers);
+    let arrays = fields(conjunction).filter(|name| tests_elements && name.ends_with(Event::ARRAY_SUFFIX));
+    let markers = optional_fields(conjunction).chain(arrays).flat_map(|name| {
         let (prefix, name) = name.strip_prefix(ORIGINAL).map_or(("", name), |name| (ORIGINAL, name));
         [Event::HIDDEN, &Event::hidden_marker(name)].map(|marker| [prefix, marker].concat())
     });

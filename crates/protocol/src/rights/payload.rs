@@ -9,20 +9,27 @@ use std::cell::LazyCell;
 
 /// The attribute of a scalar payload if `value` is taken.
 const RENAMED_VALUE: &str = "payload.value";
+/// The attribute that identifies a CloudEvent.
+const SPEC_VERSION: &str = "specversion";
 
 /// Returns whether a [guarded](super::guard_publish) permission holds for an event's attributes and for its payload.
 pub fn may_publish(permission: &Filter, event: &Event) -> bool {
     let seen = LazyCell::new(|| event.expanded());
     let payload = LazyCell::new(|| {
         let payload = Some(event.payload()).filter(|payload| !payload.is_empty())?;
-        let mut names: Vec<&str> = permission.conjunctions().iter().flat_map(fields).collect();
+        let mut names: Vec<&str> = permission.conjunctions().iter().flat_map(fields).chain([SPEC_VERSION]).collect();
         names.sort_unstable();
         names.dedup();
         PayloadFields::read_only(&payload, &names)
             .or_else(|| Some(PayloadFields::of_scalar(event.get(RENAMED_VALUE)?.to_value())))
     });
+    // The members of a body become attributes too, but cannot make it the data of a CloudEvent.
+    let is_cloud_event = || {
+        [SPEC_VERSION, "id", "source", "type"].iter().all(|name| matches!(event.get(name), Some(ValueRef::String(_))))
+            && payload.as_ref().is_none_or(|it| it.values.iter().all(|(name, _)| name != SPEC_VERSION))
+    };
     permission.conjunctions().iter().filter(|conjunction| conjunction.matches(event)).any(|conjunction| {
-        fields(conjunction).filter(|name| !is_envelope(name, event)).all(|name| {
+        fields(conjunction).filter(|name| !is_envelope(name, event, is_cloud_event)).all(|name| {
             payload.as_ref().is_none_or(|it| !may_hide(it, name, &seen) && agrees(it, name, conjunction, &seen))
         })
     })
@@ -30,13 +37,12 @@ pub fn may_publish(permission: &Filter, event: &Event) -> bool {
 
 /// Whether an attribute is a message's address or a standard attribute of a CloudEvent. A member of the body with the
 /// same name is unrelated to it.
-fn is_envelope(name: &str, event: &Event) -> bool {
+fn is_envelope(name: &str, event: &Event, is_cloud_event: impl Fn() -> bool) -> bool {
     let has = |name: &str| event.get(name).is_some();
-    let is_cloud_event = || ["specversion", "id", "source", "type"].into_iter().all(has);
     match name {
         "topic" => has(name) && has("topic.l1"),
         "subject" => has(name) && (has("subject.l1") || is_cloud_event()),
-        "specversion" | "id" | "source" | "type" | "time" | "dataschema" | "datacontenttype" => {
+        SPEC_VERSION | "id" | "source" | "type" | "time" | "dataschema" | "datacontenttype" => {
             has(name) && is_cloud_event()
         }
         _ => false,

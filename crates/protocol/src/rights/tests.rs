@@ -1,5 +1,5 @@
 use super::*;
-use enroute_filter::{PayloadFields, Timestamp, Value};
+use enroute_filter::{JsonEvents, JsonReader, PayloadFields, Timestamp, Value};
 
 fn filter(text: &str) -> Filter {
     Filter::parse(text).unwrap()
@@ -131,5 +131,75 @@ fn a_payload_cannot_contradict_a_tested_attribute() {
                 "{permission}: {payload}"
             );
         }
+    }
+}
+
+const NO_CARDS: &str = "ALL(i IN items WHERE i.card IS NULL)";
+
+/// Builds an event as a gateway does.
+fn message(properties: &[(&str, &str)], body: &str) -> Event {
+    let attributes: Vec<_> = properties.iter().map(|&(name, value)| (name.to_owned(), Value::from(value))).collect();
+    let fields = PayloadFields::read(body.as_bytes()).unwrap();
+    fields.into_event(&attributes, &|_| false, body.as_bytes(), &Limits::default()).unwrap().0
+}
+
+fn may_read_and_publish(permission: &str, event: &Event) -> [bool; 2] {
+    [guard_read(&filter(permission)).matches(event), may_publish(&guard_publish(&filter(permission)), event)]
+}
+
+#[test]
+fn rights_fail_closed_on_unreadable_members_of_elements() {
+    for (permission, items, is_permitted) in [
+        (NO_CARDS, r#"[{"card":null,"n":4.2e1,"t":1,"t":2}]"#, true),
+        (NO_CARDS, r#"[{"card":"4111","card":null}]"#, false),
+        (NO_CARDS, r#"[{"card":"4111","c\u0061rd":null}]"#, false),
+        (NO_CARDS, r#"[{"card":1e999}]"#, false),
+        (NO_CARDS, r#"[{"card":{"n":1e999}}]"#, false),
+        (NO_CARDS, r#"[{"card":4.111e3}]"#, false),
+        (NO_CARDS, r#"[{"card":"\u0034"}]"#, false),
+        ("ALL(i IN items WHERE i IS NULL)", "[1e999]", false),
+        ("ALL(i IN items WHERE COALESCE(i.card, 0) = 0)", r#"[{"card":1e999}]"#, false),
+        ("ALL(i IN items WHERE ALL(p IN i.parts WHERE p.card IS NULL))", r#"[{"parts":[{"card":1e999}]}]"#, false),
+        ("ALL(i IN items WHERE i.user.ssn IS NULL)", r#"[{"user":{"ssn":1},"user":{}}]"#, false),
+        ("ANY(i IN items WHERE i.site = 'north')", r#"[{"site":"north","site":"north"}]"#, true),
+        ("ANY(i IN items WHERE i.site = 'north')", r#"[{"site":"south","site":"north"}]"#, false),
+        ("items[0].site = 'north'", r#"[{"site":"south","site":"north"}]"#, false),
+    ] {
+        let text = format!(r#"{{"items":{items}}}"#);
+        let events = [
+            Event::builder().attribute("items[]", items).build().unwrap(),
+            document(&text),
+            document(&format!(r#"{{"items":{items},"notes":"LONG"}}"#)),
+            message(&[], &text),
+        ];
+        let results = events.map(|event| may_read_and_publish(permission, &event));
+        assert_eq!(results, [[is_permitted; 2]; 4], "{permission} with {items}");
+    }
+}
+
+#[test]
+fn a_number_that_becomes_null_in_an_array_is_hidden() {
+    let mut reader = JsonEvents::new(JsonReader::default());
+    for (card, is_hidden) in [("NaN", false), ("Infinity", true), ("1e999", true)] {
+        let text = format!(r#"{{"items":[{{"n":NaN,"card":{card}}}]}}"#);
+        for event in [message(&[], &text), reader.read(&text).unwrap().with_text(text.as_bytes()).unwrap()] {
+            assert_eq!(event.has_hidden_values(), is_hidden, "{card}");
+            assert_eq!(may_read_and_publish(NO_CARDS, &event), [!is_hidden; 2], "{card}");
+            assert!(filter(NO_CARDS).matches(&event));
+        }
+    }
+}
+
+#[test]
+fn a_body_cannot_make_its_message_a_cloud_event() {
+    for body in [
+        r#"{"id":"d2","specversion":1,"source":1,"type":1}"#,
+        r#"{"id":"d2","specversion":"1.0","source":"/a","type":"t"}"#,
+    ] {
+        assert!(!may_publish(&guard_publish(&filter("id = 'd1'")), &message(&[("id", "d1")], body)), "{body}");
+    }
+    let envelope = [("specversion", "1.0"), ("id", "1"), ("source", "/a"), ("type", "com.order")];
+    for body in [r#"{"type":"rush","id":7}"#, r#"{"type":"rush","id":"1"}"#] {
+        assert!(may_publish(&guard_publish(&filter("type = 'com.order'")), &message(&envelope, body)), "{body}");
     }
 }
