@@ -5,7 +5,7 @@ use crate::options::millis;
 use crate::rows::{Rows, Stamp, StoredRow};
 use crate::view::{Contents, View};
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
-use enroute_filter::{Event, Filter, Limits};
+use enroute_filter::{Event, Filter, Limits, ValueRef};
 use enroute_protocol::{EventId, is_table_event};
 use enroute_tables::SortedMap;
 use serde::Serialize;
@@ -15,6 +15,9 @@ use std::time::Duration;
 const MIN_VIEW_BYTES: usize = 256 << 20;
 /// A full table forgets a reader that has not asked for this long. That costs the reader a snapshot.
 const MIN_IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// The longest key that is read from a payload. Readers receive the key as an attribute.
+const MAX_PAYLOAD_KEY_BYTES: usize = 32 << 10;
 
 /// The number of events whose rows are loaded together.
 const PREFETCHED_EVENTS: usize = 32;
@@ -105,7 +108,8 @@ impl Table {
         self.events += 1;
         let has_key = self.read_key(event);
         let Contents { rows, counters, now, connected, .. } = &mut self.contents;
-        let order_of = |name| event.get(name).and_then(key::normalise);
+        let seen = event.expanded();
+        let order_of = |name| seen.get(name).and_then(key::normalise);
         let order = self.options.order.as_deref().map(|name| (name, order_of(name)));
         if !has_key || matches!(order, Some((_, None))) {
             counters.ignored += 1;
@@ -114,9 +118,11 @@ impl Table {
         let published = (millis(*now) as i64).saturating_sub_unsigned(millis(age));
         let found = rows.find(&self.key_buffer);
         let is_later = found.is_none_or(|(_, old)| match order {
-            Some((name, Some(order))) => {
-                old.event.get(name).is_none_or(|old_order| key::compare(order, old_order).then(id.cmp(&old.id)).is_gt())
-            }
+            Some((name, Some(order))) => old
+                .event
+                .expanded()
+                .get(name)
+                .is_none_or(|old_order| key::compare(order, old_order).then(id.cmp(&old.id)).is_gt()),
             _ if id.origin == old.id.origin => id > old.id,
             _ => {
                 counters.is_unordered = true;
@@ -126,8 +132,11 @@ impl Table {
         if !is_later {
             return;
         }
-        // The copy also releases the read buffer that the event is a part of. An empty payload exceeds no limit.
-        let Ok(event) = event.with_payload(&[], &Limits::default()) else { return };
+        // The copy also releases the read buffer that the event is a part of. It keeps the payload only if
+        // filters read it. An empty payload exceeds no limit.
+        let copy =
+            if event.is_expandable() { Ok(event.unshared()) } else { event.with_payload(&[], &Limits::default()) };
+        let Ok(event) = copy else { return };
         let slot = found.map(|(slot, _)| slot);
         rows.put(&self.key_buffer, slot, StoredRow { event, id, published, stamp: Stamp::at(millis(*connected)) });
         while self.is_overfull()
@@ -143,7 +152,8 @@ impl Table {
         for events in events.chunks(PREFETCHED_EVENTS) {
             let mut hashes = [0; PREFETCHED_EVENTS];
             for ((_, event, _), hash) in events.iter().zip(&mut hashes) {
-                if self.read_key(event) {
+                // A large document would be parsed twice.
+                if !event.is_expandable() && self.read_key(event) {
                     *hash = self.contents.rows.prefetch_key(&self.key_buffer);
                 }
             }
@@ -156,7 +166,10 @@ impl Table {
 
     /// Encodes the event's key into the buffer. Returns false if it has none.
     fn read_key(&mut self, event: &Event) -> bool {
-        event.get(&self.options.key).and_then(|key| key::encode(key, &mut self.key_buffer)).is_some()
+        let (name, seen) = (&self.options.key, event.expanded());
+        let is_short = |key: &ValueRef<'_>| key.as_str().is_none_or(|text| text.len() <= MAX_PAYLOAD_KEY_BYTES);
+        let key = event.get(name).or_else(|| seen.get(name).filter(is_short));
+        key.and_then(|key| key::encode(key, &mut self.key_buffer)).is_some()
     }
 
     fn is_overfull(&self) -> bool {

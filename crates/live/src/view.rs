@@ -6,7 +6,7 @@ use crate::options::millis;
 use crate::rows::{Rows, Stamp};
 use crate::{Ask, Counters, Entry, Key, LeaveReason, Page, PageId, Query};
 use enroute_filter::Event;
-use enroute_tables::SortedSet;
+use enroute_tables::{Order, SortedSet};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -227,10 +227,36 @@ impl View {
 
 /// Returns the key and the selected attributes of a row, or all attributes if none is selected.
 fn project(row: &Event, key: &str, select: &[String]) -> Event {
+    if row.is_expandable() {
+        // An expansion may exceed the limits of an event. The reader then gets only the attributes.
+        let whole = if select.is_empty() { None } else { selection(&row.expanded(), key, select) };
+        return whole.unwrap_or_else(|| project(&attributes_with_key(row, key), key, select));
+    }
     if select.is_empty() {
         // Sharing the buffer would add a reference count to every stored row.
         return row.unshared();
     }
+    // A part of a valid event is valid, so the fallback is unreachable.
+    selection(row, key, select).unwrap_or_else(|| row.clone())
+}
+
+/// Returns a large document without its payload. Readers find the key among the attributes, so a key from the payload
+/// displaces the longest ones if necessary.
+fn attributes_with_key(row: &Event, key: &str) -> Event {
+    let seen = row.expanded();
+    let mut others: Vec<_> = row.attributes().filter(|(name, _)| *name != key).collect();
+    others.order_by_key(|&(name, value)| (name.len() + value.as_str().map_or(0, str::len), name));
+    let without_longest = |count: usize| {
+        let key = row.get(key).or_else(|| seen.get(key)).map(|value| (key, value));
+        let kept = others.iter().copied().take(others.len().saturating_sub(count)).chain(key);
+        kept.fold(Event::builder(), |all, (name, value)| all.attribute(name, value.to_value())).build().ok()
+    };
+    let mut counts = (0..usize::BITS).map(|power| (1_usize << power) - 1);
+    counts.find_map(without_longest).expect("a table accepts only keys that fit in an event")
+}
+
+/// Returns the key and the selected attributes, or `None` if they exceed the limits of an event.
+fn selection(row: &Event, key: &str, select: &[String]) -> Option<Event> {
     let is_part = |part: &str, whole: &str| {
         part.strip_prefix(whole).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
     };
@@ -244,6 +270,5 @@ fn project(row: &Event, key: &str, select: &[String]) -> Event {
             projection = projection.attribute(name, value.to_value());
         }
     }
-    // A part of a valid event is valid, so the fallback is unreachable.
-    projection.build().unwrap_or_else(|_| row.clone())
+    projection.build().ok()
 }

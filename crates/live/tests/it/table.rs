@@ -239,3 +239,30 @@ fn foreign_and_damaged_messages_are_ignored_or_refused() {
     }
     assert_eq!(pair.table.stats().rows, 1);
 }
+
+#[test]
+fn rows_of_large_documents_use_the_fields_of_the_payload() {
+    let readings = Vec::from_iter((0..1_100).map(|n| format!(r#""{n}":1"#))).join(",");
+    let document = |device: &str, version: u8| {
+        format!(r#"{{"r":{{{readings}}},"device":"{device}","version":{version},"site":"north"}}"#)
+    };
+    let event = Event::from_document(&document("d1", 2)).unwrap();
+    assert_eq!(["device", "version", "site"].map(|name| event.get(name)), [None; 3]);
+    let north: Filter = "site = 'north'".parse().unwrap();
+    for (select, version) in [(&["version"][..], Some(2)), (&["version", "r"], None), (&[], None)] {
+        let options = TableOptions::new(Filter::always(), "device").order("version");
+        let mut pair = Pair::new(options, Query::new(north.clone()).select(select.to_vec()));
+        pair.put(&document("d1", 2));
+        pair.put(&document("d1", 1));
+        pair.table.narrow(&north);
+        let changes = pair.changes_after(0);
+        let [Change::Enter(row), Change::Ready] = &changes[..] else { panic!("{changes:?}") };
+        assert_eq!(row.key.as_ref().as_str(), Some("d1"));
+        assert_eq!(row.attributes.get("version"), version.map(enroute_filter::ValueRef::Int));
+        assert!(row.attributes.payload().is_empty());
+
+        pair.table.narrow(&"site IS NULL".parse().unwrap());
+        pair.put(&document(&"x".repeat(70_000), 1));
+        assert_eq!((pair.table.stats().rows, pair.table.stats().ignored), (0, 1));
+    }
+}
