@@ -27,6 +27,21 @@ struct Pending {
     key: Option<String>,
 }
 
+/// Counts the messages of a route that have values which filters cannot see.
+#[derive(Default)]
+struct HiddenValues {
+    messages: u64,
+}
+
+impl HiddenValues {
+    /// Returns a warning for the 1st, the 10th, the 100th such message and so on.
+    fn record(&mut self, event: &Event) -> Option<String> {
+        let warning = event.hidden_warning()?;
+        self.messages += 1;
+        (self.messages == 10_u64.pow(self.messages.ilog10())).then(|| format!("{warning} ({} so far)", self.messages))
+    }
+}
+
 /// Runs until the program stops or the broker refuses the events.
 pub(crate) async fn run<S: Source>(
     mut route: Route<'_>,
@@ -41,10 +56,11 @@ async fn forward<S: Source>(
 ) -> Result<Infallible, Failure> {
     let mut source = route.connect(&connect).await?;
     route.log("ready");
+    let mut hidden = HiddenValues::default();
     loop {
         let result = match route.unless_stopped(source.receive()).await? {
             Ok(messages) => {
-                let batch = messages.into_iter().filter_map(|message| convert(message, route)).collect();
+                let batch = messages.into_iter().filter_map(|message| convert(message, route, &mut hidden)).collect();
                 store(batch, route).await?;
                 source.acknowledge().await
             }
@@ -63,7 +79,7 @@ async fn forward<S: Source>(
 }
 
 /// A message that cannot become an event would block all later ones, so a dead letter reports it instead.
-fn convert(message: Incoming, route: &Route<'_>) -> Option<Pending> {
+fn convert(message: Incoming, route: &Route<'_>, hidden: &mut HiddenValues) -> Option<Pending> {
     if message.has_crossed(route.name) {
         return None;
     }
@@ -71,6 +87,9 @@ fn convert(message: Incoming, route: &Route<'_>) -> Option<Pending> {
         route.log(format_args!("error: dropped a message on {}: {reason}", message.address));
         message.to_dead_letter(route.name, &route.subscription(), &reason)
     });
+    if let Some(warning) = hidden.record(&event) {
+        route.log(format_args!("warning: a message on {}: {warning}", message.address));
+    }
     Some(Pending { event, key: message.key })
 }
 
@@ -116,5 +135,19 @@ async fn publish(client: &Client, pending: &Pending) -> LocalBoxFuture<'static, 
             let queued = client.publish_as_nowait(Mode::Durable, event).await;
             async move { queued?.await.map(drop) }.boxed_local()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_about_hidden_values_are_rate_limited() {
+        let [plain, marked] = [r#"{"mass":1}"#, r#"{"mass":1e999}"#].map(|text| Event::from_document(text).unwrap());
+        let mut hidden = HiddenValues::default();
+        assert_eq!(hidden.record(&plain), None);
+        let logged: Vec<u32> = (1..=200).filter(|_| hidden.record(&marked).is_some()).collect();
+        assert_eq!(logged, [1, 10, 100]);
     }
 }
