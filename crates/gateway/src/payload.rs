@@ -63,7 +63,12 @@ fn read_repeated(text: &str) -> Option<JsonEvent> {
         static READER: RefCell<JsonEvents> = RefCell::new(JsonEvents::new(JsonReader::default()));
     }
     let read = READER.with_borrow_mut(|reader| reader.read(text)).ok()?;
-    (read.arrays + read.left_out == 0).then_some(read)
+    // A number that is out of range becomes null in an array, and is not counted.
+    let has_null = read.event.attributes().any(|(name, value)| {
+        name.ends_with(Event::ARRAY_SUFFIX) && value.as_str().is_some_and(|array| array.contains("null"))
+    });
+    let has_exact_arrays = !has_null || read.with_text(text.as_bytes()).is_ok_and(|event| !event.has_hidden_values());
+    (read.arrays + read.left_out == 0 && has_exact_arrays).then_some(read)
 }
 
 /// The general path of [`event`], which renames and drops fields as necessary.
@@ -159,7 +164,7 @@ mod tests {
     fn the_fast_path_agrees_with_the_general_one() {
         let keys = ["a", "topic", "topic.l1", "topic.l9", "topic.", "mqtt.qos", "payload.topic", "u", "value", "z"];
         let long = format!("[{:?}]", "x".repeat(65_450));
-        let values = ["1", r#""x\n""#, "null", "[1]", r#"{"l1":2}"#, "NaN", "1e999", &long];
+        let values = ["1", r#""x\n""#, "null", "[1]", r#"{"l1":2}"#, "NaN", "1e999", "[1e999]", &long];
         let objects = keys.iter().flat_map(|key| values.map(|value| format!(r#" {{"n":1,"{key}":{value}}}"#)));
         let others = ["", " ", "21.5", "ON", "[1]", "[x", "{x", "{}", "\u{feff}{}", &long[1..]].map(str::to_owned);
         let mut fast = 0;
