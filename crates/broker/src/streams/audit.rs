@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::{BrokerId, EventId, Gap, Output, Position, Time};
+use crate::{BrokerId, EventFrame, EventId, Gap, Output, Position, Time};
 use auditor::Auditor;
 use enroute_filter::Filter;
 use enroute_tables::SortedMap;
@@ -41,9 +41,19 @@ pub(super) struct Audits {
     outages: [Option<Outage>; 2],
     last_request: u64,
     continuations: u64,
+    /// The requests of lower leaves that wait until the parent has acknowledged their interest.
+    held: SortedMap<Origin, HeldAudit>,
     auditor: Auditor,
     /// The gaps for the attached leaves, each with the latest time at which its events were published.
     pub(super) gaps: Vec<(Stream, Gap, Time)>,
+}
+
+#[derive(Debug)]
+struct HeldAudit {
+    frame: EventFrame,
+    request: FeedRequest,
+    interest_version: u64,
+    arrived: Time,
 }
 
 #[derive(Debug)]
@@ -94,13 +104,32 @@ impl Streams {
 
     /// Lets the audits wait for the interest on a new path. Events can be missed until the sources have it.
     pub(super) fn schedule_audits(&mut self, net: &Network) {
+        // Lower leaves learn of the new path too, and repeat their requests.
+        self.audits.held.clear();
         for outage in self.audits.outages.iter_mut().flatten() {
             outage.interest_version = Some(net.interest.version());
         }
     }
 
+    /// Passes on the request of a lower leaf, which cannot tell when its interest has travelled along a new path.
+    pub(super) fn forward_audit(&mut self, frame: EventFrame, stream: Stream, request: FeedRequest, net: &mut Network) {
+        let held = HeldAudit { frame, request, interest_version: net.interest.version(), arrived: net.cx.now };
+        self.audits.held.insert((held.frame.id.origin, stream), held);
+        self.release_audits(net);
+    }
+
+    fn release_audits(&mut self, net: &mut Network) {
+        let ready = self.audits.held.extract_if(.., |_, held| net.interest.parent_has_acked(held.interest_version));
+        for ((_, stream), HeldAudit { frame, mut request, arrived, .. }) in ready.collect::<Vec<_>>() {
+            request.since = request.since.min(FOREVER) + net.cx.now.since(arrived);
+            let event = StreamMessage::Signal(Signal::Audit(request)).to_bytes(stream, Some(core_of(net)));
+            net.interest.forward_up(EventFrame { event, ..frame }, &mut net.cx);
+        }
+    }
+
     /// Requests the audits whose interest the parent has acknowledged.
     pub(crate) fn request_audits(&mut self, local: &Recipients, net: &mut Network) {
+        self.release_audits(net);
         for stream in Stream::ALL {
             let slot = &mut self.audits.outages[stream as usize];
             let Some(outage) = slot else { continue };

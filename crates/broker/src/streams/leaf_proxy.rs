@@ -196,6 +196,8 @@ impl Streams {
         let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
         if let StreamMessage::Feed(request) = message {
             return self.send_feed_request(frame.id, hop_limit, request.clone(), net);
+        } else if let StreamMessage::Signal(Signal::Audit(request)) = message {
+            return self.forward_audit(EventFrame { hop_limit, ..frame }, stream, request.clone(), net);
         } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
             return;
         }

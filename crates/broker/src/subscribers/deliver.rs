@@ -58,7 +58,7 @@ impl Clients {
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
     /// recognise the duplicate.
     pub(crate) fn repeat_to_leaves(&mut self, id: EventId, stream: Stream, event: &Event, net: &mut Network) {
-        let mut leaves = self.matching_leaves(event);
+        let mut leaves: Vec<LinkId> = self.index.matches(event).1.into_iter().collect();
         leaves.retain(|link| net.interest.leaves.capabilities(*link).supports(Capability::Signals));
         send_to_leaves(leaves, id, Some(stream), event, None, &mut DeliveryCounts::default(), net);
     }
@@ -73,9 +73,8 @@ fn send_to_leaves(
     reached: &mut DeliveryCounts,
     net: &mut Network,
 ) {
-    // The leaves on the way to a source have not delivered the events that were fetched from it.
-    let has_event =
-        |link: &LinkId| stream.is_none() || net.interest.leaves.control_capable_leaf(*link) == Some(id.origin);
+    // The leaves on the way to a source lack the events that were fetched from it, or that took another path.
+    let has_event = |link: &LinkId| net.interest.leaves.control_capable_leaf(*link) == Some(id.origin);
     let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin).filter(has_event));
     // The filters of a departed leaf may still be in the matcher.
     leaves.retain(|&link| Some(link) != from && net.interest.leaves.has_link(link));

@@ -135,19 +135,6 @@ impl Clients {
         leaves
     }
 
-    /// The links of the leaves that want an event.
-    pub(super) fn matching_leaves(&mut self, event: &Event) -> Vec<LinkId> {
-        let mut leaves = Vec::new();
-        self.index.receivers(event, Time(u64::MAX), |receiver| {
-            if let Receiver::Leaf(link) = receiver {
-                leaves.push(link);
-            }
-        });
-        leaves.order();
-        leaves.dedup();
-        leaves
-    }
-
     /// The subscriptions in these slots, sorted, without those of disconnected clients.
     pub(crate) fn subscriptions_at(&self, slots: &[Slot]) -> Vec<(ClientId, &Subscription)> {
         let subscriptions = slots.iter().map(|slot| (self.index.client(*slot), &self.index[*slot]));

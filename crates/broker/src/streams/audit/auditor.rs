@@ -46,6 +46,8 @@ struct Audit {
     leaf: BrokerId,
     filter: PeerFilter,
     positions: SortedMap<BrokerId, Position>,
+    /// The sources that were asked before this broker had read them to their ends.
+    asked_early: Vec<Origin>,
     requested_at: Time,
     /// The age of the outage at that time. It can exceed the range of this broker's clock.
     since: Duration,
@@ -108,17 +110,19 @@ impl Streams {
         }
         let own = Some(net.cx.own_stream(stream)).filter(|own| self.sources[*own].evicted.is_some());
         let start = before(net.cx.now, request.since);
-        // A stream that has not been read yet is audited after its catch-up, if at all.
-        let may_have_passed = |origin: &Origin| {
-            let cursor = &self.cursors[origin];
-            cursor.is_active_since(start) || cursor.has_caught_up && self.is_source_reachable(*origin, net)
-        };
+        let may_have_passed =
+            |it: &Origin| self.is_source_reachable(*it, net) || self.cursors[it].is_active_since(start);
         let others = self.cursors.keys().copied().filter(|it| it.1 == stream && may_have_passed(it));
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
         let audit = Arc::new(Audit {
             leaf,
             filter: PeerFilter::new(Arc::new(request.filter.clone())),
             positions: request.after.iter().copied().collect(),
+            asked_early: origins
+                .iter()
+                .copied()
+                .filter(|it| self.cursors.get(it).is_some_and(|it| !it.has_caught_up))
+                .collect(),
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
         });
@@ -159,7 +163,9 @@ impl Streams {
     pub(in crate::streams) fn audit_new_stream(&mut self, origin: Origin, was_known: bool, net: &mut Network) {
         // A first fetch brings the recent events, unless an earlier run has stored a position.
         let may_lack = |audit: &Audit| {
-            audit.start() <= net.cx.started_at && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
+            audit.start() <= net.cx.started_at
+                && !audit.asked_early.contains(&origin)
+                && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
         };
         let open = self.audits.auditor.latest.iter().map(|(key, progress)| (key, &progress.audit));
         let open = open.filter(|((leaf, stream), audit)| *stream == origin.1 && *leaf != origin.0 && may_lack(audit));
@@ -317,6 +323,7 @@ impl Streams {
     }
 
     pub(in crate::streams) fn end_audit(&mut self, leaf: BrokerId, stream: Stream, net: &mut Network) {
+        self.audits.held.remove(&(leaf, stream));
         if self.audits.auditor.latest.remove(&(leaf, stream)).is_none_or(|progress| progress.pending == 0) {
             return;
         }
