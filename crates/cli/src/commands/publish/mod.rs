@@ -72,7 +72,7 @@ pub(crate) struct Options {
     times: Vec<String>,
     /// Send each record as a whole JSON document, so that `sub --document` restores its nesting, nulls and key order
     ///
-    /// A document may have 1 MiB. Filters see up to 64 KiB of it.
+    /// A document may have 1 MiB, and filters see all of it.
     #[arg(long)]
     document: bool,
     /// Send the original text of each record as the event's payload
