@@ -116,6 +116,16 @@ impl Storage {
         }
     }
 
+    /// Excludes the subscriptions with a backfill from a received event, even if it does not match them. After a change
+    /// of filter, they would get it from both the log and the backfill.
+    pub(super) fn exclude_backfills(&self, excluded: &mut Vec<Arc<str>>) {
+        if self.has_backfills() {
+            let running = self.backfills.running.values().map(|backfill| backfill.name.clone());
+            let names: SortedSet<Arc<str>> = excluded.drain(..).chain(running).collect();
+            excluded.extend(names);
+        }
+    }
+
     /// Whether a backfill has all that is available, and only waits for an unreachable source.
     pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
         self.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)

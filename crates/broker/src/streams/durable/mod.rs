@@ -464,6 +464,9 @@ impl Storage {
         if names.is_empty() && sessions.queued.is_empty() {
             return in_memory;
         }
+        if is_durable {
+            self.exclude_backfills(&mut excluded);
+        }
         excluded.append(&mut sessions.excluded);
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
         let has_room = self.check_storage(event.as_bytes().len(), cx).is_ok() && !self.holds_back_sources();
