@@ -18,6 +18,17 @@ fn random_schedules_break_nothing() {
     assert!(explored.is_good() && explored.total.received > 0, "{explored}");
 }
 
+/// These seeds have a stale route to a leaf, a repeated event beside handles, an early audit of a lower leaf, and a
+/// change of filter during a backfill.
+#[test]
+fn rare_orders_of_faults_break_nothing() {
+    for seed in [149, 375, 446, 673] {
+        let report =
+            Run::new(schedule(seed, 30).expect("a good size"), seed).and_then(Run::run).expect("a good scenario");
+        assert!(report.is_good(), "seed {seed}: {report}");
+    }
+}
+
 /// In these seeds, one event takes longer than a round trip. The path has two slow links, or is cut six times.
 #[test]
 fn large_events_fill_slow_links_and_are_rarely_repeated() {
