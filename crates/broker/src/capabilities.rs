@@ -11,7 +11,7 @@
 //! support. A new capability takes the next bit, and needs no other change to the exchange.
 
 use crate::{BrokerId, EventId, is_extended, is_reliable, is_replicated};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 
 /// Control frames count their sequences down from here, while events count up. Release 0.1.1 counts down from the top.
 pub(crate) const LAST_CONTROL_SEQUENCE: u64 = u64::MAX - (1 << 60);
@@ -93,7 +93,7 @@ impl Capabilities {
 
 /// The latest statement of each peer. For a leaf broker and its core broker, it describes the path between them.
 #[derive(Debug, Default)]
-pub(crate) struct Statements(SortedMap<BrokerId, Capabilities>);
+pub(crate) struct Statements(BTreeMap<BrokerId, Capabilities>);
 
 impl Statements {
     pub(crate) fn of(&self, peer: BrokerId) -> Capabilities {

@@ -24,9 +24,8 @@ use crate::subscribers::DeliveryCounts;
 use crate::{ClientId, EventId, LinkId, Output};
 use bytes::Bytes;
 use enroute_filter::Event;
-use enroute_tables::SortedMap;
 use smallvec::smallvec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The most open requests. Beyond that, the oldest are dropped.
 const MAX_OPEN_REQUESTS: usize = 65_536;
@@ -54,7 +53,7 @@ struct OpenRequest {
 /// The open requests.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
-    open: SortedMap<EventId, OpenRequest>,
+    open: BTreeMap<EventId, OpenRequest>,
     by_age: VecDeque<EventId>,
 }
 

@@ -8,7 +8,7 @@ use crate::status::abbreviate;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
 use enroute_filter::{Conjunction, Event, Test, Timestamp, Value, ValueRef, ValueSet};
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 /// The maximum number of conjunctions that are searched for matches and near misses. It applies separately to local
@@ -19,11 +19,7 @@ const MAX_NEAR_MISSES: usize = 10;
 /// The maximum numbers of matching subscriptions and of brokers in a trace.
 const MAX_LISTED: usize = 10_000;
 
-pub(super) fn trace_brokers(
-    matching: &SortedSet<BrokerId>,
-    tracer: &mut Tracer<'_>,
-    net: &Network,
-) -> Vec<BrokerTrace> {
+pub(super) fn trace_brokers(matching: &BTreeSet<BrokerId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
     let others = net.router.topology().brokers().filter(|&broker| broker != net.cx.identity.id).take(MAX_LISTED);
     let trace = |id: BrokerId| {
         let filters = net.interest.remote().filters_of(id).map(|filter| filter.or_always());
@@ -36,7 +32,7 @@ pub(super) fn trace_brokers(
     others.map(trace).collect()
 }
 
-pub(super) fn trace_leaves(matching: &SortedSet<LinkId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
+pub(super) fn trace_leaves(matching: &BTreeSet<LinkId>, tracer: &mut Tracer<'_>, net: &Network) -> Vec<BrokerTrace> {
     let trace = |(link, id, filters): (LinkId, BrokerId, &FilterSet)| {
         let verdict = tracer.broker(matching.contains(&link), filters.iter().map(|(filter, _)| filter.or_always()));
         BrokerTrace { id: id.to_string(), path: vec![id.to_string()], verdict }
@@ -46,7 +42,7 @@ pub(super) fn trace_leaves(matching: &SortedSet<LinkId>, tracer: &mut Tracer<'_>
 
 /// Without a lease, every event goes to the parent.
 pub(super) fn trace_parent(
-    matching: &SortedSet<BrokerId>,
+    matching: &BTreeSet<BrokerId>,
     tracer: &mut Tracer<'_>,
     net: &Network,
 ) -> Option<BrokerTrace> {

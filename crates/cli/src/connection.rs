@@ -10,11 +10,11 @@ use enroute_broker::BrokerId;
 use enroute_client::{Builder, Client, ClientError, KEEP_ALIVE_RANGE, Keypair, Multiaddr, Notice, Subscribed};
 use enroute_filter::Filter;
 use enroute_node::read_keypair;
-use enroute_tables::{SortedMap, SortedSet};
 use enroute_wire::RefusalCode;
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::OnceLock;
@@ -91,7 +91,7 @@ impl BrokerOption {
             async move { (index, single.session(false).await) }
         };
         let mut attempts: FuturesUnordered<_> = self.broker.iter().enumerate().map(connect).collect();
-        let (mut results, mut sets) = (SortedMap::new(), SortedSet::new());
+        let (mut results, mut sets) = (BTreeMap::new(), BTreeSet::new());
         let mut settled = vec![false; self.broker.len()];
         let mut failures = Vec::new();
         let mut is_covered = settled.clone();

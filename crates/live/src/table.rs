@@ -7,8 +7,8 @@ use crate::view::{Contents, View};
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
 use enroute_filter::{Event, Filter, Limits, ValueRef};
 use enroute_protocol::{EventId, is_table_event};
-use enroute_tables::SortedMap;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The views together may use a quarter of the limit for rows, or this much if that is more.
@@ -49,7 +49,7 @@ pub struct TableStats {
 pub struct Table {
     options: TableOptions,
     contents: Contents,
-    views: SortedMap<ReaderId, View>,
+    views: BTreeMap<ReaderId, View>,
     next_page: PageId,
     is_connected: bool,
     is_caught_up: bool,
@@ -70,7 +70,7 @@ impl Table {
                 now: Duration::ZERO,
                 connected: Duration::ZERO,
             },
-            views: SortedMap::new(),
+            views: BTreeMap::new(),
             next_page: PageId { incarnation, number: 1 },
             is_connected: true,
             is_caught_up: options.since.is_none(),

@@ -6,8 +6,8 @@ use crate::options::millis;
 use crate::rows::{Rows, Stamp};
 use crate::{Ask, Counters, Entry, Key, LeaveReason, Page, PageId, Query};
 use enroute_filter::Event;
-use enroute_tables::{Order, SortedSet};
-use std::collections::VecDeque;
+use enroute_tables::Order;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ pub(crate) struct View {
     /// The digest of each row that the reader has.
     sent: KeyMap<u64>,
     /// The keys among them that were evicted since the last round began.
-    evicted: SortedSet<Key>,
+    evicted: BTreeSet<Key>,
     /// The table's next stamp and its clock when the last round began.
     round_stamp: Stamp,
     round_clock: u64,
@@ -74,7 +74,7 @@ impl View {
         View {
             query,
             sent: KeyMap::default(),
-            evicted: SortedSet::new(),
+            evicted: BTreeSet::new(),
             round_stamp: Stamp::default(),
             round_clock: 0,
             is_in_round: false,

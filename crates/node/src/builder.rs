@@ -19,7 +19,6 @@ use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
-use enroute_tables::SortedSet;
 use enroute_transport::{Handover, check_port_is_free, lacks_interface};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
@@ -27,6 +26,7 @@ use libp2p::core::transport::ListenerId;
 use libp2p::identity::Keypair;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -372,7 +372,7 @@ fn admission_of(
 ) -> Result<(Admission, Option<Bytes>), NodeError> {
     let (network, invitation) = settings.membership()?;
     // Not collected, which would add a sort to the code of small nodes.
-    let mut allowed = SortedSet::new();
+    let mut allowed = BTreeSet::new();
     allowed.extend(&config.allow);
     if !allowed.is_empty() || network.is_some() {
         // Configured peers and uplinks are implicitly allowed.

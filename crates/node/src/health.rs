@@ -6,8 +6,8 @@ use crate::event_loop::ControlInput;
 use crate::links::Link;
 use enroute_broker::{Problem, StatusExt};
 use enroute_session::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
-use enroute_tables::SortedMap;
 use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ pub(crate) struct HealthTracker {
 struct State {
     monitor: HealthMonitor,
     /// The open queues by client or link number, each with the drops that the monitor already has.
-    queues: SortedMap<u64, (Queue, u64)>,
+    queues: BTreeMap<u64, (Queue, u64)>,
     /// The last link that failed with events in transit: the time, the neighbour and the reason.
     lost_link: Option<(Instant, String, String)>,
 }
@@ -71,7 +71,7 @@ impl State {
     }
 
     fn link_problems(&self) -> Vec<Problem> {
-        let mut saturated = SortedMap::new();
+        let mut saturated = BTreeMap::new();
         for link in self.links() {
             let (traffic, queued) = (link.traffic(), link.events.waiting());
             if traffic.saturated_seconds >= SATURATED_SECONDS && queued > 0 {

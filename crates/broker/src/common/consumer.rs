@@ -7,8 +7,7 @@ use crate::envelope::has_tests;
 use crate::envelope::reserved::attribute::TTL;
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,8 +39,8 @@ pub(crate) struct FilterIndex<K> {
     matcher: Option<Box<Matcher>>,
     /// The filters of other brokers that have expression tests. Each has its id as its owner.
     peer_tests: PeerIndex,
-    keys: SortedMap<SubscriptionId, K>,
-    filters: SortedMap<K, (SubscriptionId, Arc<Filter>)>,
+    keys: BTreeMap<SubscriptionId, K>,
+    filters: BTreeMap<K, (SubscriptionId, Arc<Filter>)>,
 }
 
 #[derive(Default)]
@@ -53,12 +52,7 @@ struct Matcher {
 
 impl<K> Default for FilterIndex<K> {
     fn default() -> FilterIndex<K> {
-        FilterIndex {
-            matcher: None,
-            peer_tests: PeerIndex::default(),
-            keys: SortedMap::new(),
-            filters: SortedMap::new(),
-        }
+        FilterIndex { matcher: None, peer_tests: PeerIndex::default(), keys: BTreeMap::new(), filters: BTreeMap::new() }
     }
 }
 

@@ -17,7 +17,8 @@
 use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, Value, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_tables::{Pages, SortedMap};
+use enroute_tables::Pages;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const MAX_INDEXED_STEPS: u64 = 250_000;
@@ -105,13 +106,13 @@ struct Contents {
     /// The conjunctions, by their ids in the matcher.
     entries: Pages<Option<Entry>>,
     /// The conjunctions of each filter.
-    filters: SortedMap<SubscriptionId, Vec<SubscriptionId>>,
+    filters: BTreeMap<SubscriptionId, Vec<SubscriptionId>>,
     indexed_steps: u64,
     held_weight: u64,
     /// The number of entries that are widened.
     widened: usize,
     /// The number of entries of each owner.
-    owners: SortedMap<Owner, usize>,
+    owners: BTreeMap<Owner, usize>,
 }
 
 struct Entry {
@@ -201,7 +202,7 @@ impl Contents {
 
 /// The simple values of rule 4, each with the number of conjunctions that are indexed by it.
 #[derive(Default)]
-struct SimpleValues(SortedMap<Formula, usize>);
+struct SimpleValues(BTreeMap<Formula, usize>);
 
 impl SimpleValues {
     /// Returns one bound for each simple value that the tests read and that is within the limit, and counts its use.
@@ -224,7 +225,7 @@ impl SimpleValues {
     }
 }
 
-fn uncount<K: Ord + Clone>(counts: &mut SortedMap<K, usize>, key: &K) {
+fn uncount<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K) {
     match counts.get_mut(key) {
         Some(uses @ 2..) => *uses -= 1,
         Some(_) | None => _ = counts.remove(key),

@@ -5,7 +5,7 @@
 //! last [`WINDOW_SEQUENCES`] counts as seen, because dropping an event is better than delivering it twice.
 
 use crate::{EventId, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The number of recent sequences that are tracked per origin.
@@ -22,15 +22,15 @@ type OriginKey = (u64, u64);
 #[derive(Debug, Default)]
 struct SeenSequences {
     /// The bitmap words, keyed by sequence / 64.
-    words: SortedMap<u64, u64>,
+    words: BTreeMap<u64, u64>,
     last: Time,
 }
 
 /// The recently seen event ids.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateWindow {
-    origins: SortedMap<OriginKey, SeenSequences>,
-    by_age: SortedSet<(Time, OriginKey)>,
+    origins: BTreeMap<OriginKey, SeenSequences>,
+    by_age: BTreeSet<(Time, OriginKey)>,
     words: usize,
 }
 

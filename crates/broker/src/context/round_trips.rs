@@ -4,7 +4,7 @@
 //! traffic on a link that is already congested. Link [costs](crate::cost_of) use the minimum instead.
 
 use crate::{LinkId, Role};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The limit of every estimate, so that a neighbour cannot stretch timeouts at will.
@@ -18,10 +18,10 @@ pub(crate) fn stretch(timeout: Duration, round_trip: Duration) -> Duration {
 /// The estimates for the open links of all roles.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    links: SortedMap<LinkId, (Role, Duration)>,
+    links: BTreeMap<LinkId, (Role, Duration)>,
     /// The estimates of the links to leaves, and those of all other links, in ascending order.
-    downstream: SortedSet<(Duration, LinkId)>,
-    upstream: SortedSet<(Duration, LinkId)>,
+    downstream: BTreeSet<(Duration, LinkId)>,
+    upstream: BTreeSet<(Duration, LinkId)>,
     /// The round trip to the most distant core broker, according to the link costs.
     pub(crate) farthest_route: Duration,
 }
@@ -47,7 +47,7 @@ impl RoundTrips {
         self.sorted(role).insert((new, link));
     }
 
-    fn sorted(&mut self, role: Role) -> &mut SortedSet<(Duration, LinkId)> {
+    fn sorted(&mut self, role: Role) -> &mut BTreeSet<(Duration, LinkId)> {
         if role == Role::Leaf { &mut self.downstream } else { &mut self.upstream }
     }
 
@@ -67,7 +67,7 @@ impl RoundTrips {
     }
 }
 
-fn longest(sorted: &SortedSet<(Duration, LinkId)>) -> Duration {
+fn longest(sorted: &BTreeSet<(Duration, LinkId)>) -> Duration {
     sorted.last().map_or(Duration::ZERO, |&(estimate, _)| estimate)
 }
 

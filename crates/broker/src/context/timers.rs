@@ -2,7 +2,7 @@
 
 use crate::envelope::{Origin, Stream};
 use crate::{BrokerId, LinkId, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The purpose of a timer. Each value is scheduled at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,13 +106,13 @@ pub(crate) enum Timer {
 /// The scheduled timers. Large networks have many at a time, so `T` should be small.
 #[derive(Debug)]
 pub(crate) struct Timers<T = Timer> {
-    by_timer: SortedMap<T, Time>,
-    by_time: SortedSet<(Time, T)>,
+    by_timer: BTreeMap<T, Time>,
+    by_time: BTreeSet<(Time, T)>,
 }
 
 impl<T> Default for Timers<T> {
     fn default() -> Self {
-        Timers { by_timer: SortedMap::new(), by_time: SortedSet::new() }
+        Timers { by_timer: BTreeMap::new(), by_time: BTreeSet::new() }
     }
 }
 

@@ -14,8 +14,8 @@ use crate::routing::{LONG_WAY, Route, SentCopies};
 use crate::{AnnouncedFilter, BrokerId, EventId, Time};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
-use enroute_tables::{SortedMap, SortedSet};
 use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,10 +33,10 @@ const FULL_BROKER_BACKOFF: Duration = Duration::from_millis(250);
 pub(super) struct RemoteMembers {
     index: FilterIndex<(GroupMarker, AnnouncedFilter)>,
     /// A reference count for each filter, because a filter can be announced again before its old copy is removed.
-    refcounts: SortedMap<AnnouncedFilter, usize>,
+    refcounts: BTreeMap<AnnouncedFilter, usize>,
     last_id: u64,
     /// The time until which a broker is skipped for a group.
-    full: SortedMap<(Arc<str>, BrokerId), Time>,
+    full: BTreeMap<(Arc<str>, BrokerId), Time>,
     /// The state of the weighted round robin, as a fraction of the total number of members.
     turn: u64,
 }
@@ -45,11 +45,11 @@ pub(super) struct RemoteMembers {
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     /// The number of such members at each broker.
-    members: SortedMap<BrokerId, u32>,
+    members: BTreeMap<BrokerId, u32>,
     /// The group's ordering key.
     ordering_key: Option<Arc<str>>,
     /// The other brokers that confirm keyed assignments.
-    confirming: SortedSet<BrokerId>,
+    confirming: BTreeSet<BrokerId>,
 }
 
 impl Candidates {
@@ -101,7 +101,7 @@ impl RemoteMembers {
     }
 
     /// Picks the next broker, each in proportion to its number of members.
-    fn next(&mut self, candidates: &SortedMap<BrokerId, u32>) -> Option<BrokerId> {
+    fn next(&mut self, candidates: &BTreeMap<BrokerId, u32>) -> Option<BrokerId> {
         let all: u64 = candidates.values().map(|members| u64::from(*members)).sum();
         // Steps of the golden ratio are spread evenly over any number of consecutive picks.
         self.turn = self.turn.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -168,8 +168,8 @@ impl Groups {
     }
 
     /// For each group, the reachable brokers with members that want an event.
-    fn candidates_by_group(&mut self, event: &Event, net: &Network) -> SortedMap<Arc<str>, Candidates> {
-        let mut candidates: SortedMap<Arc<str>, Candidates> = SortedMap::new();
+    fn candidates_by_group(&mut self, event: &Event, net: &Network) -> BTreeMap<Arc<str>, Candidates> {
+        let mut candidates: BTreeMap<Arc<str>, Candidates> = BTreeMap::new();
         for (group, consumer) in self.matching_members(event) {
             let (members, ordering_key) = self.local.get(&group).map_or((0, None), |it| it.members_of(consumer));
             candidates.entry(group).or_default().add(net.cx.identity.id, members, ordering_key);

@@ -23,8 +23,8 @@ use crate::envelope::{Assignment, AssignmentKind, MAX_UNWANTED, Probe, Run, Tick
 use crate::interest::Network;
 use crate::requests::Requests;
 use crate::{BrokerId, Time};
-use enroute_tables::SortedMap;
 use smallvec::smallvec;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub(super) struct Keyed {
     /// Assignments for the members at and below this broker.
     pub(super) inbound: KeyQueues<Consumer>,
     /// The keys whose assignments go back to a sender (rule 3), and until when.
-    fences: SortedMap<(KeyId, BrokerId), Time>,
+    fences: BTreeMap<(KeyId, BrokerId), Time>,
     /// A confirmation by this broker itself calls the dispatcher again. The flag turns that recursion into a loop.
     is_dispatching: bool,
 }

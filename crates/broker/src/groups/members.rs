@@ -14,9 +14,9 @@ use crate::{
 };
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
-use enroute_tables::{Order, SortedMap, SortedSet};
+use enroute_tables::Order;
 use smallvec::smallvec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ const FULL_LEAF_BACKOFF: Duration = Duration::from_millis(250);
 /// The local part of a group.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    members: SortedMap<Consumer, Member>,
+    members: BTreeMap<Consumer, Member>,
     /// Assignments that no member has room for, each with the end of its wait.
     waiting: VecDeque<(Time, Assignment)>,
     waiting_bytes: usize,
@@ -56,7 +56,7 @@ pub(super) struct Group {
 #[derive(Debug, Default)]
 struct Member {
     /// A client has one filter, and a leaf broker may have several.
-    filters: SortedMap<u64, MemberFilter>,
+    filters: BTreeMap<u64, MemberFilter>,
     ordering_key: Option<Arc<str>>,
     /// The most events that it may leave unacknowledged.
     max_in_flight: usize,
@@ -66,7 +66,7 @@ struct Member {
     /// The time until which a leaf broker counts as full.
     full_until: Time,
     /// The keys that wait only for room at this member, ordered by the sequence number of their oldest assignment.
-    blocked: SortedSet<(u64, u64)>,
+    blocked: BTreeSet<(u64, u64)>,
 }
 
 impl Member {
@@ -152,7 +152,7 @@ impl Group {
             .is_some_and(|member| member.filters.values().any(|member_filter| member_filter.confirms))
     }
 
-    pub(super) fn filters_of(&self, consumer: Consumer) -> SortedMap<u64, MemberFilter> {
+    pub(super) fn filters_of(&self, consumer: Consumer) -> BTreeMap<u64, MemberFilter> {
         self.members.get(&consumer).map(|member| member.filters.clone()).unwrap_or_default()
     }
 
@@ -616,7 +616,7 @@ impl Groups {
         requests: &mut Requests,
         net: &mut Network,
     ) {
-        let mut changed = SortedSet::new();
+        let mut changed = BTreeSet::new();
         for (filter, id) in filters {
             let consumer = Consumer::Leaf(link);
             match GroupMarker::detach(filter) {

@@ -25,9 +25,9 @@ use crate::requests::Requests;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
 use chooser::RemoteMembers;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
 use keyed::Keyed;
 use members::Group;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A local recipient of a group's assignments.
@@ -44,7 +44,7 @@ type FilterKey = (Arc<str>, Consumer, u64);
 /// The state of all groups.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
-    local: SortedMap<Arc<str>, Group>,
+    local: BTreeMap<Arc<str>, Group>,
     /// The filters of the local members.
     index: FilterIndex<FilterKey>,
 
@@ -53,7 +53,7 @@ pub(crate) struct Groups {
     deliveries: u64,
     keyed: Keyed,
     /// For each restricted leaf broker, the filters that an event must all match for the leaf to read it.
-    readable: SortedMap<LinkId, Vec<Filter>>,
+    readable: BTreeMap<LinkId, Vec<Filter>>,
 }
 
 impl Groups {
@@ -70,7 +70,7 @@ impl Groups {
     /// The status of each group that has local members or waiting assignments.
     pub(crate) fn status(&self) -> Vec<GroupStatus> {
         let Keyed { outbound, inbound, .. } = &self.keyed;
-        let names: SortedSet<_> = self.local.keys().chain(outbound.groups()).collect();
+        let names: BTreeSet<_> = self.local.keys().chain(outbound.groups()).collect();
         let status = |name: &Arc<str>| {
             let mut status = self.local.get(name).unwrap_or(&Group::default()).status(name);
             status.waiting += (outbound.backlog(name).assignments + inbound.backlog(name).assignments) as u64;

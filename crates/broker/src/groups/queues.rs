@@ -3,8 +3,7 @@
 use crate::context::stretch;
 use crate::envelope::{Assignment, Probe, Run, Ticket};
 use crate::{EventId, Time};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,10 +23,10 @@ pub(super) type KeyId = (Arc<str>, u64);
 /// The queues of all keys that have assignments waiting or in flight. `T` is the kind of recipient.
 #[derive(Debug)]
 pub(super) struct KeyQueues<T> {
-    queues: SortedMap<KeyId, Queue<T>>,
+    queues: BTreeMap<KeyId, Queue<T>>,
     /// The key of each assignment in flight. Returned assignments and confirmations do not carry it.
-    keys: SortedMap<(EventId, Arc<str>), u64>,
-    backlogs: SortedMap<Arc<str>, Backlog>,
+    keys: BTreeMap<(EventId, Arc<str>), u64>,
+    backlogs: BTreeMap<Arc<str>, Backlog>,
     last_sequence: u64,
 }
 
@@ -72,7 +71,7 @@ pub(super) struct InFlight {
 
 impl<T> Default for KeyQueues<T> {
     fn default() -> Self {
-        KeyQueues { queues: SortedMap::new(), keys: SortedMap::new(), backlogs: SortedMap::new(), last_sequence: 0 }
+        KeyQueues { queues: BTreeMap::new(), keys: BTreeMap::new(), backlogs: BTreeMap::new(), last_sequence: 0 }
     }
 }
 
@@ -94,7 +93,7 @@ impl<T: Copy + Eq> KeyQueues<T> {
     pub(super) fn waiting_keys(&self, group: &Arc<str>) -> Vec<KeyId> {
         let queues = self.queues.range((group.clone(), 0)..=(group.clone(), u64::MAX));
         let heads = queues.filter_map(|(key, queue)| Some(((queue.waiting.front()?.0.sequence, key.1), key.clone())));
-        heads.collect::<SortedMap<_, _>>().into_values().collect()
+        heads.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     /// The keys that have waiting assignments and no holder.

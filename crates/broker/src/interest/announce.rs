@@ -16,8 +16,9 @@ use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
-use enroute_tables::{Order, SortedMap, SortedSet};
+use enroute_tables::Order;
 use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 /// The largest full sync that is encoded in one go. Each filter counts as [`FILTER_OVERHEAD`] more.
@@ -29,12 +30,12 @@ pub(crate) struct Announcements {
     /// Incremented with each change of the interest.
     pub(super) version: u64,
     /// The marked filters of group members. All other announced filters are in the forests.
-    marked: SortedMap<AnnouncedFilter, Arc<Conjunction>>,
+    marked: BTreeMap<AnnouncedFilter, Arc<Conjunction>>,
     /// The number of announced filters that have expression tests.
     with_tests: usize,
     /// The statements that core brokers have signalled in their current incarnations.
     pub(super) stated: Statements,
-    senders: SortedMap<BrokerId, InterestSender>,
+    senders: BTreeMap<BrokerId, InterestSender>,
     /// The parts of the last step, while a channel still holds them. Equal steps for other brokers share them.
     last: Vec<Weak<InterestPart>>,
     /// The interest's version if `last` is an unrestricted full sync.
@@ -100,7 +101,7 @@ impl Announcements {
     fn drop_unused_snapshots(&mut self) {
         if !self.snapshots.is_empty() {
             // `collect` would add a sort to the binary of small nodes.
-            let mut senders = SortedSet::new();
+            let mut senders = BTreeSet::new();
             senders.extend(self.senders.values().filter_map(InterestSender::snapshot_in_progress).map(|(of, _)| of));
             self.snapshots.retain(|of| senders.contains(of));
         }
@@ -154,7 +155,7 @@ fn filters_of_full_sync(parts: &[Weak<InterestPart>]) -> Option<Vec<AnnouncedFil
 /// The announced conjunctions that overlap a scope, in arbitrary order.
 fn overlapping<'a>(
     local: &'a LocalInterest,
-    marked: &'a SortedMap<AnnouncedFilter, Arc<Conjunction>>,
+    marked: &'a BTreeMap<AnnouncedFilter, Arc<Conjunction>>,
     scope: &'a ScopeView,
 ) -> impl Iterator<Item = &'a Conjunction> {
     let all = local.announced().chain(marked.values().map(|conjunction| &**conjunction));

@@ -11,12 +11,12 @@ use crate::context::Context;
 use crate::routing::Router;
 use enroute_filter::Event;
 use enroute_matcher::Owner;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The bounds of all restricted brokers. They outlive a broker's records, because its events can arrive without those.
 #[derive(Debug, Default)]
-pub(crate) struct Bounds(SortedMap<BrokerId, Arc<Bound>>);
+pub(crate) struct Bounds(BTreeMap<BrokerId, Arc<Bound>>);
 
 impl Bounds {
     pub(crate) fn of(&self, broker: BrokerId) -> Option<&Bound> {

@@ -12,15 +12,15 @@ use crate::context::{Context, Timer, stretch};
 use crate::routing::{Router, ScopeView};
 use crate::{BrokerId, ClientId, LeafMessage, LinkId, Reply, RequestId, Time};
 use enroute_filter::Filter;
-use enroute_tables::sorted::Entry;
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The condition for a confirmation.
 #[derive(Debug)]
 enum Condition {
     /// Every broker whose scope overlaps the filter has acknowledged this version of the interest.
-    Propagated { filter: Arc<Filter>, version: u64, missing: SortedSet<BrokerId> },
+    Propagated { filter: Arc<Filter>, version: u64, missing: BTreeSet<BrokerId> },
     /// The view is complete for this version of the scope.
     ViewComplete { scope_version: u64 },
 }
@@ -46,12 +46,12 @@ struct Wait {
 /// All pending confirmations, numbered in the order of their requests.
 #[derive(Debug, Default)]
 pub(super) struct Waits {
-    waits: SortedMap<u64, Wait>,
+    waits: BTreeMap<u64, Wait>,
     /// The waits for each missing broker. They are in version order, so they complete from the front.
-    by_missing: SortedMap<BrokerId, SortedSet<u64>>,
+    by_missing: BTreeMap<BrokerId, BTreeSet<u64>>,
     /// The number of waits of each leaf.
-    by_leaf: SortedMap<LinkId, usize>,
-    deadlines: SortedSet<(Time, u64)>,
+    by_leaf: BTreeMap<LinkId, usize>,
+    deadlines: BTreeSet<(Time, u64)>,
     /// Limits how long subscriptions wait for each broker.
     response_deadlines: ResponseDeadlines,
     last: u64,
@@ -109,7 +109,7 @@ impl Waits {
     }
 
     /// Replaces the set of brokers that a wait depends on.
-    fn set_missing(&mut self, number: u64, now_missing: SortedSet<BrokerId>) {
+    fn set_missing(&mut self, number: u64, now_missing: BTreeSet<BrokerId>) {
         let Some(Wait { condition: Condition::Propagated { missing, .. }, .. }) = self.waits.get_mut(&number) else {
             return;
         };
@@ -165,7 +165,7 @@ impl Interests {
         let wait = Wait {
             requester,
             deadline,
-            condition: Condition::Propagated { filter, version, missing: SortedSet::new() },
+            condition: Condition::Propagated { filter, version, missing: BTreeSet::new() },
         };
         if is_propagated {
             return self.confirm(wait, router, cx);
@@ -203,7 +203,7 @@ impl Interests {
         let deadline = wait.deadline;
         let over = match &wait.condition {
             Condition::Propagated { filter, version, .. } => {
-                let missing: SortedSet<BrokerId> =
+                let missing: BTreeSet<BrokerId> =
                     self.unacknowledged_publishers(filter, *version, router, cx).collect();
                 let is_there = |broker: &&BrokerId| router.topology().unreachable_since(**broker).is_none();
                 for &broker in missing.iter().filter(is_there) {
@@ -241,7 +241,7 @@ impl Interests {
     }
 
     /// Whether none of the missing brokers is awaited any longer.
-    fn can_confirm(&self, missing: &SortedSet<BrokerId>, router: &Router, cx: &Context) -> bool {
+    fn can_confirm(&self, missing: &BTreeSet<BrokerId>, router: &Router, cx: &Context) -> bool {
         let is_awaited = |broker: BrokerId| match broker == cx.identity.id {
             true => self.waits_for_uplink(),
             false => !self.waits.response_deadlines.is_overdue(broker, cx.now),

@@ -6,7 +6,7 @@
 //! none either.
 
 use crate::{BrokerId, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The maximum size of each set. At the limit, a new entry evicts another.
@@ -15,9 +15,9 @@ const MAX_BROKERS: usize = 65_536;
 /// The brokers that have been awaited, most of which have responded.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseDeadlines {
-    silent: SortedMap<BrokerId, Deadline>,
+    silent: BTreeMap<BrokerId, Deadline>,
     /// The brokers that get the full timeout next time.
-    answered: SortedSet<BrokerId>,
+    answered: BTreeSet<BrokerId>,
 }
 
 /// The remaining time of a silent broker.

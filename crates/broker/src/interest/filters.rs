@@ -6,8 +6,7 @@ use crate::envelope::{has_reserved_constraint, has_tests};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// A store with one set of filters for each remote broker, called its origin. The broker itself tracks versions and
 /// digests. A leaf has a single set with origin 0, in which its parent announces the interest of all others.
@@ -78,7 +77,7 @@ pub trait RemoteFilters: Send {
 /// The default [`RemoteFilters`], with its own matcher.
 #[derive(Default)]
 pub(crate) struct PrivateFilters {
-    sets: SortedMap<BrokerId, FilterSet>,
+    sets: BTreeMap<BrokerId, FilterSet>,
     /// The discarded sets whose filters have not been freed yet.
     garbage: VecDeque<FilterSet>,
     matcher: Enindex,

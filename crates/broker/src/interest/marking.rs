@@ -7,8 +7,8 @@
 use crate::envelope::{with_marks, without_tests};
 use enroute_filter::{Conjunction, Filter};
 use enroute_matcher::SubscriptionId;
-use enroute_tables::{SortedMap, SortedSet};
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The most bytes of conjunctions with marks.
@@ -45,7 +45,7 @@ impl Budget {
 #[derive(Debug, Default)]
 pub(super) struct MarkedSubscriptions {
     /// Those that are announced with marks, each with its subscriptions.
-    marked: SortedMap<(u64, Conjunction), SortedSet<SubscriptionId>>,
+    marked: BTreeMap<(u64, Conjunction), BTreeSet<SubscriptionId>>,
     /// The number of the others.
     pub(super) widened: usize,
     budget: Budget,
@@ -103,7 +103,7 @@ fn announced(filter: &Filter, mut is_marked: impl FnMut(&Conjunction) -> bool) -
 #[derive(Debug, Default)]
 pub(super) struct MarkedMembers {
     /// For each, whether it is announced with marks, and the number of its uses.
-    uses: SortedMap<Conjunction, (bool, usize)>,
+    uses: BTreeMap<Conjunction, (bool, usize)>,
     budget: Budget,
 }
 

@@ -6,7 +6,7 @@ use crate::envelope::{GroupMarker, round_member_count};
 use crate::routing::Router;
 use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Filter};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The filter of one or more group members.
@@ -24,7 +24,7 @@ pub(crate) struct MemberFilter {
 }
 
 /// The number of members for each group, ordering key and conjunction.
-pub(super) type MemberCounts = SortedMap<(Arc<str>, Option<Arc<str>>, Conjunction), usize>;
+pub(super) type MemberCounts = BTreeMap<(Arc<str>, Option<Arc<str>>, Conjunction), usize>;
 
 impl Interests {
     /// Adds or removes a member filter, and announces the change.

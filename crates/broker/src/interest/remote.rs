@@ -12,7 +12,7 @@ use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Output, Payload};
 use enroute_filter::{Conjunction, Event};
 use enroute_matcher::Owner;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The number of consecutive full syncs that may fail their digest before the next one is delayed.
@@ -35,7 +35,7 @@ struct PeerSync {
 
 /// The filters of all other brokers.
 pub(crate) struct RemoteInterest {
-    peers: SortedMap<BrokerId, PeerSync>,
+    peers: BTreeMap<BrokerId, PeerSync>,
     pub(crate) filters: Box<dyn RemoteFilters>,
     /// A reusable buffer for the result of [`RemoteInterest::interested`].
     interested: Vec<Owner>,
@@ -43,7 +43,7 @@ pub(crate) struct RemoteInterest {
 
 impl RemoteInterest {
     pub(super) fn new(filters: Box<dyn RemoteFilters>) -> RemoteInterest {
-        RemoteInterest { peers: SortedMap::new(), filters, interested: Vec::new() }
+        RemoteInterest { peers: BTreeMap::new(), filters, interested: Vec::new() }
     }
 
     /// The number of filters that a broker has announced.

@@ -14,14 +14,14 @@ use crate::context::{Context, stretch};
 use crate::routing::Router;
 use crate::{BrokerId, Time};
 use enroute_filter::Event;
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct View {
     /// The reachable brokers that have not answered the current scope or are still starting. It is empty at a leaf, and
     /// while the scope is empty.
-    silent: SortedSet<BrokerId>,
+    silent: BTreeSet<BrokerId>,
     /// Limits how long publications wait for each silent broker.
     pub(super) response_deadlines: ResponseDeadlines,
     /// A cached result, or `None` if it must be recomputed.
@@ -53,10 +53,10 @@ impl Interests {
     /// a leaf without a lease, this is its parent, or the leaf itself if it has no path.
     ///
     /// This takes time proportional to the result. With an empty scope, which no broker answers, that is all brokers.
-    pub(super) fn unanswered(&self, router: &Router, cx: &Context) -> SortedSet<BrokerId> {
+    pub(super) fn unanswered(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
         if let Some(uplink) = &self.uplink {
             let above = uplink.path().first().copied().unwrap_or(cx.identity.id);
-            return if self.is_leased(cx) { SortedSet::new() } else { SortedSet::from([above]) };
+            return if self.is_leased(cx) { BTreeSet::new() } else { BTreeSet::from([above]) };
         }
         let mut unanswered =
             if self.scope.is_nobody() { router.topology().reachable().collect() } else { self.view.silent.clone() };
@@ -66,7 +66,7 @@ impl Interests {
     }
 
     /// A slow reference implementation of [`Interests::unanswered`].
-    fn unanswered_by_search(&self, router: &Router, cx: &Context) -> SortedSet<BrokerId> {
+    fn unanswered_by_search(&self, router: &Router, cx: &Context) -> BTreeSet<BrokerId> {
         let listed = router.topology().link_states().filter(|(_, is_reachable)| *is_reachable);
         let listed = listed.flat_map(|(record, _)| record.links.iter().map(|link| link.neighbour));
         let listed = listed.filter(|&broker| !router.topology().is_outsider(broker));

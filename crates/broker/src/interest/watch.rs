@@ -11,8 +11,8 @@ use crate::routing::Router;
 use crate::{AnnouncedFilter, Interested};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
-use enroute_tables::SortedMap;
 use std::borrow::Borrow;
+use std::collections::BTreeMap;
 
 /// The id of a watched filter, which the driver chooses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +32,7 @@ struct Watched {
 /// All watched filters.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    watched: SortedMap<WatchId, Watched>,
+    watched: BTreeMap<WatchId, Watched>,
     /// Whether a result may differ from the reported one.
     stale: bool,
 }

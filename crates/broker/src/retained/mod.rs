@@ -19,8 +19,8 @@ use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency};
 use crate::{BrokerId, ClientId, LinkId, Output, Refusal, RejectionKind, Reply, ReplyExt, RequestId, RetainedQuery};
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
 use intake::{Intake, is_for_intake};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use sync::{Path, Peer};
 
@@ -34,9 +34,9 @@ const LEAF_DELAY: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Retained {
     intake: Intake,
-    peers: SortedMap<BrokerId, Peer>,
+    peers: BTreeMap<BrokerId, Peer>,
     /// The read rights of the restricted leaves.
-    leaf_rights: SortedMap<LinkId, Vec<Filter>>,
+    leaf_rights: BTreeMap<LinkId, Vec<Filter>>,
     /// The requests that are answered when the map has caught up.
     waiting: Vec<(ClientId, RequestId)>,
 }

@@ -19,8 +19,8 @@ use crate::streams::{RetainedMap, RetainedRecord, Streams};
 use crate::{BrokerId, LinkId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
 use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -83,7 +83,7 @@ pub(super) struct Peer {
 struct Pull {
     sent_at: Time,
     timeout: Duration,
-    wanted: SortedSet<u64>,
+    wanted: BTreeSet<u64>,
     /// The cursor once the wanted entries have arrived.
     upto: Option<ChangeCursor>,
     received: u64,
@@ -193,7 +193,7 @@ impl Peer {
         } else if let Some(pull) = &mut self.pull {
             pull.is_outdated = true;
         } else if summary.head != self.cursor(streams) {
-            self.send_pull(None, SortedSet::new(), self.first_retry_delay(net), streams, net);
+            self.send_pull(None, BTreeSet::new(), self.first_retry_delay(net), streams, net);
         }
     }
 
@@ -211,7 +211,7 @@ impl Peer {
     fn send_pull(
         &mut self,
         upto: Option<ChangeCursor>,
-        wanted: SortedSet<u64>,
+        wanted: BTreeSet<u64>,
         timeout: Duration,
         streams: &Streams,
         net: &mut Network,
@@ -227,7 +227,7 @@ impl Peer {
         self.wait(upto, wanted, timeout, &mut net.cx);
     }
 
-    fn wait(&mut self, upto: Option<ChangeCursor>, wanted: SortedSet<u64>, timeout: Duration, cx: &mut Context) {
+    fn wait(&mut self, upto: Option<ChangeCursor>, wanted: BTreeSet<u64>, timeout: Duration, cx: &mut Context) {
         self.pull = Some(Pull { sent_at: cx.now, timeout, wanted, upto, received: 0, is_outdated: false });
         cx.timers.set(Timer::RetryRetainedPull(self.id), Some(cx.now + timeout));
     }
@@ -236,7 +236,7 @@ impl Peer {
         if let Some(pull) = &self.pull {
             let timeout = (2 * pull.timeout).clamp(self.first_retry_delay(net).min(MAX_RETRY_DELAY), MAX_RETRY_DELAY);
             self.page_bytes = MIN_PAGE_BYTES;
-            self.send_pull(None, SortedSet::new(), timeout, streams, net);
+            self.send_pull(None, BTreeSet::new(), timeout, streams, net);
         }
     }
 
@@ -301,7 +301,7 @@ impl Peer {
     fn on_offer(&mut self, offer: Offer, is_under_way: impl Fn(u64) -> bool, streams: &mut Streams, net: &mut Network) {
         let Some(pull) = self.pull.take_if(|_| offer.request == self.last_request) else { return };
         if pull.received != offer.sent {
-            return self.wait(None, SortedSet::new(), pull.timeout, &mut net.cx);
+            return self.wait(None, BTreeSet::new(), pull.timeout, &mut net.cx);
         }
         let took = net.cx.now.since(pull.sent_at);
         self.page_bytes = match took < PAGE_TIME + 2 * net.round_trip(self.id) {
@@ -310,12 +310,12 @@ impl Peer {
         };
         let map = streams.storage.retained();
         let offered = offer.fingerprints.into_iter().take(MAX_PAGE_CHANGES);
-        let wanted: SortedSet<u64> = offered.filter(|offered| map.with_fingerprint(*offered).is_none()).collect();
+        let wanted: BTreeSet<u64> = offered.filter(|offered| map.with_fingerprint(*offered).is_none()).collect();
         if let Some(cursor) = if wanted.is_empty() { Some(offer.upto) } else { pull.upto } {
             self.move_cursor(cursor, streams, &mut net.cx);
         }
         if wanted.iter().any(|wanted| is_under_way(*wanted)) {
-            self.wait(None, SortedSet::new(), PAGE_TIME, &mut net.cx);
+            self.wait(None, BTreeSet::new(), PAGE_TIME, &mut net.cx);
         } else if wanted.is_empty() && offer.is_end && !pull.is_outdated {
             net.cx.timers.set(Timer::RetryRetainedPull(self.id), None);
         } else {
@@ -326,7 +326,7 @@ impl Peer {
 
 /// Handles a message from a peer.
 pub(super) fn on_message(
-    peers: &mut SortedMap<BrokerId, Peer>,
+    peers: &mut BTreeMap<BrokerId, Peer>,
     from: BrokerId,
     message: RetainedMessage,
     streams: &mut Streams,

@@ -7,7 +7,7 @@
 use super::{ChannelEvent, Router};
 use crate::context::{Context, Timer};
 use crate::{ControlBatch, LinkId, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES, Message, Routed, Time};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) struct PendingBatch {
     bytes: usize,
     unpacked: usize,
     /// The size bound of each distinct interest part, keyed by its address.
-    parts: SortedMap<usize, usize>,
+    parts: BTreeMap<usize, usize>,
     /// The end of the batching interval, the immediate sends left in it, and whether messages are waiting for its end.
     until: Time,
     immediate_sends: u32,

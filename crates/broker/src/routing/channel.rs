@@ -13,8 +13,7 @@
 use super::Router;
 use crate::context::{Context, Timer};
 use crate::{BrokerId, BrokerIncarnation, Payload, Routed, RoutedBody};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The maximum number of messages in flight on a channel. With frames of 64 KiB, this limits its share of a link's
@@ -49,7 +48,7 @@ struct Pending {
     /// Whether a probe has been sent since the last acknowledgement.
     is_probing: bool,
     /// The received messages that wait for an earlier one.
-    out_of_order: SortedMap<u64, Payload>,
+    out_of_order: BTreeMap<u64, Payload>,
 }
 
 impl Pending {

@@ -8,9 +8,8 @@ use crate::context::{Context, Timer, stretch};
 use crate::io::put;
 use crate::{BrokerId, EventFrame, EventId, LinkId, Output, Time};
 use bytes::Bytes;
-use enroute_tables::SortedMap;
 use smallvec::SmallVec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The estimated memory of a parked event, apart from its bytes and destinations.
 const PARKED_OVERHEAD: usize = 128;
@@ -100,7 +99,7 @@ impl Router {
 
     /// Sends the copies that have a route, and returns a frame with the remaining destinations.
     fn send_copies(&mut self, frame: EventFrame, from: Option<BrokerId>, cx: &mut Context) -> Option<EventFrame> {
-        let mut copies: SortedMap<LinkId, SmallVec<[BrokerId; 2]>> = SortedMap::new();
+        let mut copies: BTreeMap<LinkId, SmallVec<[BrokerId; 2]>> = BTreeMap::new();
         let mut unroutable = SmallVec::new();
         for &destination in &frame.destinations {
             match self.link_towards(destination, from) {

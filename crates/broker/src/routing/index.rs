@@ -2,7 +2,7 @@
 //! and are never sent.
 
 use crate::BrokerId;
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// See the [module documentation](self).
@@ -11,12 +11,12 @@ pub(super) struct BrokerIndex {
     /// Simulated brokers that know the same network share this until one of them learns of a new broker.
     assignments: Arc<Assignments>,
     /// The numbers of purged brokers. Each stays assigned to its broker until another one needs it.
-    vacant: SortedSet<u32>,
+    vacant: BTreeSet<u32>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Assignments {
-    numbers: SortedMap<BrokerId, u32>,
+    numbers: BTreeMap<BrokerId, u32>,
     /// Indexed by number.
     ids: Vec<BrokerId>,
 }

@@ -3,7 +3,7 @@
 use super::index::BrokerIndex;
 use super::paths::Distance;
 use crate::{BrokerId, LinkEnd, LinkState};
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The link states, indexed by the numbers of their origins.
@@ -15,7 +15,7 @@ pub(super) struct LinkStateDb {
     bytes: usize,
     /// The half links, which only one end lists or whose nonces differ. Each entry is the other end and the broker that
     /// lists it.
-    half: SortedSet<(BrokerId, BrokerId)>,
+    half: BTreeSet<(BrokerId, BrokerId)>,
 }
 
 /// A broker's link state and its confirmed links. It is immutable, so that copies of the database can share it.
@@ -183,9 +183,9 @@ mod tests {
             }
             let all =
                 records.iter().flat_map(|(_, record)| record.links.iter().map(|link| (link.neighbour, record.origin)));
-            let halves: SortedSet<_> = all.filter(|&(to, from)| records.link(from, to).is_none()).collect();
+            let halves: BTreeSet<_> = all.filter(|&(to, from)| records.link(from, to).is_none()).collect();
             found += halves.len();
-            assert_eq!(records.half_links().collect::<SortedSet<_>>(), halves);
+            assert_eq!(records.half_links().collect::<BTreeSet<_>>(), halves);
             assert_eq!(records.len(), records.iter().count());
             for (number, record) in records.iter() {
                 let link = |end: &LinkEnd| {

@@ -11,7 +11,8 @@ use super::cost::{COST_CHANGE_INTERVAL, Cost, CostChange};
 use super::incarnation::{accepts_authenticated, implausible_incarnation};
 use crate::context::Context;
 use crate::{BrokerId, CloseReason, LinkEnd, LinkId, LinkStatus, Message, Neighbour, Output, RecordVersions, Version};
-use enroute_tables::{Order, SortedMap};
+use enroute_tables::Order;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ pub(super) struct Link {
     pub(super) cost: Cost,
     /// Whether the neighbour has a [bound](crate::Bound).
     is_bound: bool,
-    offered: SortedMap<BrokerId, (Version, Version)>,
+    offered: BTreeMap<BrokerId, (Version, Version)>,
     they_synced: bool,
     we_synced: bool,
     pub(super) counts: LinkCounts,
@@ -49,7 +50,7 @@ pub(crate) struct LinkCounts {
 
 impl Link {
     fn new(neighbour: Neighbour, nonce: u64, in_sync: bool, is_bound: bool) -> Link {
-        let (cost, offered) = (Cost::new(neighbour.cost), SortedMap::new());
+        let (cost, offered) = (Cost::new(neighbour.cost), BTreeMap::new());
         let (they_synced, we_synced) = (in_sync, in_sync);
         let (counts, batch) = (LinkCounts::default(), PendingBatch::default());
         Link { neighbour, nonce, cost, is_bound, offered, they_synced, we_synced, counts, batch }
@@ -84,8 +85,8 @@ impl Link {
 /// All connections, at most one of which is in use for each neighbour.
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    links: SortedMap<LinkId, Link>,
-    by_neighbour: SortedMap<BrokerId, LinkId>,
+    links: BTreeMap<LinkId, Link>,
+    by_neighbour: BTreeMap<BrokerId, LinkId>,
 }
 
 impl Links {

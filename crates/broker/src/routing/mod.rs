@@ -32,10 +32,10 @@ pub(crate) use topology::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, RouteChange, Scope
 
 use crate::{BrokerId, LinkId, LinkStatus, Routed, Time};
 use channel::Channel;
-use enroute_tables::{SortedMap, SortedSet};
 use forward::Parked;
 use incarnation::Incarnations;
 use links::Links;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of the routing subsystem.
 #[derive(Debug)]
@@ -52,12 +52,12 @@ pub(crate) struct Router {
     /// The time at which an established link last changed its cost.
     cost_changed_at: Option<Time>,
     incarnations: Incarnations,
-    channels: SortedMap<BrokerId, Channel>,
+    channels: BTreeMap<BrokerId, Channel>,
     last_epoch: u64,
     unsettled: Unsettled,
     parked: Parked,
     /// The brokers that have a [`Bound`](crate::Bound). Routes avoid them.
-    bounded: SortedSet<BrokerId>,
+    bounded: BTreeSet<BrokerId>,
 }
 
 /// Changes whose consequences are deferred to the end of an input, so that each is applied once.
@@ -68,7 +68,7 @@ struct Unsettled {
     /// A link state has changed.
     routes: bool,
     /// The links with pending control messages.
-    batches: SortedSet<LinkId>,
+    batches: BTreeSet<LinkId>,
     /// The pending control messages of removed links.
     orphaned: Vec<Routed>,
 }
@@ -92,11 +92,11 @@ impl Router {
             flooded_at: None,
             cost_changed_at: None,
             incarnations: Incarnations::default(),
-            channels: SortedMap::new(),
+            channels: BTreeMap::new(),
             last_epoch: 0,
             unsettled: Unsettled::default(),
             parked: Parked::default(),
-            bounded: SortedSet::new(),
+            bounded: BTreeSet::new(),
         }
     }
 

@@ -8,9 +8,8 @@ use super::link_states::{LinkStateDb, length};
 use super::links::LONG_WAY;
 use crate::context::MAX_ROUND_TRIP;
 use crate::{BrokerId, LinkState};
-use enroute_tables::SortedMap;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +76,7 @@ pub(super) struct Routes {
 type Candidate = Reverse<(Distance, u32, u32)>;
 
 /// The values before a change, keyed by broker number.
-pub(super) type Before<T> = SortedMap<u32, Option<T>>;
+pub(super) type Before<T> = BTreeMap<u32, Option<T>>;
 
 impl Routes {
     pub(super) fn new(me: u32) -> Routes {
@@ -215,8 +214,8 @@ mod tests {
     use crate::routing::link_state_with;
 
     /// A plain implementation of Dijkstra's algorithm, as the reference for the incremental one.
-    fn shortest_paths(me: BrokerId, records: &LinkStateDb) -> SortedMap<BrokerId, Route> {
-        let mut routes = SortedMap::new();
+    fn shortest_paths(me: BrokerId, records: &LinkStateDb) -> BTreeMap<BrokerId, Route> {
+        let mut routes = BTreeMap::new();
         let number = |broker| records.numbers.get(broker).unwrap();
         let mut queue = BinaryHeap::from([Reverse((Distance::default(), me, me, me, 0u16))]);
         while let Some(Reverse((distance, broker, parent, next_hop, hops))) = queue.pop() {
@@ -237,7 +236,7 @@ mod tests {
     }
 
     fn network(edges: &[(u64, u64, u32)]) -> LinkStateDb {
-        let mut links: SortedMap<BrokerId, Vec<LinkEnd>> = SortedMap::new();
+        let mut links: BTreeMap<BrokerId, Vec<LinkEnd>> = BTreeMap::new();
         for &(a, b, cost) in edges {
             links.entry(BrokerId(a)).or_default().push(LinkEnd { neighbour: BrokerId(b), cost, nonce: a ^ b });
             links.entry(BrokerId(b)).or_default().push(LinkEnd { neighbour: BrokerId(a), cost: 1, nonce: a ^ b });
@@ -316,7 +315,7 @@ mod tests {
             let mut records = LinkStateDb::default();
             let mut routes = Routes::new(records.numbers.assign(me));
             for _ in 0..60 {
-                let mut changed = SortedMap::new();
+                let mut changed = BTreeMap::new();
                 for _ in 0..=below(3) {
                     let origin = BrokerId(1 + below(brokers));
                     let old = records.get(origin).cloned();

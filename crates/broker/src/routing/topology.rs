@@ -5,8 +5,9 @@ use super::paths::{Before, Route, Routes};
 use crate::{AnnouncedFilter, BrokerId, LinkState, RecordVersions, Scope, ScopeRecord, Time, Version};
 use enroute_covering::overlaps;
 use enroute_filter::{Conjunction, Filter};
-use enroute_tables::sorted::Entry;
-use enroute_tables::{Order, SortedMap, SortedSet};
+use enroute_tables::Order;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,15 +126,15 @@ pub(crate) struct Topology {
     capacity: usize,
     link_states: LinkStateDb,
     routes: Routes,
-    scopes: SortedMap<BrokerId, StoredScope>,
+    scopes: BTreeMap<BrokerId, StoredScope>,
     /// The total size of `scopes`.
     scope_bytes: usize,
     /// The known brokers without a route, and the time at which each lost it.
-    unreachable: SortedMap<BrokerId, Time>,
+    unreachable: BTreeMap<BrokerId, Time>,
     /// The brokers whose records a neighbour may lack, because they were unreachable.
-    withheld: SortedSet<BrokerId>,
+    withheld: BTreeSet<BrokerId>,
     /// The brokers that others are linked to but that are not admitted here. There are at most `capacity`.
-    outsiders: SortedSet<BrokerId>,
+    outsiders: BTreeSet<BrokerId>,
     /// The brokers whose records have changed since the last route update, with their link states at that time.
     changed: Before<Arc<LinkState>>,
     /// The highest [delay](Route::delay) of a route, and the number of its destination.
@@ -149,11 +150,11 @@ impl Topology {
             capacity,
             link_states,
             routes,
-            scopes: SortedMap::new(),
+            scopes: BTreeMap::new(),
             scope_bytes: 0,
-            unreachable: SortedMap::new(),
-            withheld: SortedSet::new(),
-            outsiders: SortedSet::new(),
+            unreachable: BTreeMap::new(),
+            withheld: BTreeSet::new(),
+            outsiders: BTreeSet::new(),
             changed: Before::new(),
             farthest: Default::default(),
         }
@@ -384,7 +385,7 @@ impl Topology {
             false => self.farthest_of(before.keys().copied()).max(self.farthest),
         };
         let mut change = RouteChange::default();
-        let judged: SortedSet<u32> = before.keys().chain(changed.keys()).copied().collect();
+        let judged: BTreeSet<u32> = before.keys().chain(changed.keys()).copied().collect();
         let named = judged.iter().filter_map(|&number| Some((self.link_states.numbers.id(number)?, number)));
         let mut named: Vec<(BrokerId, u32)> = named.collect();
         // Sorting makes the consequences independent of the order in which the brokers became known.

@@ -16,7 +16,7 @@ use crate::{
     RequestId, SessionChange, SessionCommand, SessionEntry, SessionNotice, SessionState, Time,
 };
 use bytes::Bytes;
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ pub(super) type Handle = (ClientId, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    by_handle: SortedMap<Handle, Holder>,
-    by_circuit: SortedMap<CircuitId, Handle>,
+    by_handle: BTreeMap<Handle, Holder>,
+    by_circuit: BTreeMap<CircuitId, Handle>,
 }
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct Holder {
     /// The circuit to the session's home.
     circuit: Option<CircuitId>,
     /// The requests without a reply, each with whether it gives the session up.
-    requests: SortedMap<u64, bool>,
+    requests: BTreeMap<u64, bool>,
     /// Whether the handle ends when all requests have their replies.
     is_released: bool,
 }
@@ -63,7 +63,7 @@ struct Claim {
     retry_delay: Duration,
     lock: Option<CircuitId>,
     /// The circuits that end older sessions.
-    ending: SortedSet<CircuitId>,
+    ending: BTreeSet<CircuitId>,
     /// The values of a session that the claim has ended.
     ended_values: Vec<(Arc<str>, Bytes)>,
     /// The home at which the session is being opened.
@@ -177,14 +177,14 @@ impl Sessions {
             deadline,
             retry_delay: FIRST_RETRY_DELAY,
             lock: None,
-            ending: SortedSet::new(),
+            ending: BTreeSet::new(),
             ended_values: Vec::new(),
             opening: None,
             is_clean: false,
             missing_home: None,
         };
         let claim = Some(Box::new(claim));
-        let holder = Holder { name, claim, circuit: None, requests: SortedMap::new(), is_released: false };
+        let holder = Holder { name, claim, circuit: None, requests: BTreeMap::new(), is_released: false };
         self.holders.by_handle.insert(handle, holder);
         self.timers.set(SessionTimer::ClaimDeadline(handle), Some(deadline));
         match mode {
@@ -325,7 +325,7 @@ impl Sessions {
             }
             _ => {
                 claim.is_clean = mode == OpenMode::Clean || resumable.is_some();
-                let mut ending = SortedSet::new();
+                let mut ending = BTreeSet::new();
                 for (Place { home, .. }, _) in places.iter().filter(|(_, is_reachable)| *is_reachable) {
                     let (name, access, edit) = (name.clone(), Access::End, Edit::default());
                     let opening = Opening { home: *home, name, access, stamp, edit };

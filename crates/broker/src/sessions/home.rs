@@ -10,8 +10,7 @@ use crate::interest::Requester;
 use crate::streams::{Session, Step, Storage};
 use crate::{BrokerId, ClientId, Output, Position, Refusal, RejectionKind, RequestId, SessionCommand};
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,12 +27,12 @@ const MAX_SHARED_UNACKNOWLEDGED: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Home {
     /// The sessions that have holders or claimants.
-    occupied: SortedMap<Arc<str>, Occupied>,
-    names: SortedMap<CircuitId, Arc<str>>,
+    occupied: BTreeMap<Arc<str>, Occupied>,
+    names: BTreeMap<CircuitId, Arc<str>>,
     /// The responses that wait for the log, by position and in order.
-    commits: SortedMap<(Position, u64), Pending>,
+    commits: BTreeMap<(Position, u64), Pending>,
     /// The responses that wait for filters to propagate.
-    propagating: SortedMap<u64, Pending>,
+    propagating: BTreeMap<u64, Pending>,
     /// The number of confirmations that the interest layer still owes.
     confirmations: usize,
     last_pending: u64,
@@ -62,7 +61,7 @@ struct Attachment {
     untaken: VecDeque<usize>,
     untaken_bytes: usize,
     /// The unacknowledged deliveries to a holder of a shared session.
-    unacknowledged: SortedSet<u64>,
+    unacknowledged: BTreeSet<u64>,
 }
 
 #[derive(Debug)]

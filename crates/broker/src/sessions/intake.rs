@@ -5,16 +5,16 @@ use super::{Layers, Sessions};
 use crate::envelope::session::{Change, CircuitId, Edit, Offer, SessionDelivery};
 use crate::streams::Step;
 use crate::{Refusal, RejectionKind};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The circuits of transfers to this broker.
 #[derive(Debug, Default)]
 pub(super) struct Intakes {
     /// The session of each, and the stamp of the superseded one.
-    circuits: SortedMap<CircuitId, (Arc<str>, u64)>,
+    circuits: BTreeMap<CircuitId, (Arc<str>, u64)>,
     /// The circuits of each session, each with the batch that waits for the session's inventory.
-    by_name: SortedMap<Arc<str>, SortedMap<CircuitId, Option<Batch>>>,
+    by_name: BTreeMap<Arc<str>, BTreeMap<CircuitId, Option<Batch>>>,
 }
 
 #[derive(Debug)]

@@ -17,8 +17,7 @@ use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::streams::Storage;
 use crate::{BrokerId, Position};
-use enroute_tables::{SortedMap, SortedSet};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,10 +26,10 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
 pub(super) struct Locks {
-    by_name: SortedMap<Arc<str>, Lock>,
-    names: SortedMap<CircuitId, Arc<str>>,
+    by_name: BTreeMap<Arc<str>, Lock>,
+    names: BTreeMap<CircuitId, Arc<str>>,
     /// The locks whose first claimant has not started to ask.
-    waiting: SortedSet<Arc<str>>,
+    waiting: BTreeSet<Arc<str>>,
     /// The highest ticket so far.
     ticket: u64,
     /// The queries that wait for a fence at a position, each with its sender, which may be this broker.
@@ -72,7 +71,7 @@ enum State {
     Waiting,
     Asking {
         ticket: u64,
-        pending: SortedSet<BrokerId>,
+        pending: BTreeSet<BrokerId>,
     },
     Granted,
 }
@@ -120,8 +119,7 @@ impl Sessions {
             return;
         }
         self.locks.ticket = self.locks.ticket.saturating_add(1);
-        let (ticket, mut pending) =
-            (self.locks.ticket, self.peers.responsive(PeerKind::Core).collect::<SortedSet<_>>());
+        let (ticket, mut pending) = (self.locks.ticket, self.peers.responsive(PeerKind::Core).collect::<BTreeSet<_>>());
         for peer in &pending {
             self.peers.send(*peer, &SessionMessage::Query { name: name.clone(), ticket });
         }

@@ -41,14 +41,13 @@ use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{BrokerId, ClientId, CommandExt, Refusal, Reply, ReplyExt, RequestId, Role, SessionNotice, Time};
 use circuits::Circuit;
-use enroute_tables::{SortedMap, SortedSet};
 use holder::{Handle, Holders};
 use home::Home;
 use intake::Intakes;
 use locks::Locks;
 use peers::Peers;
 use places::Absences;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use transfer::Transfers;
 
@@ -103,9 +102,9 @@ pub(crate) struct Sessions {
     inbox: VecDeque<(BrokerId, SessionMessage)>,
     peers: Peers,
     /// The peers through which each home is reachable. The last one is used.
-    routes: SortedMap<BrokerId, Vec<BrokerId>>,
+    routes: BTreeMap<BrokerId, Vec<BrokerId>>,
     absences: Absences,
-    circuits: SortedMap<CircuitId, Circuit>,
+    circuits: BTreeMap<CircuitId, Circuit>,
     last_circuit: u64,
     locks: Locks,
     holders: Holders,
@@ -113,9 +112,9 @@ pub(crate) struct Sessions {
     transfers: Transfers,
     intakes: Intakes,
     /// The clients that wait for sessions to be due.
-    watchers: SortedSet<ClientId>,
+    watchers: BTreeSet<ClientId>,
     /// After a restart, the peers that have not announced their sessions again, each with the end of the wait.
-    former_peers: SortedMap<BrokerId, Time>,
+    former_peers: BTreeMap<BrokerId, Time>,
     /// The earliest time for alarms after a restart, until they have begun.
     alarms_from: Option<Time>,
 }

@@ -8,8 +8,8 @@ use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, LinkId, Neighbour, Role, Time};
-use enroute_tables::{SortedMap, SortedSet};
 use smallvec::smallvec;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The delay before the first probe on a fast link. It doubles with each probe, this many times.
@@ -45,9 +45,9 @@ struct Peer {
 
 #[derive(Debug, Default)]
 pub(super) struct Peers {
-    all: SortedMap<BrokerId, Peer>,
+    all: BTreeMap<BrokerId, Peer>,
     /// The peers whose channels may have packets to send.
-    unflushed: SortedSet<BrokerId>,
+    unflushed: BTreeSet<BrokerId>,
     /// Whether the network has changed since the peers were determined.
     is_stale: bool,
     /// The highest number of any epoch so far.
@@ -57,8 +57,8 @@ pub(super) struct Peers {
     /// The end of the wait for a new parent, after a replicated one was lost.
     parent_awaited_until: Time,
     /// Brokers that may not read or publish everything. They could otherwise take over any session.
-    restricted_cores: SortedSet<BrokerId>,
-    restricted_links: SortedSet<LinkId>,
+    restricted_cores: BTreeSet<BrokerId>,
+    restricted_links: BTreeSet<LinkId>,
 }
 
 impl Peer {

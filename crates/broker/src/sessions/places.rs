@@ -7,7 +7,7 @@
 use super::{Layers, PeerKind, Sessions};
 use crate::envelope::session::{Place, SessionMessage, Standing};
 use crate::{BrokerId, OutputExt, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const ABSENCE_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The homes that are unreachable.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
-    since: SortedMap<BrokerId, Time>,
+    since: BTreeMap<BrokerId, Time>,
     next_check: Time,
 }
 
@@ -74,7 +74,7 @@ impl Sessions {
         if self.peers.is_leaf(from) {
             self.peers.send_upwards(&SessionMessage::Listing { home, sessions: sessions.clone() });
         }
-        let (storage, listed) = (&mut lower.streams.storage, sessions.iter().map(|it| &it.0).collect::<SortedSet<_>>());
+        let (storage, listed) = (&mut lower.streams.storage, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
         let gone: Vec<_> = storage.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
         for name in gone {
             storage.set_place(&name, home, None, &mut lower.net.cx);

@@ -14,7 +14,7 @@ use crate::envelope::session::{
 use crate::interest::Network;
 use crate::streams::Step;
 use crate::{BrokerId, OutputExt, Refusal, RejectionKind, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,11 +33,11 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    by_name: SortedMap<Arc<str>, Transfer>,
-    names: SortedMap<CircuitId, Arc<str>>,
-    active: SortedSet<Arc<str>>,
+    by_name: BTreeMap<Arc<str>, Transfer>,
+    names: BTreeMap<CircuitId, Arc<str>>,
+    active: BTreeSet<Arc<str>>,
     /// The transfers that may have something to do, and wait to become active.
-    waiting: SortedSet<Arc<str>>,
+    waiting: BTreeSet<Arc<str>>,
     check_interval: Duration,
 }
 
@@ -75,7 +75,7 @@ enum Progress {
     Accepted(Time),
     /// The winner gets the events after a sequence number. A source that was behind has a number of its own, or `None`
     /// while it still is.
-    Covered { after: u64, by_source: SortedMap<BrokerId, Option<u64>> },
+    Covered { after: u64, by_source: BTreeMap<BrokerId, Option<u64>> },
 }
 
 impl Progress {
@@ -89,7 +89,7 @@ impl Progress {
     }
 
     /// Records that all sources but the `unread` ones have been read, and that the queue ends with `last`.
-    fn advance(&mut self, unread: &SortedSet<BrokerId>, last: u64, now: Time) {
+    fn advance(&mut self, unread: &BTreeSet<BrokerId>, last: u64, now: Time) {
         match self {
             Progress::Accepted(at) if *at <= now => {
                 *self = Progress::Covered { after: last, by_source: unread.iter().map(|it| (*it, None)).collect() };

@@ -20,7 +20,7 @@ use crate::recipients::Recipients;
 use crate::{BrokerId, EventFrame, EventId, Gap, Output, Position, Time};
 use auditor::Auditor;
 use enroute_filter::Filter;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
@@ -34,15 +34,15 @@ const MAX_CONJUNCTIONS: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Audits {
     /// The last event that has arrived from each source, and when.
-    received: SortedMap<Origin, (Position, Time)>,
+    received: BTreeMap<Origin, (Position, Time)>,
     /// The first event of each source since the last request.
-    resumed: SortedMap<Origin, Position>,
+    resumed: BTreeMap<Origin, Position>,
     /// The outage of each kind of stream that has not been audited yet.
     outages: [Option<Outage>; 2],
     last_request: u64,
     continuations: u64,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
-    held: SortedMap<Origin, HeldAudit>,
+    held: BTreeMap<Origin, HeldAudit>,
     auditor: Auditor,
     /// The gaps for the attached leaves, each with the latest time at which its events were published.
     pub(super) gaps: Vec<(Stream, Gap, Time)>,

@@ -22,8 +22,8 @@ use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventFrame, EventId, Gap, LinkId, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -273,7 +273,7 @@ impl Streams {
     /// Sends the unsent feed messages. One with the event `id` replaces the plain copy that has just been output for
     /// the same leaf, if no earlier message of its feed would then be overtaken.
     pub(super) fn share_plain_copies(&mut self, id: EventId, net: &mut Network) {
-        let mut copies: SortedMap<LinkId, usize> = SortedMap::new();
+        let mut copies: BTreeMap<LinkId, usize> = BTreeMap::new();
         for (index, output) in net.cx.out.iter().enumerate().rev() {
             match output {
                 Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {

@@ -15,8 +15,7 @@ use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, 
 use crate::interest::Network;
 use crate::{BrokerId, Position, Time};
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +120,7 @@ impl LeafFetch {
 /// All fetches of this broker from its leaves.
 #[derive(Debug, Default)]
 pub(super) struct LeafFetches {
-    fetches: SortedMap<Key, LeafFetch>,
+    fetches: BTreeMap<Key, LeafFetch>,
     last_number: u64,
 }
 

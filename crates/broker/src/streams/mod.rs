@@ -67,7 +67,6 @@ use crate::routing::ScopeView;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, ReliableStatus, RequestId, Time};
 use audit::Audits;
 pub(crate) use durable::{Session, Step, Storage};
-use enroute_tables::{SortedMap, SortedSet};
 use feed::{Feed, HeldRequest};
 use leaf_fetch::LeafFetches;
 use leaf_proxy::LeafProxy;
@@ -78,6 +77,7 @@ use replay::Replays;
 use smallvec::smallvec;
 use source::Source;
 use standby::Standby;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::time::Duration;
 use transit::Transit;
@@ -109,7 +109,7 @@ fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
 /// This broker's own streams, and those of the leaf brokers whose proxy it is. An absent stream reads as empty.
 #[derive(Debug, Default)]
 struct Sources {
-    streams: SortedMap<Origin, Source>,
+    streams: BTreeMap<Origin, Source>,
     none: Source,
 }
 
@@ -153,10 +153,10 @@ pub(crate) struct Streams {
     transit: Transit,
     feed: Feed,
     /// The feed requests that have not been sent upstream yet, by the leaf that made them.
-    held_feed_requests: SortedMap<BrokerId, HeldRequest>,
-    cursors: SortedMap<Origin, Cursor>,
+    held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
+    cursors: BTreeMap<Origin, Cursor>,
     /// The streams of leaf brokers, indexed by their proxies.
-    by_proxy: SortedSet<(BrokerId, Origin)>,
+    by_proxy: BTreeSet<(BrokerId, Origin)>,
     replays: Replays,
     /// Reliable publications that wait until readers have acknowledged enough of the stream.
     publications: PublicationQueue<(ClientId, RequestId)>,

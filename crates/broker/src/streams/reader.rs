@@ -446,7 +446,7 @@ impl Streams {
     }
 
     /// The known sources whose durable events may not all have arrived. `None` while the sources are not known.
-    pub(crate) fn unread_sources(&self, net: &Network) -> Option<enroute_tables::SortedSet<BrokerId>> {
+    pub(crate) fn unread_sources(&self, net: &Network) -> Option<std::collections::BTreeSet<BrokerId>> {
         if net.interest.uplink.is_some() {
             return (net.interest.has_path_to_core() && !self.is_feed_behind(net)).then(Default::default);
         }

@@ -18,7 +18,7 @@ use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The most relays that a core broker runs for one leaf.
@@ -33,7 +33,7 @@ const MAX_DELIVERED_EARLY: usize = 65_536;
 /// The replays of a leaf broker, by the numbers of their current relays.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    keys: SortedMap<u64, Key>,
+    keys: BTreeMap<u64, Key>,
     requests: u64,
 }
 
@@ -53,14 +53,14 @@ pub(super) struct Relay {
     downtime: Duration,
     /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
-    offset: SortedMap<BrokerId, Position>,
+    offset: BTreeMap<BrokerId, Position>,
     /// The sources that have answered since they were last reported as unreachable.
-    answered: SortedSet<BrokerId>,
+    answered: BTreeSet<BrokerId>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
-    in_window: SortedSet<BrokerId>,
+    in_window: BTreeSet<BrokerId>,
     /// New events that are delivered if the request gets no answer.
     held: Held,
-    delivered_early: SortedSet<EventId>,
+    delivered_early: BTreeSet<EventId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub(super) enum Relayed {
 
 impl Relay {
     /// A relay that continues after these positions.
-    pub(super) fn after(offset: SortedMap<BrokerId, Position>) -> Relay {
+    pub(super) fn after(offset: BTreeMap<BrokerId, Position>) -> Relay {
         Relay { in_window: offset.keys().copied().collect(), offset, ..Relay::default() }
     }
 
@@ -285,7 +285,7 @@ impl Streams {
         // The core broker stands for the sources that are not known here. A leaf that has never had a path names
         // itself.
         let stand_in = path.last().copied().unwrap_or(own);
-        let mut sources: SortedSet<BrokerId> = self.durable_sources(&net.cx).filter(|it| *it != own).collect();
+        let mut sources: BTreeSet<BrokerId> = self.durable_sources(&net.cx).filter(|it| *it != own).collect();
         sources.insert(stand_in);
         let has_parent = net.interest.has_path_to_core() || net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };

@@ -14,9 +14,8 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId, Position, ReliableStatus, Time};
 use enroute_filter::Event;
-use enroute_tables::SortedMap;
 use smallvec::SmallVec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A reader with more unacknowledged bytes than this gets no live events, and fetches at its own pace.
@@ -118,7 +117,7 @@ pub(super) struct Source {
     /// The position and time of the last event evicted from memory, or the start of the stream. `None` if the stream
     /// has not begun.
     pub(super) evicted: Option<(Position, Time)>,
-    pub(super) readers: SortedMap<BrokerId, Reader>,
+    pub(super) readers: BTreeMap<BrokerId, Reader>,
     /// The leaf broker's incarnation, if this broker is its proxy.
     pub(super) leaf_incarnation: Option<u64>,
     /// That leaf has pushed its events after this position, so the leaves in between have delivered them.

@@ -10,7 +10,7 @@ use crate::capabilities::Capability;
 use crate::envelope::{Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, Time};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 
 /// The number of a leaf's first announcement, which answers no question.
 const UNASKED: u64 = 0;
@@ -19,7 +19,7 @@ const UNASKED: u64 = 0;
 #[derive(Debug, Default)]
 pub(super) struct Standby {
     /// Each leaf, with the last question that it has answered or was not asked.
-    answered: SortedMap<BrokerId, u64>,
+    answered: BTreeMap<BrokerId, u64>,
     last_question: u64,
 }
 

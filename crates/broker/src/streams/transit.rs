@@ -5,14 +5,14 @@
 
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{EventId, Position};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 
 /// The most ranges that are remembered for a stream.
 const MAX_RANGES: usize = 16;
 
 /// The unbroken ranges of each stream, each with the position before it and its last event.
 #[derive(Debug, Default)]
-pub(super) struct Transit(SortedMap<Origin, Vec<[Position; 2]>>);
+pub(super) struct Transit(BTreeMap<Origin, Vec<[Position; 2]>>);
 
 impl Transit {
     pub(super) fn contains(&self, id: EventId, stream: Stream) -> bool {

@@ -8,7 +8,7 @@ use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Owner, Scratch, SubscriptionId};
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use std::ops::Index;
 use std::sync::Arc;
 
@@ -225,11 +225,11 @@ impl SubscriptionIndex {
     }
 
     /// The subscriptions that match an event, and the links of the leaves with a matching filter.
-    pub(crate) fn matches(&mut self, event: &Event) -> (Vec<Slot>, SortedSet<LinkId>) {
+    pub(crate) fn matches(&mut self, event: &Event) -> (Vec<Slot>, BTreeSet<LinkId>) {
         let mut matching = Vec::new();
         self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
         let subscriptions = matching.iter().filter_map(|id| Slot::of(*id)).collect();
-        let mut links: SortedSet<LinkId> = self.leaves_by_tests(event).collect();
+        let mut links: BTreeSet<LinkId> = self.leaves_by_tests(event).collect();
         links.extend(matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()));
         (subscriptions, links)
     }
@@ -245,7 +245,7 @@ impl SubscriptionIndex {
 mod tests {
     use super::*;
 
-    use enroute_tables::SortedMap;
+    use std::collections::BTreeMap;
 
     #[test]
     fn each_client_occurs_once_with_its_names_or_handles() {
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(index.owners.slot_bound(), 2_048, "slots are reused");
         index.insert_leaf_filter(LinkId(9), SubscriptionId(700), &Conjunction::always());
 
-        let (event, mut defined) = (Event::builder().build().expect("an event"), SortedMap::new());
+        let (event, mut defined) = (Event::builder().build().expect("an event"), BTreeMap::new());
         for end in [2_400, 2_400, 2_500] {
             let (mut clients, mut leaves) = (Vec::new(), Vec::new());
             index.receivers(&event, Time(end - 1), |receiver| match receiver {
@@ -281,7 +281,7 @@ mod tests {
                 }
                 Receiver::Leaf(link) => leaves.push(link),
             });
-            let sorted = |client: u64| Vec::from_iter(SortedSet::from_iter((500 + client..end).step_by(2).map(name)));
+            let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..end).step_by(2).map(name)));
             assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);
             assert_eq!((leaves, defined.len()), (vec![LinkId(9)], sorted(1).len()));
         }

@@ -115,12 +115,12 @@ mod tests {
     use super::*;
     use enroute_filter::Event;
     use enroute_matcher::Scratch;
-    use enroute_tables::SortedSet;
+    use std::collections::BTreeSet;
 
     /// Batches are inserted by a thread, too late or never, with removals and matches at any point.
     #[test]
     fn the_index_has_all_filters_whichever_thread_inserts_them() {
-        let (mut matcher, mut model, mut late) = (DeferredMatcher::default(), SortedSet::new(), Vec::new());
+        let (mut matcher, mut model, mut late) = (DeferredMatcher::default(), BTreeSet::new(), Vec::new());
         let event = Event::builder().attribute("n", 5_000).build().expect("an event");
         std::thread::scope(|scope| {
             for step in 0..3_000_u64 {
@@ -146,7 +146,7 @@ mod tests {
                     9 => {
                         let mut matching = Vec::new();
                         matcher.index().matches(&event, &mut Scratch::default(), &mut matching);
-                        assert_eq!(SortedSet::from_iter(matching), model);
+                        assert_eq!(BTreeSet::from_iter(matching), model);
                     }
                     _ => {
                         let filter = format!("n >= {step}").parse().expect("a filter");

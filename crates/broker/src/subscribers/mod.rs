@@ -18,11 +18,11 @@ use crate::io::put;
 use crate::{ClientId, Delivery, EventId, Handles, LinkId, Output, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{Order, SortedMap, prefetch_all, sorted};
+use enroute_tables::{Order, prefetch_all};
 use index::{Name, Slot, SubscriptionIndex};
 use names::Names;
 use owners::{Holder, Receiver};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
 /// The bytes of a filter that do not count towards its weight. Short filters are limited by their number.
@@ -39,7 +39,7 @@ struct Client {
     /// Whether its deliveries may list [`Handles`] instead of names.
     uses_handles: bool,
     /// The owner id in the scope and the filter of each advertisement, by name.
-    advertisements: SortedMap<Arc<str>, (u64, Arc<Filter>)>,
+    advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
     /// Whether it publishes without having advertised.
     publishes_anything: bool,
     /// Whether it has published any event.
@@ -61,7 +61,7 @@ impl Client {
 /// The subscriptions and advertisements of a disconnected client that have not been removed yet.
 struct DepartedClient {
     subscriptions: Box<dyn Iterator<Item = Slot> + Send>,
-    advertisements: sorted::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
+    advertisements: btree_map::IntoValues<Arc<str>, (u64, Arc<Filter>)>,
     /// The average [weight](weight_of) of its filters.
     weight: usize,
 }
@@ -69,7 +69,7 @@ struct DepartedClient {
 /// All clients, and the index of their subscriptions and of the leaves' filters.
 #[derive(Default)]
 pub(crate) struct Clients {
-    clients: SortedMap<ClientId, Client>,
+    clients: BTreeMap<ClientId, Client>,
     departed: VecDeque<DepartedClient>,
     pub(crate) index: SubscriptionIndex,
     /// The handles of the deliveries without names, in the order of those outputs.

@@ -70,12 +70,12 @@ mod tests {
     use crate::subscribers::owners::Holder;
     use crate::{ClientId, Time};
     use enroute_filter::Filter;
-    use enroute_tables::{SortedMap, SortedSet};
+    use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
 
     #[test]
     fn names_are_found_as_in_a_map() {
-        let (mut index, mut names, mut map) = (SubscriptionIndex::default(), Names::default(), SortedMap::new());
+        let (mut index, mut names, mut map) = (SubscriptionIndex::default(), Names::default(), BTreeMap::new());
         for step in 0..9_000_u32 {
             let name: Arc<str> = (step.wrapping_mul(0x9E37_79B1) % 2_000).to_string().into();
             assert_eq!(names.get(&name, &index).map(|slot| slot.0), map.get(&name).copied());
@@ -93,8 +93,8 @@ mod tests {
                 index.remove(slot);
             }
         }
-        let all: SortedSet<u32> = map.into_values().collect();
-        assert_eq!(names.slots().map(|slot| slot.0).collect::<SortedSet<_>>(), all);
-        assert_eq!(names.into_slots().map(|slot| slot.0).collect::<SortedSet<_>>(), all);
+        let all: BTreeSet<u32> = map.into_values().collect();
+        assert_eq!(names.slots().map(|slot| slot.0).collect::<BTreeSet<_>>(), all);
+        assert_eq!(names.into_slots().map(|slot| slot.0).collect::<BTreeSet<_>>(), all);
     }
 }

@@ -9,8 +9,9 @@ use super::index::{Slot, Subscription};
 use crate::{ClientId, Handles, LinkId, Time};
 use enroute_filter::RawText;
 use enroute_matcher::SubscriptionId;
-use enroute_tables::{Order, Pages, SortedMap, SortedSet, prefetch};
+use enroute_tables::{Order, Pages, prefetch};
 use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -82,7 +83,7 @@ struct Subscriber {
     uses_handles: bool,
     subscriptions: u32,
     /// Its blocks that have a free slot.
-    open_blocks: SortedSet<u32>,
+    open_blocks: BTreeSet<u32>,
     /// Numbers the ranges of handles that its blocks have.
     handle_ranges: Pages<()>,
 }
@@ -113,16 +114,16 @@ pub(super) struct Owners {
     /// Has the same numbers as `blocks`. It is kept apart, so that those take few cache lines.
     contents: Pages<Contents>,
     subscribers: Pages<Subscriber>,
-    subscriber_numbers: SortedMap<ClientId, u32>,
+    subscriber_numbers: BTreeMap<ClientId, u32>,
     /// No subscription was created after this time.
     newest: Time,
-    pub(super) leaves: SortedMap<SubscriptionId, LinkId>,
+    pub(super) leaves: BTreeMap<SubscriptionId, LinkId>,
 }
 
 impl Owners {
     pub(super) fn insert(&mut self, Holder { client, uses_handles }: Holder, new: Subscription) -> Slot {
         let number = *self.subscriber_numbers.entry(client).or_insert_with(|| {
-            let (open_blocks, handle_ranges) = (SortedSet::new(), Pages::default());
+            let (open_blocks, handle_ranges) = (BTreeSet::new(), Pages::default());
             self.subscribers.insert(Subscriber { client, uses_handles, subscriptions: 0, open_blocks, handle_ranges })
         });
         let subscriber = &mut self.subscribers[number];

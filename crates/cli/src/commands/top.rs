@@ -11,8 +11,8 @@ use crate::table::{Table, count};
 use clap::Args;
 use enroute_broker::GroupStatus;
 use enroute_client::{Client, ClientStatus, LinkQueueStatus, NodeStatus, Resources, StatusReport};
-use enroute_tables::SortedMap;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
 
@@ -124,7 +124,7 @@ impl Rates<'_> {
     }
 
     fn clients(&self, report: &StatusReport) -> Vec<Ranked> {
-        let before: SortedMap<u64, &ClientStatus> = self.before.clients.iter().map(|it| (it.client, it)).collect();
+        let before: BTreeMap<u64, &ClientStatus> = self.before.clients.iter().map(|it| (it.client, it)).collect();
         let row = |client: &ClientStatus| {
             let (delivered, dropped) =
                 before.get(&client.client).map_or((client.delivered, client.dropped), |it| (it.delivered, it.dropped));
@@ -139,7 +139,7 @@ impl Rates<'_> {
 
     /// Returns the rows of the groups that have members at this broker.
     fn groups(&self, groups: &[GroupStatus]) -> Vec<Ranked> {
-        let before: SortedMap<&str, u64> = self.before.broker.groups.iter().map(|it| (&*it.name, it.done)).collect();
+        let before: BTreeMap<&str, u64> = self.before.broker.groups.iter().map(|it| (&*it.name, it.done)).collect();
         let row = |group: &GroupStatus| {
             let done = self.of(group.done, before.get(&*group.name).copied().unwrap_or(group.done));
             let numbers = [group.members, group.in_hand, group.waiting].map(count);
@@ -150,7 +150,7 @@ impl Rates<'_> {
     }
 
     fn links(&self, links: &[LinkQueueStatus], names: &Names<'_>) -> Vec<Ranked> {
-        let before: SortedMap<u64, &LinkQueueStatus> = self.before.link_queues.iter().map(|it| (it.link, it)).collect();
+        let before: BTreeMap<u64, &LinkQueueStatus> = self.before.link_queues.iter().map(|it| (it.link, it)).collect();
         let row = |link: &LinkQueueStatus| {
             let then = before.get(&link.link).copied().unwrap_or(link);
             let [out, back, slow] = [

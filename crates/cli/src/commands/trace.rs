@@ -10,8 +10,8 @@ use crate::table::{Table, count, counted};
 use clap::Args;
 use enroute_client::{BrokerTrace, Client, NodeStatus, SubscriptionTrace, Trace, Verdict};
 use enroute_filter::{Event, Filter, Hint};
-use enroute_tables::SortedSet;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// A trace can list thousands of filters, and those with the same mistake would bury the tables under hints.
 const MAX_HINTS: usize = 20;
@@ -80,13 +80,13 @@ fn conditions(trace: &Trace) -> impl Iterator<Item = &String> {
         Some(filter) if !filter.ends_with('…') => std::slice::from_ref(filter),
         _ => &verdict.fails[..],
     });
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     texts.filter(move |text| seen.insert(*text)).take(MAX_CHECKED_FILTERS)
 }
 
 /// Checks the filters that match too, because `after IS NULL` is true for an object.
 fn hints(trace: &Trace, event: &Event) -> Vec<Hint> {
-    let mut seen = SortedSet::new();
+    let mut seen = BTreeSet::new();
     let hints = conditions(trace).flat_map(|text| Hint::find(text, [], event));
     hints.filter(|hint| seen.insert(hint.condition.clone())).take(MAX_HINTS).collect()
 }

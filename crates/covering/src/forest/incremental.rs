@@ -13,16 +13,16 @@ use crate::budget::WorkBudget;
 use crate::forest::nodes::NodeId;
 use crate::index::{Narrowest, Query};
 use enroute_filter::Conjunction;
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Work that remains to be done.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deferred {
     /// Roots that may cover other roots.
-    pub(super) covering: SortedSet<NodeId>,
+    pub(super) covering: BTreeSet<NodeId>,
     /// Nodes that have lost their last owner.
-    pub(super) unowned: SortedSet<NodeId>,
+    pub(super) unowned: BTreeSet<NodeId>,
     /// Roots with lower ids are not announced, because TRUE covers them.
     hidden: u32,
 }
@@ -165,7 +165,7 @@ impl Forest {
             everything.owners.insert(owner);
             return RootChange::default();
         }
-        self.everything = Some(Everything { conjunction: conjunction.clone(), owners: SortedSet::from([owner]) });
+        self.everything = Some(Everything { conjunction: conjunction.clone(), owners: BTreeSet::from([owner]) });
         self.root_count += 1;
         RootChange { added: vec![Arc::new(conjunction.clone())], removed: Vec::new() }
     }

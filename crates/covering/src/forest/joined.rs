@@ -8,8 +8,8 @@ use crate::forest::summary::PredicateSummary;
 use crate::forest::{Forest, RootChange, RootDifference};
 use crate::index::predicates;
 use enroute_filter::Conjunction;
-use enroute_tables::{Order, SortedMap};
-use std::collections::{HashMap, VecDeque};
+use enroute_tables::Order;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 /// Identifies one of the two forests of a [`Joined`].
@@ -52,7 +52,7 @@ struct Side {
     /// For each root that the other forest covers, the covering root and the key in that root's `hides` entry.
     hidden: Map<(Arc<Conjunction>, u64)>,
     /// For each root that hides roots of the other forest, those roots by sequence number.
-    hides: Map<SortedMap<u64, Arc<Conjunction>>>,
+    hides: Map<BTreeMap<u64, Arc<Conjunction>>>,
     /// Roots that have left the forest but are still announced, with their sequence numbers.
     retired: Map<u64>,
 }
@@ -251,10 +251,10 @@ mod tests {
     use super::*;
     use crate::covers;
     use crate::domain::{Step, mixed_tests, number_tests, pattern_tests, workload};
-    use enroute_tables::SortedSet;
     use proptest::prelude::*;
+    use std::collections::BTreeSet;
 
-    fn set(roots: impl IntoIterator<Item = Arc<Conjunction>>) -> SortedSet<Arc<Conjunction>> {
+    fn set(roots: impl IntoIterator<Item = Arc<Conjunction>>) -> BTreeSet<Arc<Conjunction>> {
         roots.into_iter().collect()
     }
 
@@ -263,7 +263,7 @@ mod tests {
     struct Harness {
         joined: Joined,
         all: Forest,
-        announced: SortedSet<Arc<Conjunction>>,
+        announced: BTreeSet<Arc<Conjunction>>,
     }
 
     impl Harness {

@@ -42,10 +42,10 @@ use crate::forest::summary::{PredicateSummary, RootSummary};
 use crate::index::{RootIndex, Width, predicates};
 use crate::relation::covers_with;
 use enroute_filter::Conjunction;
-use enroute_tables::{Order, SortedSet};
+use enroute_tables::Order;
 use incremental::Deferred;
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// An index of conjunctions and their owners, ordered by covering. A root is a conjunction that no other one covers.
@@ -73,7 +73,7 @@ const PREFETCH_THRESHOLD: usize = if cfg!(test) { 1 } else { 8_192 };
 #[derive(Clone, Debug)]
 struct Everything {
     conjunction: Conjunction,
-    owners: SortedSet<u64>,
+    owners: BTreeSet<u64>,
 }
 
 /// The difference that an insertion or removal made to the set of roots.

@@ -1,7 +1,8 @@
 //! The nodes of a forest: conjunctions with their owners, and the trees they form.
 
 use enroute_filter::Conjunction;
-use enroute_tables::{Directory, Pages, SortedMap, SortedSet, prefetch};
+use enroute_tables::{Directory, Pages, prefetch};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a node. The id of a removed node is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +37,7 @@ struct Node {
 pub(crate) struct Nodes {
     nodes: Pages<Node>,
     directory: Directory,
-    more_owners: SortedMap<NodeId, SortedSet<u64>>,
+    more_owners: BTreeMap<NodeId, BTreeSet<u64>>,
 }
 
 impl Nodes {
@@ -119,7 +120,7 @@ impl Nodes {
     }
 
     pub(crate) fn owner_count(&self, id: NodeId) -> usize {
-        1 + self.more_owners.get(&id).map_or(0, SortedSet::len)
+        1 + self.more_owners.get(&id).map_or(0, BTreeSet::len)
     }
 
     pub(crate) fn is_root(&self, id: NodeId) -> bool {

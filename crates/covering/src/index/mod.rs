@@ -32,7 +32,7 @@ use crate::forest::summary::{PredicateShape, PredicateSummary};
 use allowance::Allowance;
 use attribute::{Attribute, FoundBlocks, Hints, OTHERS_BLOCK, POSTED_BLOCK};
 use enroute_filter::{Conjunction, Constraint, Event, Test};
-use enroute_tables::{Order, SortedMap, SortedSet, prefetch, prefetch_all};
+use enroute_tables::{Order, prefetch, prefetch_all};
 use keyed::RootKeys;
 use pattern_bits::PatternBits;
 use predicate_forest::{Key, NO_HINT, Posting, Postings, SplitCredit};
@@ -40,7 +40,7 @@ use records::{Record, Records};
 use smallvec::SmallVec;
 use span::{CompactSpan, Span};
 use std::cmp::Reverse;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 /// The index of a forest's roots. See the [module documentation](self).
@@ -53,7 +53,7 @@ pub(crate) struct RootIndex {
     credit: SplitCredit,
     records: Records,
     /// Roots that have no constraints or do not fit in the index. Every lookup scans them.
-    unnumbered: SortedSet<NodeId>,
+    unnumbered: BTreeSet<NodeId>,
     /// The queries that [`RootIndex::prefetch`] prepared. They are dropped when an attribute gains or loses its number.
     prefetched: VecDeque<(Conjunction, Query)>,
 }
@@ -476,7 +476,7 @@ fn count<'a>(mut blocks: impl Iterator<Item = &'a Postings>, most: usize) -> usi
 
 /// Implements [`Forest::predicates`](crate::Forest::predicates) for the roots of several forests.
 pub(crate) fn predicates(forests: &[(&RootIndex, &Nodes)]) -> Vec<PredicateSummary> {
-    let mut postings: SortedMap<&Arc<str>, usize> = SortedMap::new();
+    let mut postings: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
     for (index, _) in forests {
         for (name, &number) in &index.names {
             *postings.entry(name).or_default() += index.attributes[number as usize].len();

@@ -6,8 +6,9 @@ use crate::index::pattern_bits::PatternBits;
 use crate::index::predicate_forest::{Key, Posting};
 use crate::index::span::{CompactSpan, Span};
 use enroute_filter::Test;
-use enroute_tables::{SortedMap, prefetch, prefetch_all};
+use enroute_tables::{prefetch, prefetch_all};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
 /// The most words in all records, because a root's id is a 32-bit offset. It is smaller in tests.
 const MAX_WORDS: usize = if cfg!(test) { 1 << 20 } else { u32::MAX as usize };
@@ -21,7 +22,7 @@ pub(super) struct Records {
     /// No record crosses a page boundary.
     pages: Vec<Vec<u32>>,
     /// The offsets of free records, by length.
-    unused: SortedMap<usize, Vec<u32>>,
+    unused: BTreeMap<usize, Vec<u32>>,
 }
 
 /// The record of a root: its node id, a word with the posted constraint and the number of constraints, three words per

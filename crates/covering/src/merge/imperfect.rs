@@ -25,7 +25,7 @@ use super::neighbours::{Excluded, merge_neighbours};
 use super::sample::{MAX_EVENTS, Role, Sample};
 use crate::{Forest, RootChange, RootDifference};
 use enroute_filter::{Conjunction, Event};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most filters that one merging pass considers, to keep a change short. Later passes continue with the rest.
 const MAX_NEIGHBOURS: usize = 1_024;
@@ -39,8 +39,8 @@ const HULLS: u64 = 1;
 pub(crate) struct Hulls {
     budget: Budget,
     /// Each wanted conjunction, and its hull if it has one.
-    parts: SortedMap<Conjunction, Option<Conjunction>>,
-    hulls: SortedMap<Conjunction, Hull>,
+    parts: BTreeMap<Conjunction, Option<Conjunction>>,
+    hulls: BTreeMap<Conjunction, Hull>,
     /// Holds parts and hulls. Its roots are announced.
     forest: Forest,
     /// The sample by which hulls are chosen.
@@ -57,7 +57,7 @@ pub(crate) struct Hulls {
 
 #[derive(Clone, Debug, Default)]
 struct Hull {
-    parts: SortedSet<Conjunction>,
+    parts: BTreeSet<Conjunction>,
     /// The number of parts when the hull was made.
     made_of: usize,
 }
@@ -67,8 +67,8 @@ impl Hulls {
         Hulls {
             merge_threshold: budget.filters,
             budget,
-            parts: SortedMap::new(),
-            hulls: SortedMap::new(),
+            parts: BTreeMap::new(),
+            hulls: BTreeMap::new(),
             forest: Forest::new(),
             training: Sample::default(),
             validation: Sample::default(),

@@ -16,9 +16,9 @@ mod sample;
 
 use crate::{Forest, RootChange, RootDifference};
 use enroute_filter::{Conjunction, Event};
-use enroute_tables::SortedMap;
 use imperfect::Hulls;
 use perfect::{Changes, Groups};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Selects the kinds of merging.
@@ -61,7 +61,7 @@ pub struct Merging {
     /// `None` without perfect merging.
     groups: Option<Groups>,
     /// The number of groups that produced each conjunction.
-    counts: SortedMap<Conjunction, i64>,
+    counts: BTreeMap<Conjunction, i64>,
     /// The results of perfect merging, or the roots themselves without it.
     merged: Forest,
     hulls: Option<Hulls>,
@@ -72,7 +72,7 @@ impl Merging {
     pub fn new(config: MergingConfig) -> Merging {
         Merging {
             groups: config.perfect.then(Groups::default),
-            counts: SortedMap::new(),
+            counts: BTreeMap::new(),
             merged: Forest::new(),
             hulls: config.imperfect.map(Hulls::new),
         }

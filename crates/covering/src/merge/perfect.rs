@@ -20,7 +20,7 @@
 //! are small enough. Each part becomes its own union. This too depends only on the members.
 
 use enroute_filter::Conjunction;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
@@ -31,12 +31,12 @@ pub(crate) const MAX_GROUP: usize = 4 << 10;
 const PATTERN_WEIGHT: usize = 8;
 
 /// The change in the count of each conjunction.
-pub(crate) type Changes = SortedMap<Conjunction, i64>;
+pub(crate) type Changes = BTreeMap<Conjunction, i64>;
 
 /// The state of perfect merging. See the [module documentation](self).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
-    members: SortedMap<MemberKey, Member>,
+    members: BTreeMap<MemberKey, Member>,
 }
 
 /// Sorts members by group, and within a group by part.
@@ -61,7 +61,7 @@ struct Member {
 #[derive(Default)]
 struct Stages {
     /// The pending input of each attribute's stage.
-    waiting: SortedMap<Arc<str>, Changes>,
+    waiting: BTreeMap<Arc<str>, Changes>,
     out: Changes,
 }
 

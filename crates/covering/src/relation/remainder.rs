@@ -7,7 +7,7 @@
 
 use crate::relation::pattern::{Found, find_string};
 use enroute_filter::{Class, Conjunction, Event, Test, Value, ValueSet};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 
 /// The cost of a step with patterns, relative to other steps.
 const PATTERN_STEP: usize = 64;
@@ -31,7 +31,7 @@ pub(crate) enum Remainder {
 
 /// A box: the allowed values of each constrained attribute.
 #[derive(Clone)]
-pub(crate) struct Region(SortedMap<Box<str>, Slot>);
+pub(crate) struct Region(BTreeMap<Box<str>, Slot>);
 
 /// The allowed values of one attribute, including absence.
 #[derive(Clone)]

@@ -3,8 +3,8 @@
 use super::constraint_list::ConstraintList;
 use crate::formula::number_or_time;
 use crate::{ArrayCache, Constraint, Event, FormulaTest, Test};
-use enroute_tables::SortedMap;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// An AND of constraints on distinct attributes and tests of distinct [expressions](crate::Formula), both sorted. The
@@ -268,7 +268,7 @@ impl Conjunction {
 
 /// Merges two lists of formula tests. Returns `None` if two tests of the same formula contradict each other.
 fn both_formulas(mine: &[FormulaTest], theirs: &[FormulaTest]) -> Option<Vec<FormulaTest>> {
-    let mut both: SortedMap<_, FormulaTest> = SortedMap::new();
+    let mut both: BTreeMap<_, FormulaTest> = BTreeMap::new();
     for test in mine.iter().chain(theirs) {
         let test = match both.get(test.formula()) {
             Some(other) => other.and(test)?,

@@ -16,7 +16,8 @@ use crate::formula::MAX_REGEXES;
 use crate::inline_vec::InlineVec;
 use crate::{ArrayCache, Event, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
-use enroute_tables::{Order, SortedSet};
+use enroute_tables::Order;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A condition over an event's attributes, stored as an OR of [`Conjunction`]s in canonical form. A filter without
@@ -203,7 +204,7 @@ impl<'a> Union<'a> {
         self.bytes = 2 + self.conjunctions.iter().map(Conjunction::max_encoded_len).sum::<usize>();
         self.limits.check(Limit::Conjunctions, self.conjunctions.len())?;
         self.limits.check(Limit::Patterns, patterns)?;
-        let mut regexes = SortedSet::new();
+        let mut regexes = BTreeSet::new();
         for test in self.conjunctions.iter().flat_map(Conjunction::formulas) {
             test.collect_regexes(&mut regexes);
         }

@@ -1,12 +1,12 @@
 //! Detects contradictory comparisons of the same two formulas, such as `a < b AND b < a`.
 
 use super::{FormulaTest, Operation, Step};
-use enroute_tables::SortedMap;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 /// Returns whether the tests leave no possible order for some pair of formulas, so that no event passes them all.
 pub(crate) fn contradict_each_other(tests: &[FormulaTest]) -> bool {
-    let mut allowed: SortedMap<[&[Step]; 2], Vec<Ordering>> = SortedMap::new();
+    let mut allowed: BTreeMap<[&[Step]; 2], Vec<Ordering>> = BTreeMap::new();
     for (test, [first, second]) in tests.iter().filter_map(|test| Some((test, test.compared()?))) {
         let is_swapped = first > second;
         let orders = allowed.entry(if is_swapped { [second, first] } else { [first, second] });

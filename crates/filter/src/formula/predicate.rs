@@ -3,7 +3,7 @@
 use super::distance::latitude_reach;
 use super::{ArrayCache, CheckKind, Constant, Formula, Operation, Step};
 use crate::{Class, Conjunction, Constraint, Event, Test, ValueSet};
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// An expression and the set of values that it must have, as in `price * quantity > 1000`.
@@ -132,7 +132,7 @@ impl FormulaTest {
     }
 
     /// Adds the regular expressions, including those in a body, to `found`.
-    pub(crate) fn collect_regexes<'a>(&'a self, found: &mut SortedSet<&'a str>) {
+    pub(crate) fn collect_regexes<'a>(&'a self, found: &mut BTreeSet<&'a str>) {
         if let Some(Step::Check(check)) = self.formula.steps().last()
             && check.kind == CheckKind::Matches
         {

@@ -12,9 +12,10 @@ use super::hidden::{MAX_MARKERS, is_marker};
 use super::payload::without_suffix;
 use super::shape::DEAD_LETTER_PREFIX;
 use crate::{Event, Limit, ValueRef};
-use enroute_tables::{Order, SortedSet};
+use enroute_tables::Order;
 use std::borrow::Cow;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 /// A shorter event has room for all fields among its attributes, so it is never searched for markers.
 const MIN_EXPANDED_BYTES: usize = 8 << 10;
@@ -122,7 +123,7 @@ fn with_fields(event: &Event) -> Option<Event> {
     }
 
     fields.order_by(|a, b| a.0.cmp(&b.0));
-    let (mut attributes, mut markers) = (Vec::with_capacity(fields.len()), SortedSet::new());
+    let (mut attributes, mut markers) = (Vec::with_capacity(fields.len()), BTreeSet::new());
     for same_name in fields.chunk_by(|a, b| a.0 == b.0) {
         let (name, value) = &same_name[0];
         if same_name[1..].iter().all(|(_, other)| other == value) {

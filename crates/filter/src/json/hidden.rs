@@ -9,7 +9,8 @@ use super::payload::warning;
 use super::shape::DEAD_LETTER_PREFIX;
 use super::{PayloadFields, encoded_size};
 use crate::{Event, EventError, Limit, Limits, RawValue, ValueRef};
-use enroute_tables::{Order, SortedSet};
+use enroute_tables::Order;
+use std::collections::BTreeSet;
 
 /// An event that needs more markers gets only [`Event::HIDDEN`].
 pub(super) const MAX_MARKERS: usize = 32;
@@ -144,7 +145,7 @@ impl<'a> Candidates<'a> {
         let is_missing =
             |name: &&&str| !name.is_empty() && seen.get(name).or(seen.get(&attribute_name(name))).is_none();
         let names = self.hidden.iter().filter(is_missing).chain(&unseen);
-        let hiding: SortedSet<String> = names.map(|name| Event::hidden_marker(name)).collect();
+        let hiding: BTreeSet<String> = names.map(|name| Event::hidden_marker(name)).collect();
         if hiding.is_empty() && !self.has_unknown {
             return Ok((event, unseen));
         }
@@ -162,7 +163,7 @@ impl<'a> Candidates<'a> {
         // Among too many scalars, those that identify a message are rarely the numbered ones. A document keeps its
         // shortest values regardless, because existing filters and producer digests depend on that choice.
         let are_many = self.prefers_scalars && limits.check(Limit::Attributes, scalars).is_err();
-        let taken: SortedSet<&str> = self.required.iter().map(|(name, _)| *name).collect();
+        let taken: BTreeSet<&str> = self.required.iter().map(|(name, _)| *name).collect();
         let is_renamed = |name: &str| {
             let own = name.strip_prefix(PayloadFields::RENAMED).filter(|_| !taken.is_empty());
             own.is_some_and(|own| taken.contains(own) || is_metadata(own))

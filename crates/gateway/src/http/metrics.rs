@@ -12,8 +12,8 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use enroute_protocol::{DurableInfo, GroupStatus, MqttStatus};
 use enroute_session::{Health, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport};
-use enroute_tables::SortedMap;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// Maximum number of groups with labelled series. The broker applies the same limit to durable subscriptions.
@@ -82,11 +82,11 @@ struct Family {
     help: &'static str,
     is_counter: bool,
     /// Values by their formatted labels.
-    samples: SortedMap<String, f64>,
+    samples: BTreeMap<String, f64>,
 }
 
 impl Family {
-    fn new(name: &str, help: &'static str, is_counter: bool, samples: impl Into<SortedMap<String, f64>>) -> Family {
+    fn new(name: &str, help: &'static str, is_counter: bool, samples: impl Into<BTreeMap<String, f64>>) -> Family {
         Family { name: name.into(), help, is_counter, samples: samples.into() }
     }
 }
@@ -105,10 +105,10 @@ pub(crate) async fn metrics(
 /// The metrics of one replica. It serves them in any role, whereas only the leader has the broker's.
 pub(crate) fn replica_metrics(replica: &ReplicaStatus, headers: &HeaderMap) -> Response {
     let gauge = |name, help, value: Option<u64>| {
-        Family::new(name, help, false, SortedMap::from_iter(value.map(|value| (String::new(), value as f64))))
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value as f64))))
     };
     let seconds = |name, help, value: Option<std::time::Duration>| {
-        Family::new(name, help, false, SortedMap::from_iter(value.map(|value| (String::new(), value.as_secs_f64()))))
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value.as_secs_f64()))))
     };
     let sync = replica.sync_us.map(std::time::Duration::from_micros);
     let election_timeout = replica.election_timeout_ms.map(std::time::Duration::from_millis);
@@ -153,7 +153,7 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
     let plain = totals.into_iter().map(|(name, value)| Family {
         help: HELP.iter().find(|(known, _)| *known == name).map_or("", |(_, help)| help),
         is_counter: name.starts_with("dropped_for_") || counters.iter().any(|counters| counters[&name].is_number()),
-        samples: SortedMap::from([(String::new(), value as f64)]),
+        samples: BTreeMap::from([(String::new(), value as f64)]),
         name,
     });
     let mut families: Vec<Family> = plain.collect();
@@ -173,9 +173,9 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
 fn of_resources(resources: &Resources) -> [Family; 7] {
     let Resources { start_time_seconds, cpu_time_us, memory_bytes, disk, .. } = *resources;
     let gauge = |name, help, value: Option<u64>| {
-        Family::new(name, help, false, SortedMap::from_iter(value.map(|value| (String::new(), value as f64))))
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value as f64))))
     };
-    let cpu_time = SortedMap::from_iter(cpu_time_us.map(|time| (String::new(), time as f64 / 1e6)));
+    let cpu_time = BTreeMap::from_iter(cpu_time_us.map(|time| (String::new(), time as f64 / 1e6)));
     [
         Family::new("process_cpu_seconds", "User and system CPU time of the broker's process.", true, cpu_time),
         gauge("process_resident_memory_bytes", "Resident memory of the broker's process.", memory_bytes),
@@ -187,7 +187,7 @@ fn of_resources(resources: &Resources) -> [Family; 7] {
             "connections_turned_away",
             "Connections that were refused or had to wait because of the limit of open files.",
             true,
-            SortedMap::from([(String::new(), resources.connections_turned_away as f64)]),
+            BTreeMap::from([(String::new(), resources.connections_turned_away as f64)]),
         ),
     ]
 }
@@ -233,7 +233,7 @@ fn of_links(status: &NodeStatus) -> [Family; 4] {
 
 /// One series for each kind of problem. Kinds without a problem are 0, so that an alert can resolve.
 fn of_problems(health: &Health) -> Family {
-    let mut samples: SortedMap<String, f64> = Health::KINDS.iter().map(|kind| (label("kind", kind), 0.0)).collect();
+    let mut samples: BTreeMap<String, f64> = Health::KINDS.iter().map(|kind| (label("kind", kind), 0.0)).collect();
     samples.extend(health.problems.iter().map(|problem| (label("kind", &problem.kind), 1.0)));
     Family { name: "problem".into(), help: "1 if the broker has a problem of this kind.", is_counter: false, samples }
 }

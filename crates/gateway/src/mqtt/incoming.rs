@@ -15,9 +15,8 @@ use crate::topics;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Publication, SessionChange};
-use enroute_tables::SortedSet;
 use futures::future::BoxFuture;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,7 @@ pub(super) struct Incoming {
     sender: Sender,
     limits: MqttLimits,
     /// Packet ids of QoS 2 messages that the client has not released.
-    received: SortedSet<NonZeroU16>,
+    received: BTreeSet<NonZeroU16>,
     aliases: HashMap<u16, String>,
     /// Requests in order of arrival, which is also the order of their acknowledgements.
     open: VecDeque<Pending>,
@@ -75,7 +74,7 @@ enum State {
 
 impl Incoming {
     /// `received` carries the unreleased QoS 2 ids over from the previous connection.
-    pub(super) fn new(sender: Sender, limits: MqttLimits, received: SortedSet<NonZeroU16>) -> Incoming {
+    pub(super) fn new(sender: Sender, limits: MqttLimits, received: BTreeSet<NonZeroU16>) -> Incoming {
         let (converter, aliases, open) = Default::default();
         Incoming { converter, sender, limits, received, aliases, open, last_unacknowledged: None, was_retained: false }
     }

@@ -17,9 +17,8 @@ use crate::policy::Policy;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
-use enroute_tables::SortedMap;
 use futures::{StreamExt, stream};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 /// Maximum sessions that are converted at a time. They share one scan of the log.
 const MAX_CONCURRENT: usize = 4_096;
@@ -35,7 +34,7 @@ pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<
     if let Some(error) = listing.error {
         return Err(error);
     }
-    let (mut sessions, mut remaining) = (SortedMap::<_, Vec<_>>::new(), HashSet::new());
+    let (mut sessions, mut remaining) = (BTreeMap::<_, Vec<_>>::new(), HashSet::new());
     for durable in listing.subscriptions.into_iter().filter(|durable| durable.name.starts_with("mqtt ")) {
         match parse_name(&durable.name) {
             Some([user, id, pattern]) => sessions.entry((user, id)).or_default().push((pattern, durable)),

@@ -22,9 +22,9 @@ use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use enroute_filter::Filter;
 use enroute_session::{SessionEntry, SessionInfo};
-use enroute_tables::SortedSet;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ pub(super) struct Entries {
     pub(super) shares: Vec<(String, String)>,
     /// Topic filters, each with the time of its subscription in microseconds since 1970.
     pub(super) retained: Vec<(String, i64)>,
-    pub(super) inbound: SortedSet<NonZeroU16>,
+    pub(super) inbound: BTreeSet<NonZeroU16>,
     pub(super) outbound: Vec<OutboundEntry>,
     pub(super) lost: u64,
     pub(super) is_incomplete: bool,

@@ -7,8 +7,7 @@ use crate::config::View;
 use crate::problem::Problem;
 use crate::topics;
 use enroute_filter::{Conjunction, Event, Filter, Limits, ValueRef};
-use enroute_tables::{SortedMap, SortedSet};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::num::NonZeroU32;
 
 /// The SUBSCRIBE user property that carries a filter.
@@ -46,13 +45,13 @@ pub(super) struct Selection {
 /// A client's subscriptions by number. In a clean session, the number is also the subscription's name at the broker.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    all: SortedMap<u32, Subscription>,
+    all: BTreeMap<u32, Subscription>,
     numbers: HashMap<String, u32>,
     last: u32,
     /// The number of topic filters of each shape. A topic matches at most one topic filter of a shape, and even a
     /// client with thousands of subscriptions uses few shapes.
-    shapes: SortedMap<Shape, usize>,
-    views: SortedSet<u32>,
+    shapes: BTreeMap<Shape, usize>,
+    views: BTreeSet<u32>,
 }
 
 /// The positions of the wildcards in a topic filter.

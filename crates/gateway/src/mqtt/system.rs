@@ -9,9 +9,8 @@ use crate::devices::system::Values;
 use crate::{payload, topics};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
 use futures::future::BoxFuture;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::num::NonZeroU32;
 use tokio::sync::watch;
@@ -27,7 +26,7 @@ pub(super) struct SystemFeed {
 struct State {
     updates: watch::Receiver<Values>,
     previous: Values,
-    subscriptions: SortedMap<String, Subscription>,
+    subscriptions: BTreeMap<String, Subscription>,
     /// The rest of the current update. The next one is read only when this is empty.
     queue: VecDeque<Publish>,
 }

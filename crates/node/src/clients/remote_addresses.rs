@@ -1,16 +1,16 @@
 //! The addresses that inbound connections come from, for the status.
 
-use enroute_tables::SortedMap;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// The most connections of one peer id that a description considers.
 const MAX_DESCRIBED: usize = 8;
 
-type Connections = SortedMap<String, SortedMap<ConnectionId, SocketAddr>>;
+type Connections = BTreeMap<String, BTreeMap<ConnectionId, SocketAddr>>;
 
 /// The remote addresses of the open inbound connections, by peer id.
 #[derive(Default)]

@@ -27,11 +27,10 @@ use enroute_broker::{
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
-use enroute_tables::SortedMap;
 use enroute_wire::{Goodbye, ShortText};
 use inserter::Inserter;
 use parking_lot::MappedMutexGuard;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::num::NonZero;
 use std::ops::Bound;
@@ -65,12 +64,12 @@ pub(crate) struct EventLoop {
     file_writer: Option<FileWriter>,
     log: Option<UnboundedSender<LogRequest>>,
     started: Instant,
-    links: SortedMap<LinkId, Arc<Link>>,
+    links: BTreeMap<LinkId, Arc<Link>>,
     past_neighbours: PastNeighbours,
     /// Links that are closed for the core and are still draining.
-    closing: SortedMap<LinkId, Arc<Link>>,
-    clients: SortedMap<ClientId, Arc<ClientEntry>>,
-    watches: SortedMap<WatchId, watch::Sender<Interested>>,
+    closing: BTreeMap<LinkId, Arc<Link>>,
+    clients: BTreeMap<ClientId, Arc<ClientEntry>>,
+    watches: BTreeMap<WatchId, watch::Sender<Interested>>,
     /// Callers of `joined`, each with the number of other brokers that it waits for.
     joining: Vec<(usize, oneshot::Sender<()>)>,
     outputs: Vec<Output>,
@@ -131,11 +130,11 @@ impl EventLoop {
             file_writer,
             log,
             started,
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             past_neighbours: PastNeighbours::default(),
-            closing: SortedMap::new(),
-            clients: SortedMap::new(),
-            watches: SortedMap::new(),
+            closing: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            watches: BTreeMap::new(),
             joining: Vec::new(),
             outputs: Vec::new(),
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),

@@ -1,13 +1,13 @@
 //! Charges libp2p's inbound connections to the process's budget of file descriptors.
 
 use enroute_session::descriptors::{BUDGET, Kind, Permit};
-use enroute_tables::SortedMap;
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::{
     ConnectionClosed, ConnectionDenied, ConnectionId, FromSwarm, ListenFailure, NetworkBehaviour, ToSwarm, dummy,
 };
 use libp2p::{Multiaddr, PeerId};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
@@ -16,14 +16,14 @@ const MAX_PENDING: u32 = 1_024;
 
 /// Holds a permit for each inbound connection, and closes those for which there is none.
 pub(crate) struct ConnectionLimit {
-    permits: SortedMap<ConnectionId, Permit>,
+    permits: BTreeMap<ConnectionId, Permit>,
 }
 
 impl ConnectionLimit {
     pub(crate) fn from_system() -> ConnectionLimit {
         let files = raise_open_file_limit();
         tracing::info!(files, clients = BUDGET.ceiling(Kind::Client), "client limit derived from the open-file limit");
-        ConnectionLimit { permits: SortedMap::new() }
+        ConnectionLimit { permits: BTreeMap::new() }
     }
 
     /// The most connections in their transport handshake.

@@ -10,7 +10,6 @@ use crate::links::frames::{FramedReader, ReadError, write};
 use crate::security::signatures::Signatures;
 use bytes::BytesMut;
 use enroute_broker::{BrokerId, Neighbour, Role};
-use enroute_tables::SortedMap;
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Hello, HelloAck,
     HelloRefused, LinkFeatures, RefusalCode, Traffic, WireError,
@@ -18,6 +17,7 @@ use enroute_wire::{
 use libp2p::{PeerId, Stream, StreamProtocol};
 use libp2p_stream::{Control, OpenStreamError};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -101,7 +101,7 @@ pub(crate) enum HandshakeError {
 /// The links whose control stream is acknowledged and whose data stream has not arrived yet.
 #[derive(Default)]
 pub(crate) struct PendingDataStreams {
-    waiting: Mutex<SortedMap<(PeerId, BrokerId, u64), PendingDataStream>>,
+    waiting: Mutex<BTreeMap<(PeerId, BrokerId, u64), PendingDataStream>>,
 }
 
 struct PendingDataStream {

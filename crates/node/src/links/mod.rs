@@ -40,7 +40,6 @@ use enroute_broker::{
     BrokerId, CloseReason, ControlBatch, EventFrame, Lane, LinkId, Message, Neighbour, Role, event_of,
 };
 use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
-use enroute_tables::SortedMap;
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
 use libp2p_stream::Control;
@@ -83,7 +82,7 @@ pub(crate) struct Link {
 
 /// The software and names of current and past neighbours.
 #[derive(Default)]
-pub(crate) struct PastNeighbours(SortedMap<BrokerId, String>);
+pub(crate) struct PastNeighbours(BTreeMap<BrokerId, String>);
 
 impl PastNeighbours {
     const MAX_ENTRIES: usize = 256;

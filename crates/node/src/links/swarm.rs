@@ -9,13 +9,13 @@ use crate::neighbours::{Action, KnownBroker, NeighbourSelector, Purpose};
 use crate::{health, links};
 use enroute_broker::BrokerId;
 use enroute_session::{LinkReason, MemberStatus, PeerStatus};
-use enroute_tables::SortedMap;
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
 use libp2p_stream::Control;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ pub(crate) struct DialStatus {
     pub(crate) full_peers: Vec<String>,
     pub(crate) members: Vec<MemberStatus>,
     /// The origin of each link, by peer id.
-    pub(crate) reasons: SortedMap<String, LinkReason>,
+    pub(crate) reasons: BTreeMap<String, LinkReason>,
 }
 
 /// Logs a failed handshake, and records a refusal for the status.

@@ -2,9 +2,9 @@
 //! each ending in the peer id.
 
 use crate::neighbours::peers::peer_id_in;
-use enroute_tables::{SortedMap, SortedSet};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::IpAddr;
@@ -18,7 +18,7 @@ const MAX_FILE_BYTES: u64 = 256 << 10;
 
 /// Peers and their addresses, without the peer ids at the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AddressBook(SortedMap<PeerId, Vec<Multiaddr>>);
+pub(crate) struct AddressBook(BTreeMap<PeerId, Vec<Multiaddr>>);
 
 impl AddressBook {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&PeerId, &[Multiaddr])> {
@@ -37,7 +37,7 @@ impl AddressBook {
     /// unreachable member stays unless its slot is needed. Returns whether anything changed.
     pub(crate) fn update(&mut self, reachable: Vec<(PeerId, Vec<Multiaddr>)>) -> bool {
         let mut changed = false;
-        let within: SortedSet<PeerId> = reachable.iter().map(|(peer, _)| *peer).collect();
+        let within: BTreeSet<PeerId> = reachable.iter().map(|(peer, _)| *peer).collect();
         let away: Vec<PeerId> = self.0.keys().copied().filter(|peer| !within.contains(peer)).collect();
         let mut away = away.into_iter();
         for (peer, addresses) in reachable {

@@ -17,13 +17,12 @@ use crate::storage::file_writer::FileWriter;
 use address_book::{AddressBook, AddressScope, usable_addresses};
 use enroute_broker::{BrokerId, LinkState, cost_of};
 use enroute_session::{LinkReason, MemberStatus};
-use enroute_tables::{SortedMap, SortedSet};
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
 use policy::{Member, OwnLink, Reason, SwapDecision, View, decide, decide_swap};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -58,20 +57,20 @@ pub(crate) struct NeighbourSelector {
     limits: LinkLimits,
     random: StdRng,
     /// The other brokers in the last snapshot, and those in the address book.
-    others: SortedMap<BrokerId, RemoteBroker>,
+    others: BTreeMap<BrokerId, RemoteBroker>,
     /// The costs of this broker's synchronized links.
-    costs: SortedMap<BrokerId, u32>,
+    costs: BTreeMap<BrokerId, u32>,
     remembered: AddressBook,
     /// The time since which each member of the address book has been unreachable while this broker had links.
-    absent_since: SortedMap<PeerId, Instant>,
+    absent_since: BTreeMap<PeerId, Instant>,
     /// Brokers from an earlier run's address book that have not been dialled yet.
-    untried: SortedSet<BrokerId>,
-    retries: SortedMap<BrokerId, Retry>,
-    dials: SortedMap<BrokerId, Dial>,
+    untried: BTreeSet<BrokerId>,
+    retries: BTreeMap<BrokerId, Retry>,
+    dials: BTreeMap<BrokerId, Dial>,
     /// The links that this broker has chosen, and whether each is a far one.
-    chosen: SortedMap<BrokerId, bool>,
+    chosen: BTreeMap<BrokerId, bool>,
     /// Links that are being closed.
-    dropped: SortedSet<BrokerId>,
+    dropped: BTreeSet<BrokerId>,
     swap: Option<(BrokerId, BrokerId)>,
     measure_at: Instant,
     /// Whether to keep looking for nearer neighbours. Each measurement costs a handshake of several kilobytes.
@@ -129,15 +128,15 @@ impl NeighbourSelector {
             me,
             limits,
             random: StdRng::seed_from_u64(seed),
-            others: SortedMap::new(),
-            costs: SortedMap::new(),
+            others: BTreeMap::new(),
+            costs: BTreeMap::new(),
             remembered,
-            absent_since: SortedMap::new(),
+            absent_since: BTreeMap::new(),
             untried,
-            retries: SortedMap::new(),
-            dials: SortedMap::new(),
-            chosen: SortedMap::new(),
-            dropped: SortedSet::new(),
+            retries: BTreeMap::new(),
+            dials: BTreeMap::new(),
+            chosen: BTreeMap::new(),
+            dropped: BTreeSet::new(),
             swap: None,
             measure_at: now,
             measures: true,
@@ -213,7 +212,7 @@ impl NeighbourSelector {
     }
 
     /// Applies the rules. `linked` maps each neighbour to whether it is a configured peer.
-    pub(crate) fn decide(&mut self, linked: &SortedMap<PeerId, bool>, now: Instant) -> Vec<Action> {
+    pub(crate) fn decide(&mut self, linked: &BTreeMap<PeerId, bool>, now: Instant) -> Vec<Action> {
         let measure = self.measures && self.measure_at <= now;
         if measure {
             self.measure_later(now);
@@ -237,7 +236,7 @@ impl NeighbourSelector {
         self.measure_at = now + MEASURE_INTERVAL.mul_f64(self.random.random_range(0.5..1.5));
     }
 
-    fn view(&self, linked: &SortedMap<PeerId, bool>, measure: bool, now: Instant) -> View {
+    fn view(&self, linked: &BTreeMap<PeerId, bool>, measure: bool, now: Instant) -> View {
         let member = |(&id, other): (&BrokerId, &RemoteBroker)| {
             let waits = self.retries.get(&id).is_some_and(|retry| now < retry.at) || self.dropped.contains(&id);
             (id, Member { dialable: !other.addresses.is_empty() && !waits, ..other.member.clone() })
@@ -302,7 +301,7 @@ impl NeighbourSelector {
         &mut self,
         id: BrokerId,
         took: Duration,
-        linked: &SortedMap<PeerId, bool>,
+        linked: &BTreeMap<PeerId, bool>,
         now: Instant,
     ) -> bool {
         let view = self.view(linked, false, now);

@@ -1,11 +1,10 @@
 //! The dial schedule for configured peers and uplinks. It does no I/O.
 
 use enroute_session::PeerStatus;
-use enroute_tables::SortedMap;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -43,7 +42,7 @@ pub(crate) struct Peers {
     one_is_enough: bool,
     entries: Vec<Entry>,
     /// The number of links to each linked peer, whichever side dialled.
-    links: SortedMap<PeerId, usize>,
+    links: BTreeMap<PeerId, usize>,
     /// The entry of each dial in progress.
     dials: HashMap<ConnectionId, usize>,
 }
@@ -209,7 +208,7 @@ impl Peers {
     }
 
     /// Maps each linked peer to whether it is configured.
-    pub(crate) fn linked(&self) -> SortedMap<PeerId, bool> {
+    pub(crate) fn linked(&self) -> BTreeMap<PeerId, bool> {
         let named = |peer: PeerId| self.entries.iter().any(|entry| entry.peer == Some(peer));
         self.links.keys().map(|&peer| (peer, named(peer))).collect()
     }

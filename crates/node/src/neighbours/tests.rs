@@ -9,15 +9,15 @@ const LIMITS: LinkLimits = LinkLimits { min: 2, max: 4 };
 struct Fixture {
     mesh: NeighbourSelector,
     now: Instant,
-    known: SortedMap<BrokerId, KnownBroker>,
-    linked: SortedMap<PeerId, bool>,
+    known: BTreeMap<BrokerId, KnownBroker>,
+    linked: BTreeMap<PeerId, bool>,
 }
 
 impl Fixture {
     fn new(remembered: AddressBook) -> Fixture {
         let now = Instant::now();
         let mesh = NeighbourSelector::new(BrokerId(1), LIMITS, remembered, now, 7);
-        Fixture { mesh, now, known: SortedMap::new(), linked: SortedMap::new() }
+        Fixture { mesh, now, known: BTreeMap::new(), linked: BTreeMap::new() }
     }
 
     /// Adds a reachable broker with these neighbours.
@@ -82,7 +82,7 @@ fn remembered(count: usize) -> AddressBook {
 fn every_member_of_the_address_book_is_tried() {
     let mut fixture = Fixture::new(remembered(3));
     assert!(!fixture.mesh.all_tried());
-    let mut failed = SortedSet::new();
+    let mut failed = BTreeSet::new();
     while failed.len() < 3 {
         let (text, actions) = fixture.decide();
         assert_eq!(text, None, "nothing new is known");
@@ -221,7 +221,7 @@ fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
         let others = ids.iter().copied().enumerate().filter(|(other, _)| *other != at).map(|(_, id)| id);
         fixture.add_broker(*peer, &others.chain((at < 3).then_some(BrokerId(1))).collect::<Vec<_>>());
     }
-    fixture.mesh.chosen = SortedMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
+    fixture.mesh.chosen = BTreeMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
     fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32)]);
     fixture.decide();
     fixture.now += 2 * MEASURE_INTERVAL;
@@ -250,7 +250,7 @@ fn a_member_that_is_no_nearer_gets_no_link() {
     for peer in &peers {
         fixture.add_broker(*peer, &[]);
     }
-    fixture.mesh.chosen = SortedMap::from([(id_of(&peers[0]), true), (id_of(&peers[1]), false)]);
+    fixture.mesh.chosen = BTreeMap::from([(id_of(&peers[0]), true), (id_of(&peers[1]), false)]);
     fixture.link(&[(peers[0], 64), (peers[1], 8)]);
     fixture.decide();
     let member = id_of(&peers[3]);

@@ -5,9 +5,9 @@
 use crate::security::invitation::{Invitation, Invited, Revocation, read_invitation};
 use bytes::Bytes;
 use enroute_broker::{Bound, BrokerId, RevocationInfo, Role};
-use enroute_tables::{SortedMap, SortedSet};
 use libp2p::PeerId;
 use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -23,16 +23,16 @@ pub(crate) struct Admission {
     /// Further network keys that are accepted, during a key rotation.
     trusted: Vec<PeerId>,
     /// Brokers that need no invitation. Without any, and without a network, every broker is admitted.
-    allowed: SortedSet<PeerId>,
+    allowed: BTreeSet<PeerId>,
     /// The latest revocation of each peer by each network.
-    revoked: Mutex<SortedMap<PeerId, SortedMap<PeerId, Revoked>>>,
+    revoked: Mutex<BTreeMap<PeerId, BTreeMap<PeerId, Revoked>>>,
     /// The verified invitations, by the peer that presented them.
-    known: Mutex<SortedMap<PeerId, (Bytes, Invitation)>>,
-    admitted: Mutex<SortedMap<PeerId, Admitted>>,
+    known: Mutex<BTreeMap<PeerId, (Bytes, Invitation)>>,
+    admitted: Mutex<BTreeMap<PeerId, Admitted>>,
     /// For each broker, the issue time of the invitation that the core enforces, and whether it ever had filters.
-    bound: Mutex<SortedMap<PeerId, (u64, bool)>>,
+    bound: Mutex<BTreeMap<PeerId, (u64, bool)>>,
     /// Neighbours with which revocations are still to be exchanged.
-    neighbours: Mutex<SortedSet<PeerId>>,
+    neighbours: Mutex<BTreeSet<PeerId>>,
     has_neighbours: Notify,
 }
 
@@ -60,7 +60,7 @@ fn revoked(peer: &PeerId) -> String {
 }
 
 impl Admission {
-    pub(crate) fn new(network: Option<PeerId>, allowed: SortedSet<PeerId>) -> Admission {
+    pub(crate) fn new(network: Option<PeerId>, allowed: BTreeSet<PeerId>) -> Admission {
         Admission { network, allowed, ..Admission::default() }
     }
 
@@ -242,7 +242,7 @@ impl Admission {
 
     /// All signed revocations, in an order that is the same at every broker.
     pub(crate) fn revocations(&self) -> Vec<String> {
-        self.revoked.lock().values().flat_map(SortedMap::values).map(|revoked| revoked.line.clone()).collect()
+        self.revoked.lock().values().flat_map(BTreeMap::values).map(|revoked| revoked.line.clone()).collect()
     }
 
     /// The latest revocation of each peer that follows `after`, up to a limit.
@@ -266,7 +266,7 @@ impl Admission {
     }
 
     /// Waits for new neighbours. Cancelling the wait loses none.
-    pub(crate) async fn new_neighbours(&self) -> SortedSet<PeerId> {
+    pub(crate) async fn new_neighbours(&self) -> BTreeSet<PeerId> {
         self.has_neighbours.notified().await;
         std::mem::take(&mut *self.neighbours.lock())
     }
@@ -283,7 +283,7 @@ mod tests {
     /// A network's key, a peer, and the admission control of a broker in that network.
     fn closed_network() -> (Keypair, PeerId, Admission) {
         let key = Keypair::generate_ed25519();
-        let admission = Admission::new(Some(key.public().to_peer_id()), SortedSet::new());
+        let admission = Admission::new(Some(key.public().to_peer_id()), BTreeSet::new());
         (key, PeerId::random(), admission)
     }
 
@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn during_a_key_rotation_both_keys_invite_and_revoke() {
         let ([old, new], peer) = ([(); 2].map(|()| Keypair::generate_ed25519()), PeerId::random());
-        let admission = Admission::new(Some(new.public().to_peer_id()), SortedSet::new());
+        let admission = Admission::new(Some(new.public().to_peer_id()), BTreeSet::new());
         let admission = admission.trusting(vec![old.public().to_peer_id()]);
         let admit = |key| admission.admit(&peer, Some(&invite(key, peer, Invited::Core, 1)), Role::Core, NOW);
         assert_eq!([admit(&old), admit(&new)], [Ok(()), Ok(())]);

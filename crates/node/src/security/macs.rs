@@ -5,11 +5,10 @@
 use crate::context::Shared;
 use crate::security::signatures::Signatures;
 use enroute_broker::{Broker, ControlBatch, InterestPart, Routed};
-use enroute_tables::SortedMap;
 use enroute_wire::{hash_of_part, mac_input, verify_mac};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 
@@ -27,13 +26,13 @@ pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
 pub(crate) struct MacKeys {
     context: Shared,
     /// The secrets shared with other brokers, by their public keys.
-    secrets: SortedMap<[u8; 32], [u8; 32]>,
+    secrets: BTreeMap<[u8; 32], [u8; 32]>,
     hashes: VecDeque<(Weak<InterestPart>, [u8; 32])>,
 }
 
 impl MacKeys {
     pub(crate) fn new(context: Shared) -> MacKeys {
-        MacKeys { context, secrets: SortedMap::new(), hashes: VecDeque::new() }
+        MacKeys { context, secrets: BTreeMap::new(), hashes: VecDeque::new() }
     }
 
     /// Adds a MAC to each of this broker's messages whose destination has published a key.

@@ -4,12 +4,12 @@ use crate::context::{Context, Shared};
 use crate::security::admission::BoundUpdate;
 use bytes::Bytes;
 use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
-use enroute_tables::SortedMap;
 use enroute_wire::{Claim, SIGNATURE, VerifyError, WireError, check_record, seal_link_state, seal_scope};
 use libp2p::PeerId;
 use libp2p::identity::PublicKey;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The size of the cache of verified signatures, which is cleared when it is full.
@@ -81,7 +81,7 @@ pub(crate) enum RecordCheck {
 
 /// The last valid signature for each broker and kind of record. Most records arrive over several links.
 #[derive(Default)]
-pub(crate) struct VerifiedRecords(Mutex<SortedMap<(BrokerId, bool), Bytes>>);
+pub(crate) struct VerifiedRecords(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
 
 impl VerifiedRecords {
     fn contains(&self, key: (BrokerId, bool), seal: &Bytes) -> bool {

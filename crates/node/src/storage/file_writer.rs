@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::storage::LogRequest;
 use crate::storage::data_dir::{DataDir, replace, stored_incarnation};
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -25,7 +25,7 @@ impl FileWriter {
     /// dropped.
     pub(crate) fn start(context: &Context, data_dir: DataDir, first: FileUpdate) -> FileWriter {
         let (sender, updates) = mpsc::unbounded_channel();
-        let files = Files { data_dir, unwritten: SortedMap::from([first]), is_failing: false };
+        let files = Files { data_dir, unwritten: BTreeMap::from([first]), is_failing: false };
         context.spawn(write(files.write(), updates));
         FileWriter::Local(sender)
     }
@@ -52,7 +52,7 @@ impl FileWriter {
 #[derive(Debug)]
 struct Files {
     data_dir: DataDir,
-    unwritten: SortedMap<&'static str, String>,
+    unwritten: BTreeMap<&'static str, String>,
     is_failing: bool,
 }
 
@@ -102,7 +102,7 @@ mod tests {
     fn a_failed_write_is_retried() {
         let path = std::env::temp_dir().join(format!("enroute-disk-{}", std::process::id()));
         fs::create_dir_all(path.join("members/in the way")).unwrap();
-        let unwritten = SortedMap::from([("incarnation", "7".to_owned()), ("members", "many".to_owned())]);
+        let unwritten = BTreeMap::from([("incarnation", "7".to_owned()), ("members", "many".to_owned())]);
         let files = Files { data_dir: DataDir::open(&path).unwrap(), unwritten, is_failing: false }.write();
         assert_eq!((files.unwritten.keys().collect::<Vec<_>>(), files.is_failing), (vec![&"members"], true));
         fs::remove_dir_all(path.join("members")).unwrap();

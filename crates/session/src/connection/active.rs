@@ -3,9 +3,8 @@
 use super::request::Request;
 use enroute_filter::Filter;
 use enroute_protocol::{Attachment, BrokerId, Command, CommandExt, ConsumerLimits, DurableCommand, Reply};
-use enroute_tables::SortedMap;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The latest requested state of each subscription and advertisement, by name.
@@ -14,12 +13,12 @@ pub(crate) struct ActiveSubscriptions(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    advertisements: SortedMap<Arc<str>, Filter>,
-    subscriptions: SortedMap<Arc<str>, Filter>,
+    advertisements: BTreeMap<Arc<str>, Filter>,
+    subscriptions: BTreeMap<Arc<str>, Filter>,
     /// Consumers of durable subscriptions, and members of groups.
-    shared: SortedMap<Arc<str>, ConsumerEntry>,
+    shared: BTreeMap<Arc<str>, ConsumerEntry>,
     /// The effective filters of the subscriptions that the access rules have narrowed.
-    narrowed: SortedMap<Arc<str>, Filter>,
+    narrowed: BTreeMap<Arc<str>, Filter>,
     /// The session's producer id.
     publisher: Option<Arc<str>>,
 }

@@ -4,9 +4,9 @@ use super::consumer::{Consumer, Received, StartRequest};
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{Command, MemberOptions, Position};
-use enroute_tables::SortedSet;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub struct GroupMessage {
 }
 
 /// The positions of the messages that the application holds.
-type InFlight = Arc<Mutex<SortedSet<Position>>>;
+type InFlight = Arc<Mutex<BTreeSet<Position>>>;
 
 impl Client {
     /// Joins a queue group. Members can be connected to any brokers, and each event goes to one of the members whose

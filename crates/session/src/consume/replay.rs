@@ -4,8 +4,8 @@ use super::consumer::{Consumer, Received, ReplayState, StartRequest};
 use crate::{Client, ClientError, Delivery, ResumeToken, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{EventId, Gap, RejectionKind};
-use enroute_tables::SortedMap;
 use futures::{Stream, StreamExt};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -154,7 +154,7 @@ impl Replay {
     /// # Errors
     /// [`IncompleteReplay`] if part of the history is missing. The replay continues after a gap.
     pub async fn try_newest_by(&mut self, attribute: &str) -> Result<Vec<Delivery>, IncompleteReplay> {
-        let mut newest = SortedMap::<String, (u64, Received)>::new();
+        let mut newest = BTreeMap::<String, (u64, Received)>::new();
         for number in 0.. {
             let Some(received) = self.consumer.recv_past().await else { break };
             let received = self.accept(received);

@@ -15,10 +15,9 @@ use crate::routing::{LinkCounts, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Output, Time};
 use bytes::Bytes;
 use enroute_filter::Filter;
-use enroute_tables::{SortedMap, SortedSet};
 use quench::{Quench, Quenched};
 use smallvec::smallvec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The maximum number of closed links on which events of moved leaves are still accepted.
@@ -52,14 +51,14 @@ struct Leaf {
 /// All links to leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Leaves {
-    by_link: SortedMap<LinkId, Leaf>,
-    attached: SortedMap<BrokerId, LinkId>,
-    moved: SortedSet<LinkId>,
+    by_link: BTreeMap<LinkId, Leaf>,
+    attached: BTreeMap<BrokerId, LinkId>,
+    moved: BTreeSet<LinkId>,
     /// The filters of departed leaves that have not been removed yet.
     garbage: VecDeque<(LinkId, FilterSet)>,
     quench: Quench,
     /// The link that leads to each leaf broker below that has streams, at any depth.
-    pub(crate) sources: SortedMap<BrokerId, LinkId>,
+    pub(crate) sources: BTreeMap<BrokerId, LinkId>,
 }
 
 impl Leaf {

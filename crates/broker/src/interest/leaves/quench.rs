@@ -21,8 +21,7 @@ use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Config, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,7 +112,7 @@ struct WaitingAck {
 #[derive(Debug, Default)]
 pub(super) struct Quench {
     /// The filters of all sources. It is `None` while no leaf is quenched.
-    wanted: Option<SortedMap<AnnouncedFilter, WantedFilter>>,
+    wanted: Option<BTreeMap<AnnouncedFilter, WantedFilter>>,
     /// In ascending order of their versions. One broker has at most [`CHANNEL_WINDOW`] entries, since a correct sender
     /// waits for those before it sends more.
     deferred_acks: VecDeque<WaitingAck>,
@@ -223,7 +222,7 @@ impl Interests {
 
     /// Collects the filters of all sources.
     fn collect_wanted(&mut self) {
-        let mut wanted: SortedMap<AnnouncedFilter, WantedFilter> = SortedMap::new();
+        let mut wanted: BTreeMap<AnnouncedFilter, WantedFilter> = BTreeMap::new();
         let mut add = |conjunction: &Conjunction| {
             let new = || WantedFilter { conjunction: Arc::new(conjunction.clone()), sources: 0 };
             wanted.entry(AnnouncedFilter::of(conjunction)).or_insert_with(new).sources += 1;

@@ -7,7 +7,7 @@
 
 use crate::AnnouncedFilter;
 use crate::envelope::{has_group_marker, may_be_widened, may_have_marks, widen};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The limit for the filters of subscriptions, and again for those of groups.
 pub(crate) const MAX_MARKED: u16 = 1_024;
@@ -23,9 +23,9 @@ pub(crate) struct MarkLimit {
 
 #[derive(Debug, Default)]
 struct Excess {
-    filters: SortedSet<AnnouncedFilter>,
+    filters: BTreeSet<AnnouncedFilter>,
     /// Their widened forms, each with the number of filters that it stands for.
-    forms: SortedMap<AnnouncedFilter, usize>,
+    forms: BTreeMap<AnnouncedFilter, usize>,
 }
 
 impl MarkLimit {
@@ -92,7 +92,7 @@ mod tests {
         };
         let all: Vec<_> = (0..40).map(marked).chain((0..3).map(|number| widen(&marked(number)))).collect();
         let mut limit = MarkLimit { marked: [MAX_MARKED - 10, 0], ..MarkLimit::default() };
-        let (mut random, mut wanted, mut sent) = (Random(seed(1)), SortedSet::new(), SortedSet::new());
+        let (mut random, mut wanted, mut sent) = (Random(seed(1)), BTreeSet::new(), BTreeSet::new());
         for _ in 0..2_000 {
             let filter = random.pick(&all);
             if wanted.remove(filter) {
@@ -102,7 +102,7 @@ mod tests {
                 assert!(limit.add(filter.clone()).is_none_or(|form| sent.insert(form)));
             }
             let form = |it: &AnnouncedFilter| if sent.contains(it) { it.clone() } else { widen(it) };
-            assert_eq!(wanted.iter().map(form).collect::<SortedSet<_>>(), sent);
+            assert_eq!(wanted.iter().map(form).collect::<BTreeSet<_>>(), sent);
             let exact = sent.iter().filter(|it| !may_be_widened(it)).count();
             assert!(exact <= 10 && exact + limit.widened() == wanted.len());
         }

@@ -3,7 +3,7 @@
 use crate::common::CleanupBudget;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use enroute_matcher::SubscriptionId;
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The sync state of one sender. The caller stores the filters themselves.
@@ -109,7 +109,7 @@ impl InterestReceiver {
 
 /// A set of filters with their local ids.
 #[derive(Debug, Default)]
-pub(crate) struct FilterSet(SortedMap<AnnouncedFilter, SubscriptionId>);
+pub(crate) struct FilterSet(BTreeMap<AnnouncedFilter, SubscriptionId>);
 
 impl FilterSet {
     pub(crate) fn len(&self) -> usize {
@@ -127,7 +127,7 @@ impl FilterSet {
     /// Applies a step. New filters get the ids after `last_id`.
     pub(crate) fn change(&mut self, step: Step, last_id: &mut u64) -> Changes {
         let gone = if step.whole {
-            let kept: SortedSet<&AnnouncedFilter> = step.added.iter().collect();
+            let kept: BTreeSet<&AnnouncedFilter> = step.added.iter().collect();
             self.0.keys().filter(|filter| !kept.contains(filter)).cloned().collect()
         } else {
             step.removed

@@ -8,8 +8,7 @@ use super::mark_limit::MarkLimit;
 use crate::capabilities::{Capabilities, Capability};
 use crate::interest::SnapshotKey;
 use crate::{AnnouncedFilter, Digest, InterestPart};
-use enroute_tables::SortedSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// The number of unacknowledged steps at which further changes are queued.
 pub(crate) const STEP_WINDOW: usize = 8;
@@ -43,9 +42,9 @@ pub(crate) struct InterestSender {
 #[derive(Debug, Default)]
 struct Pending {
     /// The queued additions.
-    added: SortedSet<AnnouncedFilter>,
+    added: BTreeSet<AnnouncedFilter>,
     /// The queued removals. They are sent after all additions, so that no event is missed in between.
-    removed: SortedSet<AnnouncedFilter>,
+    removed: BTreeSet<AnnouncedFilter>,
     /// The version of the oldest queued change.
     oldest_queued_version: u64,
     /// The mark of each unacknowledged step, and the version of its oldest change.
@@ -246,7 +245,7 @@ impl InterestSender {
 }
 
 /// Removes filters until the budget is spent. The last one may exceed it.
-fn take_within(all: &mut SortedSet<AnnouncedFilter>, budget: &mut usize) -> Vec<AnnouncedFilter> {
+fn take_within(all: &mut BTreeSet<AnnouncedFilter>, budget: &mut usize) -> Vec<AnnouncedFilter> {
     let mut some = Vec::new();
     while *budget > 0
         && let Some(filter) = all.pop_first()

@@ -4,7 +4,7 @@
 use crate::interest::sync::sender::{FILTER_OVERHEAD, PART_BYTES};
 use crate::{AnnouncedFilter, BrokerId, Digest, InterestPart};
 use enroute_filter::Conjunction;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The interest's version and the receiver. `None` stands for all receivers that may publish anything.
@@ -12,7 +12,7 @@ pub(crate) type SnapshotKey = (u64, Option<BrokerId>);
 
 /// The snapshots that are being sent.
 #[derive(Debug, Default)]
-pub(crate) struct ChunkedSnapshots(SortedMap<SnapshotKey, Snapshot>);
+pub(crate) struct ChunkedSnapshots(BTreeMap<SnapshotKey, Snapshot>);
 
 #[derive(Debug)]
 struct Snapshot {

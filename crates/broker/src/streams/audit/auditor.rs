@@ -16,7 +16,7 @@ use crate::streams::signals::RESPONSE_SILENCE;
 use crate::streams::{FOREVER, Response, Streams, gap_of};
 use crate::{BrokerId, Position, Time};
 use enroute_filter::Event;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,9 +27,9 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Auditor {
     /// The pending fetches, by number.
-    fetches: SortedMap<u64, AuditFetch>,
+    fetches: BTreeMap<u64, AuditFetch>,
     /// The latest audit of each attached leaf.
-    latest: SortedMap<(BrokerId, Stream), Progress>,
+    latest: BTreeMap<(BrokerId, Stream), Progress>,
 }
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ struct Progress {
 struct Audit {
     leaf: BrokerId,
     filter: PeerFilter,
-    positions: SortedMap<BrokerId, Position>,
+    positions: BTreeMap<BrokerId, Position>,
     /// The sources that were asked before this broker had read them to their ends.
     asked_early: Vec<Origin>,
     requested_at: Time,

@@ -4,20 +4,20 @@
 //! event to the next, so there are never more ranges than such events, however long one of them takes.
 
 use crate::Position;
-use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A set of log positions, stored as ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AckedRanges {
     upto: Position,
     /// The ranges beyond `upto`, each from the position before it to its last position.
-    beyond: SortedMap<Position, Position>,
+    beyond: BTreeMap<Position, Position>,
 }
 
 impl AckedRanges {
     pub(super) fn upto(upto: Position) -> AckedRanges {
-        AckedRanges { upto, beyond: SortedMap::new() }
+        AckedRanges { upto, beyond: BTreeMap::new() }
     }
 
     /// The number of separate ranges.
@@ -65,7 +65,7 @@ pub(super) fn before(at: Position) -> Position {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_tables::SortedSet;
+    use std::collections::BTreeSet;
 
     fn at(number: u64) -> Position {
         Position { incarnation: 1, number }
@@ -79,7 +79,7 @@ mod tests {
         for &first in &ranges {
             for &second in &ranges {
                 for &third in &ranges {
-                    let (mut acked, mut plain) = (AckedRanges::upto(at(1)), SortedSet::from([0, 1]));
+                    let (mut acked, mut plain) = (AckedRanges::upto(at(1)), BTreeSet::from([0, 1]));
                     for (after, upto) in [first, second, third] {
                         acked.add((at(after), at(upto)));
                         plain.extend(after + 1..=upto);

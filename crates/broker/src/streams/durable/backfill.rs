@@ -17,7 +17,7 @@ use crate::interest::Network;
 use crate::streams::Streams;
 use crate::{BrokerId, ClientId, EventId, Gap, Output, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) const RESUME_DELAY: Duration = Duration::from_secs(5);
 /// The backfills that run.
 #[derive(Debug, Default)]
 pub(super) struct Backfills {
-    running: SortedMap<ClientId, Backfill>,
+    running: BTreeMap<ClientId, Backfill>,
     /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
     started: u64,
 }
@@ -42,7 +42,7 @@ struct Backfill {
     unacknowledged: Option<Position>,
     requested: Option<Requested>,
     /// The sources that the replay has reported as unreachable.
-    unreachable: SortedSet<BrokerId>,
+    unreachable: BTreeSet<BrokerId>,
     /// Whether one of those sources has answered since.
     has_source_returned: bool,
     /// Whether the replay has caught up with all other sources.
@@ -56,9 +56,9 @@ struct Backfill {
 struct Requested {
     at: Time,
     /// The positions that the sources are known to have reached by then.
-    positions: SortedMap<BrokerId, Position>,
+    positions: BTreeMap<BrokerId, Position>,
     /// The ends of the gaps that damage or a restore has caused, and not retention.
-    losses: SortedSet<EventId>,
+    losses: BTreeSet<EventId>,
 }
 
 impl Backfill {
@@ -121,7 +121,7 @@ impl Storage {
     pub(super) fn exclude_backfills(&self, excluded: &mut Vec<Arc<str>>) {
         if self.has_backfills() {
             let running = self.backfills.running.values().map(|backfill| backfill.name.clone());
-            let names: SortedSet<Arc<str>> = excluded.drain(..).chain(running).collect();
+            let names: BTreeSet<Arc<str>> = excluded.drain(..).chain(running).collect();
             excluded.extend(names);
         }
     }
@@ -140,7 +140,7 @@ impl Streams {
         let positions = sources.map(|((source, _), at)| (source, at)).collect();
         self.start_backfill(
             name,
-            is_harmless.then_some(Requested { at: net.cx.now, positions, losses: SortedSet::new() }),
+            is_harmless.then_some(Requested { at: net.cx.now, positions, losses: BTreeSet::new() }),
             net,
         );
     }
@@ -164,7 +164,7 @@ impl Streams {
             name: name.clone(),
             unacknowledged: None,
             requested,
-            unreachable: SortedSet::new(),
+            unreachable: BTreeSet::new(),
             has_source_returned: false,
             is_caught_up: false,
             needs_path: false,

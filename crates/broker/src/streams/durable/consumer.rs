@@ -10,8 +10,7 @@ use super::ledger::MAX_PENDING_GAPS;
 use crate::common::Window;
 use crate::{ClientId, EventId, Gap, Portion, Position, Time};
 use enroute_filter::Event;
-use enroute_tables::{SortedMap, SortedSet};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -44,12 +43,12 @@ pub(super) struct ConsumerSet {
     pub(super) is_handover_due: bool,
     /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
     pub(super) gaps: Vec<(Position, Gap)>,
-    open: SortedMap<Position, OpenEvent>,
+    open: BTreeMap<Position, OpenEvent>,
     cached_bytes: usize,
     /// Ready events that any member may get.
-    ready: SortedSet<Position>,
+    ready: BTreeSet<Position>,
     /// The open events of each key, by the key's hash.
-    keys: SortedMap<u64, VecDeque<Position>>,
+    keys: BTreeMap<u64, VecDeque<Position>>,
     ack_rate: AckRate,
     /// Dead letters in this incarnation.
     pub(super) given_up: u64,
@@ -61,9 +60,9 @@ struct Member {
     portion: Portion,
     window: Window,
     /// Ready events whose keys belong to this member.
-    ready: SortedSet<Position>,
+    ready: BTreeSet<Position>,
     /// Events that timed out here since the member stalled. They still occupy its capacity.
-    overdue: SortedSet<Position>,
+    overdue: BTreeSet<Position>,
     /// The time when it last finished an event, or got one while it had none.
     since: Time,
     /// The next check of its ack timeout.
@@ -175,8 +174,8 @@ impl ConsumerSet {
             client,
             portion,
             window: Window::default(),
-            ready: SortedSet::new(),
-            overdue: SortedSet::new(),
+            ready: BTreeSet::new(),
+            overdue: BTreeSet::new(),
             since: now,
             next_check: now,
             is_stalled: false,
@@ -275,7 +274,7 @@ impl ConsumerSet {
     /// The oldest ready event that a member has room for, and the member with the least to do.
     pub(super) fn next_delivery(&self) -> Option<(Position, ClientId)> {
         let offer = |member: &Member| {
-            let first = |ready: &SortedSet<Position>| ready.iter().copied().find(|at| !member.overdue.contains(at));
+            let first = |ready: &BTreeSet<Position>| ready.iter().copied().find(|at| !member.overdue.contains(at));
             let at = first(&self.ready).into_iter().chain(first(&member.ready)).min()?;
             Some((at, member.window.len(), member.client))
         };

@@ -11,23 +11,23 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{After, Gap, Position, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The subscriptions whose backlogs have to be counted.
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     /// Those for the next scan, each with whether its cursor has moved. If not, a smaller backlog counts as discarded.
-    queued: SortedMap<Arc<str>, bool>,
+    queued: BTreeMap<Arc<str>, bool>,
     is_running: bool,
     /// Replies that wait until a subscription's count is stored.
-    replies: SortedMap<Arc<str>, Vec<OnCommit>>,
+    replies: BTreeMap<Arc<str>, Vec<OnCommit>>,
 }
 
 /// One scan.
 #[derive(Debug)]
 pub(super) struct Count {
-    tallies: SortedMap<Arc<str>, Tally>,
+    tallies: BTreeMap<Arc<str>, Tally>,
     /// The end of the last range that the log did not have.
     pub(super) lost: Option<Position>,
 }
@@ -36,7 +36,7 @@ pub(super) struct Count {
 struct Tally {
     is_moved: bool,
     /// The events that were open at the start.
-    open: SortedSet<Position>,
+    open: BTreeSet<Position>,
     /// The subscription's `added` at the start.
     added: u64,
     found: u64,
@@ -121,7 +121,7 @@ impl Streams {
             return;
         }
         let end = self.storage.appended();
-        let (mut tallies, mut after) = (SortedMap::new(), end);
+        let (mut tallies, mut after) = (BTreeMap::new(), end);
         for (name, is_moved) in std::mem::take(&mut self.storage.counting.queued) {
             let Some(subscription) = self.storage.ledger.subscriptions.get(&name) else { continue };
             if subscription.details.needs_count {

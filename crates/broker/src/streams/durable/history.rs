@@ -1,9 +1,8 @@
 //! The incarnations that wrote this log, and the ranges of it that are lost.
 
 use crate::{EventId, Gap, Position};
-use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The most incarnations, and the most lost ranges, that are remembered.
@@ -12,9 +11,9 @@ const MAX_RECORDS: usize = 4_096;
 /// Part of each checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
-    pub(crate) incarnations: SortedMap<u64, Incarnation>,
+    pub(crate) incarnations: BTreeMap<u64, Incarnation>,
     /// Lost ranges: from the last position before each to the last one in it.
-    pub(crate) gaps: SortedMap<Position, Position>,
+    pub(crate) gaps: BTreeMap<Position, Position>,
     /// Whether `incarnations` reaches back to the first entry of the log. It does not in a log that release 0.1.1
     /// began, or after [`MAX_RECORDS`] restarts.
     is_complete: bool,

@@ -14,7 +14,7 @@ use crate::BrokerId;
 use crate::context::Context;
 use crate::envelope::reserved::{DELETED_BIT, HOME_BIT};
 use crate::interest::Network;
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +34,9 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Homes {
     /// The hashes of other brokers' names.
-    known: SortedSet<(u64, BrokerId)>,
+    known: BTreeSet<(u64, BrokerId)>,
     /// The brokers to which all names are being announced, each with the last name sent.
-    progress: SortedMap<BrokerId, Option<Arc<str>>>,
+    progress: BTreeMap<BrokerId, Option<Arc<str>>>,
 }
 
 pub(super) fn hash_of(name: &str) -> u64 {
@@ -104,7 +104,7 @@ impl Storage {
                 send_query(HOME_BIT | hash_of(SESSIONS_NAME), SESSIONS_NAME, &[broker].into(), net);
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-            let names = self.ledger.subscriptions.range::<Arc<str>>(rest).map(|(name, _)| name.clone());
+            let names = self.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
                 send_query(HOME_BIT | hash_of(name), name, &[broker].into(), net);

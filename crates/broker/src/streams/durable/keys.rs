@@ -11,9 +11,8 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{ClientId, KeyedEvent, Position, Refusal, RejectionKind, ReplyExt, RequestId, Time};
-use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -40,7 +39,7 @@ pub(super) struct KeyTable {
     /// The keys with the positions of their events, oldest first.
     entries: VecDeque<(KeyRecord, Position)>,
     /// The position of each key's event, by which its entry is found.
-    positions: SortedMap<KeyHash, Position>,
+    positions: BTreeMap<KeyHash, Position>,
 }
 
 impl KeyTable {

@@ -13,8 +13,8 @@ use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ pub(super) struct Details {
     /// Set while a backfill runs.
     pub(super) backfill: Option<BackfillRange>,
     /// The last event that the backfill has brought from each broker.
-    pub(super) backfilled: SortedMap<BrokerId, Position>,
+    pub(super) backfilled: BTreeMap<BrokerId, Position>,
     /// Gaps that are reported to each new consumer, until one acknowledges an event.
     pub(super) pending_gaps: Vec<Gap>,
     pub(super) gaps: u64,
@@ -194,10 +194,10 @@ pub(crate) struct Ledger {
     /// Whether this broker has published durable events.
     pub(crate) publishes: bool,
     /// The last sequence number of each producer id.
-    pub(crate) publishers: SortedMap<Arc<str>, u64>,
-    pub(crate) subscriptions: SortedMap<Arc<str>, Subscription>,
+    pub(crate) publishers: BTreeMap<Arc<str>, u64>,
+    pub(crate) subscriptions: BTreeMap<Arc<str>, Subscription>,
     /// The positions up to which the streams of other brokers have been read.
-    pub(crate) offsets: SortedMap<Origin, Position>,
+    pub(crate) offsets: BTreeMap<Origin, Position>,
     /// The broker's total downtime, by the wall clock.
     pub(crate) downtime: Duration,
     #[serde(skip)]
@@ -206,7 +206,7 @@ pub(crate) struct Ledger {
     pub(super) lineage: Lineage,
     /// The digest of each producer whose events are all known.
     #[serde(skip)]
-    pub(super) digests: SortedMap<Arc<str>, u64>,
+    pub(super) digests: BTreeMap<Arc<str>, u64>,
     /// The position of the last [`LogRecord::GapForAll`].
     #[serde(skip)]
     pub(super) last_missing: Position,
@@ -215,13 +215,13 @@ pub(crate) struct Ledger {
     pub(super) evicted_upto: Position,
     /// The other brokers that have durable subscriptions, each with the position up to which it needs nothing.
     #[serde(skip)]
-    pub(super) remote_homes: SortedMap<BrokerId, Position>,
+    pub(super) remote_homes: BTreeMap<BrokerId, Position>,
     /// The other brokers that have durable events, each with the running time of the last contact.
     #[serde(skip)]
-    pub(super) sources: SortedMap<BrokerId, Time>,
+    pub(super) sources: BTreeMap<BrokerId, Time>,
     /// The same for the other brokers that have durable subscriptions.
     #[serde(skip)]
-    pub(super) homes: SortedMap<BrokerId, Time>,
+    pub(super) homes: BTreeMap<BrokerId, Time>,
     #[serde(skip)]
     pub(super) retained: RetainedMap,
     #[serde(skip)]

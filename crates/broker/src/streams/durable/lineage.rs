@@ -7,8 +7,8 @@
 use super::history::History;
 use crate::envelope::{LostRange, Trail, is_same_run};
 use crate::{BrokerId, Gap, Position};
-use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The most runs, and the most branches, that are remembered.
@@ -42,11 +42,11 @@ pub(crate) struct Branch {
 /// The part of the ledger that only a log of format 2 has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    pub(super) runs: SortedMap<u64, Run>,
+    pub(super) runs: BTreeMap<u64, Run>,
     /// Each branch, by the position of its record.
-    pub(super) branches: SortedMap<Position, Branch>,
+    pub(super) branches: BTreeMap<Position, Branch>,
     /// This broker's trails in the logs of other brokers.
-    pub(crate) trails: SortedMap<BrokerId, Trail>,
+    pub(crate) trails: BTreeMap<BrokerId, Trail>,
     /// The last incarnation that may have acknowledged reliable events which some reader has never heard of.
     pub(crate) unconfirmed_reliable: Option<u64>,
 }

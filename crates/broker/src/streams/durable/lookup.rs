@@ -17,9 +17,8 @@ use crate::envelope::{Location, LookupMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
-use enroute_tables::{SortedMap, SortedSet};
 use smallvec::smallvec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,9 +36,9 @@ fn lookup_timeout(net: &Network) -> Duration {
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
     last: u64,
-    open: SortedMap<u64, Lookup>,
+    open: BTreeMap<u64, Lookup>,
     /// The names that local clients are about to create, each with the time when that assumption expires.
-    expected: SortedMap<Arc<str>, Time>,
+    expected: BTreeMap<Arc<str>, Time>,
     /// The latest queries of replicated brokers, oldest first.
     queries: VecDeque<RememberedQuery>,
 }
@@ -58,11 +57,11 @@ struct Lookup {
     request: RequestId,
     name: Arc<str>,
     /// The brokers that have been asked and have not answered. `None` while this broker is still joining the network.
-    pending: Option<SortedSet<BrokerId>>,
+    pending: Option<BTreeSet<BrokerId>>,
     /// The brokers that have the subscription, and those that are about to have it.
     found: [Vec<BrokerId>; 2],
     /// The pending brokers that are involved in a failover or may be, each with the end of the wait for it.
-    awaited: SortedMap<BrokerId, Time>,
+    awaited: BTreeMap<BrokerId, Time>,
     until: Time,
     is_last_try: bool,
     /// Whether the client creates the subscription if it has no home.
@@ -111,7 +110,7 @@ impl Storage {
             name,
             pending: None,
             found: Default::default(),
-            awaited: SortedMap::new(),
+            awaited: BTreeMap::new(),
             until,
             is_last_try: false,
             may_create,
@@ -142,8 +141,8 @@ impl Storage {
             || self.lookups.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
         let others =
             net.router.topology().reachable().filter(|broker| !is_here && net.router.supports_streams(*broker));
-        let mut others: SortedSet<BrokerId> = others.collect();
-        let awaited = if is_here { SortedMap::new() } else { self.awaited_brokers(net) };
+        let mut others: BTreeSet<BrokerId> = others.collect();
+        let awaited = if is_here { BTreeMap::new() } else { self.awaited_brokers(net) };
         others.extend(awaited.keys());
         if let Some(lookup) = self.lookups.open.get_mut(&number) {
             lookup.awaited = awaited;
@@ -152,9 +151,9 @@ impl Storage {
     }
 
     /// The brokers whose answer a failover may delay, each with the end of the wait for it.
-    fn awaited_brokers(&self, net: &Network) -> SortedMap<BrokerId, Time> {
+    fn awaited_brokers(&self, net: &Network) -> BTreeMap<BrokerId, Time> {
         let replicated = net.router.topology().reachable().filter(|broker| net.router.is_replicated(*broker));
-        let mut awaited: SortedMap<_, _> = replicated.map(|broker| (broker, net.cx.now + FAILOVER_TIMEOUT)).collect();
+        let mut awaited: BTreeMap<_, _> = replicated.map(|broker| (broker, net.cx.now + FAILOVER_TIMEOUT)).collect();
         awaited.extend(net.router.failing_over(&net.cx));
         let until = net.cx.started_at + FAILOVER_TIMEOUT;
         if self.is_fenced(&net.cx) && net.cx.now < until {
@@ -170,7 +169,7 @@ impl Storage {
         }
     }
 
-    fn query(&mut self, number: u64, others: SortedSet<BrokerId>, net: &mut Network) {
+    fn query(&mut self, number: u64, others: BTreeSet<BrokerId>, net: &mut Network) {
         let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
         let name = lookup.name.clone();
         lookup.pending = Some(others.clone());
@@ -178,8 +177,7 @@ impl Storage {
             true => self.end_lookup(number, net),
             false => {
                 // A broker that is not awaited may have lost its route only briefly.
-                let (awaited, mut to): (SortedSet<_>, _) =
-                    others.iter().partition(|it| lookup.awaited.contains_key(it));
+                let (awaited, mut to): (BTreeSet<_>, _) = others.iter().partition(|it| lookup.awaited.contains_key(it));
                 to.extend(reachable_of(awaited, net));
                 send_query(number, &name, &to, net);
             }
@@ -327,11 +325,11 @@ impl Storage {
     }
 }
 
-fn reachable_of(brokers: impl IntoIterator<Item = BrokerId>, net: &Network) -> SortedSet<BrokerId> {
+fn reachable_of(brokers: impl IntoIterator<Item = BrokerId>, net: &Network) -> BTreeSet<BrokerId> {
     brokers.into_iter().filter(|broker| net.router.topology().route(*broker).is_some()).collect()
 }
 
-pub(super) fn send_query(number: u64, name: &str, to: &SortedSet<BrokerId>, net: &mut Network) {
+pub(super) fn send_query(number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
     if !to.is_empty() && net.interest.uplink.is_none() {
         let query = LookupMessage::Query { number, name: name.into() };
         net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);

@@ -59,7 +59,6 @@ use backfill::Backfills;
 use consumer::ConsumerSet;
 use counting::Counting;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
 use homes::Homes;
 use ledger::Ledger;
 use lookup::Lookups;
@@ -67,7 +66,7 @@ use producers::acknowledge_duplicate;
 use redelivery::ScheduledTask;
 use retention::Retention;
 use scan::Scan;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,7 +96,7 @@ pub(crate) struct Storage {
     /// The total size of the events in those entries.
     unstored_bytes: usize,
     /// The pending reads, by number.
-    reads: SortedMap<u64, ReadPurpose>,
+    reads: BTreeMap<u64, ReadPurpose>,
     last_read: u64,
     /// Whether this incarnation has appended an entry.
     has_begun: bool,
@@ -108,19 +107,19 @@ pub(crate) struct Storage {
     /// Whether there are durable subscriptions from earlier incarnations.
     has_old_subscriptions: bool,
     /// The creation times of the subscriptions that this incarnation has created.
-    created: SortedMap<Arc<str>, Time>,
+    created: BTreeMap<Arc<str>, Time>,
     subscriptions: FilterIndex<Arc<str>>,
     /// The consumers of each durable subscription.
-    consumers: SortedMap<Arc<str>, ConsumerSet>,
+    consumers: BTreeMap<Arc<str>, ConsumerSet>,
     /// The scheduled tasks, each with its time and subscription.
-    due: SortedSet<(Time, Arc<str>, ScheduledTask)>,
+    due: BTreeSet<(Time, Arc<str>, ScheduledTask)>,
     /// Whether this incarnation has published a dead letter.
     has_dead_letters: bool,
     /// The events of each origin that were dropped for lack of room, and whose gap is not stored yet.
-    dropped: SortedMap<BrokerId, Gap>,
+    dropped: BTreeMap<BrokerId, Gap>,
     lookups: Lookups,
     /// Sources that are recorded when the log has begun.
-    unrecorded_sources: SortedSet<BrokerId>,
+    unrecorded_sources: BTreeSet<BrokerId>,
     homes: Homes,
     counting: Counting,
     retention: Retention,
@@ -129,9 +128,9 @@ pub(crate) struct Storage {
     sessions: sessions::SessionIndex,
     retained: retained::RetainedState,
     /// The client that currently holds each producer id.
-    producers: SortedMap<Arc<str>, ClientId>,
+    producers: BTreeMap<Arc<str>, ClientId>,
     /// The producer id and subscriptions of each client that uses the log.
-    clients: SortedMap<ClientId, ClientState>,
+    clients: BTreeMap<ClientId, ClientState>,
 }
 
 impl Storage {
@@ -147,7 +146,7 @@ struct ClientState {
     producer_id: Option<Arc<str>>,
     allows_sequence_gaps: bool,
     /// The durable subscriptions that it consumes, or consumed until another client took over.
-    consumes: SortedSet<Arc<str>>,
+    consumes: BTreeSet<Arc<str>>,
 }
 
 /// The action that follows when an entry is stored.

@@ -16,7 +16,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{After, BrokerId, Gap, OutputExt, Position, Refusal, RejectionKind, RetentionPolicy, Time};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub(super) struct Sweep {
     upto: Position,
     /// The last entry that had been appended at the start.
     started: Position,
-    tallies: SortedMap<Arc<str>, Tally>,
+    tallies: BTreeMap<Arc<str>, Tally>,
     /// The position of the last gap that is recorded in the segment.
     last_missing: Position,
     pub(super) has_unreadable: bool,
@@ -83,7 +83,7 @@ pub(super) struct Sweep {
 #[derive(Debug, Default)]
 struct Tally {
     /// The events that were open at the start. They count only if they still are unacknowledged at the end.
-    open: SortedSet<Position>,
+    open: BTreeSet<Position>,
     found: u64,
     last: Position,
     expired: u64,
@@ -206,7 +206,7 @@ impl Streams {
         let mut sweep = Sweep {
             upto,
             started: self.storage.appended(),
-            tallies: SortedMap::new(),
+            tallies: BTreeMap::new(),
             last_missing: Position::default(),
             has_unreadable: false,
         };

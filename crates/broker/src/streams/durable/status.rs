@@ -88,7 +88,7 @@ impl Storage {
     /// The subscriptions after a name that a client may read.
     pub(super) fn durable_page(&self, after: Option<&str>, readable: Option<&Filter>, cx: &Context) -> DurablePage {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut rest = self.ledger.subscriptions.range::<str>((start, Bound::Unbounded)).peekable();
+        let mut rest = self.ledger.subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
         let (mut page, mut bytes, mut visited) = (DurablePage::default(), 0, 0);
         while let Some((name, subscription)) = rest.next() {
             if check_readable(name, &subscription.filter, readable).is_ok() {

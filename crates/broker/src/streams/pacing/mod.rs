@@ -15,8 +15,7 @@ use crate::context::Timer;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 use window::SendWindow;
@@ -54,10 +53,10 @@ pub(super) struct Outgoing {
 pub(super) struct Outbox {
     window: SendWindow,
     /// The waiting messages, each with the time since which it waits. No queue is empty.
-    queues: SortedMap<Flow, VecDeque<(Outgoing, Time)>>,
+    queues: BTreeMap<Flow, VecDeque<(Outgoing, Time)>>,
     last_served: Option<Flow>,
     /// The responses that continue when they get credit or their queues have drained.
-    pub(super) paused: SortedMap<Flow, Response>,
+    pub(super) paused: BTreeMap<Flow, Response>,
 }
 
 impl Outbox {
@@ -114,7 +113,7 @@ struct Peer {
 /// The outboxes of this broker.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
-    peers: SortedMap<BrokerId, Peer>,
+    peers: BTreeMap<BrokerId, Peer>,
     last_probe: u64,
 }
 

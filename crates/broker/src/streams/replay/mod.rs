@@ -27,8 +27,8 @@ use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
 use read_ahead::ReadAhead;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,11 +42,11 @@ pub(super) type Key = (ClientId, Arc<str>);
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
     pub(super) index: FilterIndex<Key>,
-    pub(super) replays: SortedMap<Key, Replay>,
+    pub(super) replays: BTreeMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
-    waiting: SortedSet<Key>,
+    waiting: BTreeSet<Key>,
     /// The pending fetches, by number.
-    fetches: SortedMap<u64, (Key, BrokerId)>,
+    fetches: BTreeMap<u64, (Key, BrokerId)>,
     last_fetch: u64,
     /// The messages of feeds and relays that go to their outboxes at the end of the current input.
     pub(super) unsent: Vec<Outgoing>,
@@ -91,9 +91,9 @@ pub(super) struct Replay {
     /// The number of its question to the leaves on [standby](super::standby), or 0 for a feed.
     question: u64,
     /// The progress of delivery for each source.
-    sources: SortedMap<BrokerId, Progress>,
+    sources: BTreeMap<BrokerId, Progress>,
     /// The last event that the client has received from each run. A restored source can lead the replay back.
-    trails: SortedMap<BrokerId, Trail>,
+    trails: BTreeMap<BrokerId, Trail>,
     pub(super) window: Window,
     /// The number of messages delivered so far.
     delivered: u64,
@@ -282,7 +282,7 @@ impl Replays {
     pub(super) fn report_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
         let replays = self.replays.iter();
         let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.created <= latest);
-        let clients: SortedSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
+        let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
         cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
         !clients.is_empty()
     }
@@ -398,7 +398,7 @@ impl Streams {
                 &mut net.cx,
             );
         }
-        let mut sources: SortedMap<BrokerId, Progress> =
+        let mut sources: BTreeMap<BrokerId, Progress> =
             self.durable_sources(&net.cx).map(|source| (source, Progress::after(Position::default()))).collect();
         sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
         // A leaf broker already has its own events.
@@ -419,7 +419,7 @@ impl Streams {
             created: net.cx.now,
             question: if target.is_feed() { 0 } else { self.ask_standby_leaves(net) },
             sources,
-            trails: SortedMap::new(),
+            trails: BTreeMap::new(),
             window: Window::default(),
             delivered: 0,
             is_caught_up: false,

@@ -10,8 +10,7 @@ use crate::envelope::Age;
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ const MAX_BYTES: usize = 64 << 20;
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(in crate::streams) struct ReadAhead {
-    by_leaf: SortedMap<BrokerId, Fetched>,
+    by_leaf: BTreeMap<BrokerId, Fetched>,
     bytes: usize,
 }
 

@@ -7,7 +7,7 @@ use crate::interest::Network;
 use crate::streams::{FOREVER, Streams};
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Filter;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 
 impl Streams {
     /// Starts a replay at a leaf broker that requests nothing from the parent, and so reads only the leaf's own log.
@@ -22,7 +22,7 @@ impl Streams {
 
     /// The position in each source up to which a replay has delivered all matching events. Unlike the id of the last
     /// delivery, it advances while no event matches.
-    pub(crate) fn replay_positions(&self, key: &Key, cx: &Context) -> SortedMap<BrokerId, Position> {
+    pub(crate) fn replay_positions(&self, key: &Key, cx: &Context) -> BTreeMap<BrokerId, Position> {
         let sources = self.replays.replays.get(key).into_iter().flat_map(|replay| &replay.sources);
         let positions = sources.map(|(&source, progress)| {
             let read = match source == cx.identity.id {

@@ -2,13 +2,13 @@
 
 use super::scenario::{AIRPORTS, BROKERS, Entry, SUBSCRIPTIONS, neighbours};
 use enroute_filter::Filter;
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// `routes[a][b]` is the next hop from broker a to broker b, and `routes[a][a]` is a.
 pub(super) type Routes = [[usize; BROKERS.len()]; BROKERS.len()];
 
 /// The number of events on each link, keyed by sender and receiver.
-pub(super) type LinkTraffic = SortedMap<(usize, usize), u64>;
+pub(super) type LinkTraffic = BTreeMap<(usize, usize), u64>;
 
 /// The expected result of a run.
 pub(super) struct Expected {
@@ -40,7 +40,7 @@ pub(super) fn expect(entries: &[Entry], filters: &[Filter; SUBSCRIPTIONS.len()],
 
 /// Counts each link on the paths from `origin` to the `wanted` brokers once.
 fn add_traffic(origin: usize, wanted: &[bool; BROKERS.len()], routes: &Routes, traffic: &mut LinkTraffic) {
-    let mut links = SortedSet::new();
+    let mut links = BTreeSet::new();
     for destination in (0..BROKERS.len()).filter(|&broker| wanted[broker]) {
         let mut at = origin;
         while at != destination {

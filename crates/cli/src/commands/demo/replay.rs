@@ -7,8 +7,7 @@ use crate::output::Progress;
 use enroute_broker::EventId;
 use enroute_client::{Client, ClientError, Delivery, Publication, Subscribed};
 use enroute_filter::{Event, Filter, ValueRef};
-use enroute_tables::SortedSet;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +164,7 @@ struct Subscriber {
     index: usize,
     client: Client,
     filter: Filter,
-    seen: SortedSet<EventId>,
+    seen: BTreeSet<EventId>,
     received: Received,
     end_markers: usize,
 }
@@ -176,7 +175,7 @@ async fn subscriber(network: &Network, index: usize, filter: Filter) -> Result<S
     let end_marker = crate::filter_text::parse(&format!("kind = '{END_KIND}'"))?;
     require_active(client.subscribe("end-marker", end_marker).await)?;
     let received = Received::default();
-    Ok(Subscriber { index, client, filter, seen: SortedSet::new(), received, end_markers: 0 })
+    Ok(Subscriber { index, client, filter, seen: BTreeSet::new(), received, end_markers: 0 })
 }
 
 impl Subscriber {

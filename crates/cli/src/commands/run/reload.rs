@@ -8,9 +8,9 @@ use crate::commands::config::{self, Configuration, Environment};
 use crate::commands::{gateway, replicas, tables};
 use crate::runtime::Hangups;
 use enroute_node::{AccessRules, Invitation, Node, NodeBuilder, NodeConfig, Settings};
-use enroute_tables::SortedSet;
 use parking_lot::Mutex;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -230,7 +230,7 @@ fn check_certificate(node: &Node, gateway: &gateway::Running) {
 /// The names of the fields that differ. Their values are left out because some are secret.
 fn changed_fields<T: Serialize>(old: &T, new: &T) -> impl Iterator<Item = String> {
     let [old, new] = [old, new].map(|value| toml::Table::try_from(value).unwrap_or_default());
-    let names: SortedSet<String> = old.keys().chain(new.keys()).cloned().collect();
+    let names: BTreeSet<String> = old.keys().chain(new.keys()).cloned().collect();
     names.into_iter().filter(move |name| old.get(name) != new.get(name))
 }
 

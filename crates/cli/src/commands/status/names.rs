@@ -1,12 +1,12 @@
 //! Display names of brokers.
 
 use enroute_client::NodeStatus;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 
 /// The names of a broker and its current and past neighbours, by id. Other brokers are known only by id.
 pub(crate) struct Names<'a> {
     own: &'a str,
-    names: SortedMap<&'a str, &'a str>,
+    names: BTreeMap<&'a str, &'a str>,
 }
 
 impl<'a> Names<'a> {

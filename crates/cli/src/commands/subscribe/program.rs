@@ -6,7 +6,7 @@ use crate::failure::{Context, Failure};
 use crate::output::{EventFormat, EventLine, tell};
 use crate::table::counted;
 use enroute_client::{EventId, Message, SharedSubscription};
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use std::process::{ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) struct Handler {
     running: JoinSet<(Message, Outcome)>,
     has_succeeded: bool,
     /// The events whose last run failed. `None` for a service, which would collect them for ever.
-    failed: Option<SortedSet<EventId>>,
+    failed: Option<BTreeSet<EventId>>,
 }
 
 /// The time after which a program is killed.
@@ -88,7 +88,7 @@ impl Handler {
             acks,
             running: JoinSet::new(),
             has_succeeded: false,
-            failed: is_batch.then(SortedSet::new),
+            failed: is_batch.then(BTreeSet::new),
         }
     }
 
@@ -164,7 +164,7 @@ impl Handler {
 
     /// Fails if the last run for some event has failed.
     pub(super) fn verdict(&self) -> Result<(), Failure> {
-        match self.failed.as_ref().map_or(0, SortedSet::len) {
+        match self.failed.as_ref().map_or(0, BTreeSet::len) {
             0 => Ok(()),
             events => {
                 Err(Failure::new(format!("the program failed for {}", counted(events as u64, "event", "events"))))

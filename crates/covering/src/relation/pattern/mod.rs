@@ -11,8 +11,7 @@
 use crate::budget::WorkBudget;
 use crate::index::span::Code;
 use enroute_filter::{Pattern, PatternKind, StringSet, StringTerm, Symbol, Test, ValueSet};
-use enroute_tables::{SortedMap, SortedSet};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// The most transitions in one search, counted per bound and pattern. This is enough for typical filters, and takes
 /// under a millisecond.
@@ -199,9 +198,9 @@ fn spelled(visited: &[Visited], end: usize) -> String {
 /// Follows all bounds and patterns of some sets along a string.
 struct Automaton<'a> {
     /// The index of each bound's word in a state. The empty bound is omitted, because every string reaches it.
-    bounds: SortedMap<&'a str, usize>,
+    bounds: BTreeMap<&'a str, usize>,
     /// The index of each pattern's word in a state.
-    patterns: SortedMap<&'a Pattern, usize>,
+    patterns: BTreeMap<&'a Pattern, usize>,
     /// The characters of each bound.
     characters: Vec<Vec<char>>,
     masks: Vec<PatternMasks>,
@@ -220,7 +219,7 @@ struct PatternMasks {
     ones: u128,
     runs: u128,
     /// The positions before each literal character.
-    before: SortedMap<char, u128>,
+    before: BTreeMap<char, u128>,
 }
 
 impl<'a> Automaton<'a> {
@@ -229,7 +228,7 @@ impl<'a> Automaton<'a> {
     where
         'a: 'b,
     {
-        let (mut bounds, mut patterns) = (SortedSet::new(), SortedSet::new());
+        let (mut bounds, mut patterns) = (BTreeSet::new(), BTreeSet::new());
         for set in sets {
             let named = intervals(set).flat_map(|(start, end)| [Some(start), end]).flatten();
             bounds.extend(named.filter(|bound| !bound.is_empty()));
@@ -303,7 +302,7 @@ impl PatternMasks {
         if symbols.len() > MAX_SYMBOLS {
             return None;
         }
-        let mut masks = PatternMasks { end: 1 << symbols.len(), ones: 0, runs: 0, before: SortedMap::new() };
+        let mut masks = PatternMasks { end: 1 << symbols.len(), ones: 0, runs: 0, before: BTreeMap::new() };
         for (index, symbol) in symbols.iter().enumerate() {
             match symbol {
                 Symbol::Char(char) => *masks.before.entry(*char).or_default() |= 1 << index,
@@ -332,8 +331,8 @@ impl PatternMasks {
 
 /// Returns the characters of bounds and patterns in ascending order, with one other character for each gap around those
 /// of the bounds.
-fn alphabet(in_bounds: &SortedSet<char>, in_patterns: &SortedSet<char>) -> Vec<char> {
-    let mut alphabet: SortedSet<char> = in_bounds.iter().chain(in_patterns).copied().collect();
+fn alphabet(in_bounds: &BTreeSet<char>, in_patterns: &BTreeSet<char>) -> Vec<char> {
+    let mut alphabet: BTreeSet<char> = in_bounds.iter().chain(in_patterns).copied().collect();
     let mut start = Some(char::MIN);
     for end in in_bounds.iter().copied().map(Some).chain([None]) {
         let between = start.map(|start| start..=char::MAX).into_iter().flatten();

@@ -16,9 +16,9 @@ mod tests;
 mod writer;
 
 use crate::{Filter, Limit, Limits};
-use enroute_tables::SortedSet;
 use pattern::Part;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use writer::Writer;
 
 /// The filter for an AWS EventBridge event pattern.
@@ -77,7 +77,7 @@ impl EventBridgeFilter {
         }
         let parts = pattern::read(pattern)?;
         let mut converted = Self::with_arrays(&parts, arrays)?;
-        for path in SortedSet::from_iter(pattern::paths_missing_null(&parts, "")) {
+        for path in BTreeSet::from_iter(pattern::paths_missing_null(&parts, "")) {
             converted.warnings.push(format!(
                 "anything-but matches a null in {path:?}, but this filter misses it; add {{\"exists\": false}} to that \
                  field's list to match both null and an absent field"

@@ -9,8 +9,8 @@ use crate::language::lexer::{Lexer, TokenKind};
 use crate::language::parser;
 use crate::language::print::{attribute as named, string_literal};
 use crate::{Class, Comparison, Limits, Value};
-use enroute_tables::{SortedMap, SortedSet};
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// SQL functions without parentheses that read the clock.
 const CLOCK_FUNCTIONS: [&str; 9] = [
@@ -39,14 +39,14 @@ const TIME_NAMES: &str = "start started begin began end ended stop stopped finis
 /// Facts about each attribute, collected from the whole filter.
 pub(super) struct Usage<'e> {
     /// Names written in brackets or backticks.
-    quoted: SortedSet<Cow<'e, str>>,
+    quoted: BTreeSet<Cow<'e, str>>,
     /// Attributes that have a constraint of their own, with the type of its literal if there is one.
-    constrained: SortedMap<&'e str, Option<Class>>,
+    constrained: BTreeMap<&'e str, Option<Class>>,
 }
 
 impl<'e> Usage<'e> {
     pub(super) fn new(text: &'e str, limits: &'e Limits) -> Usage<'e> {
-        let mut quoted = SortedSet::new();
+        let mut quoted = BTreeSet::new();
         if let Ok(mut lexer) = Lexer::new(text, limits) {
             while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != TokenKind::End) {
                 if let TokenKind::Attribute(name) = token.kind
@@ -56,7 +56,7 @@ impl<'e> Usage<'e> {
                 }
             }
         }
-        Usage { quoted, constrained: SortedMap::new() }
+        Usage { quoted, constrained: BTreeMap::new() }
     }
 
     pub(super) fn record(&mut self, attribute: &'e str, operator: &Operator) {

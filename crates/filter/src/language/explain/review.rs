@@ -8,7 +8,7 @@ use crate::language::expression::Operator;
 use crate::language::lower::lower;
 use crate::language::print::attribute as named;
 use crate::{Comparison, Filter, Limits};
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 
 /// The longest condition, in bytes, that a warning about a negation quotes. There is one such warning per attribute.
 const MAX_QUOTED_BYTES: usize = 200;
@@ -19,10 +19,10 @@ pub(super) struct Review<'e> {
     limits: &'e Limits,
     usage: Usage<'e>,
     /// Attributes under `IS NULL` or `IS NOT NULL`, whose absence the author has considered.
-    null_tested: SortedSet<&'e str>,
+    null_tested: BTreeSet<&'e str>,
     /// The outermost `NOT` around the part that is being reviewed.
     negation: Option<&'e Condition>,
-    pub(super) mentioned: SortedSet<&'e str>,
+    pub(super) mentioned: BTreeSet<&'e str>,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -39,9 +39,9 @@ impl<'e> Review<'e> {
             text,
             limits,
             usage: Usage::new(text, limits),
-            null_tested: SortedSet::new(),
+            null_tested: BTreeSet::new(),
             negation: None,
-            mentioned: SortedSet::new(),
+            mentioned: BTreeSet::new(),
             warnings: Vec::new(),
         };
         review.collect_names(condition);

@@ -8,12 +8,12 @@ use axum::http::StatusCode;
 use enroute_filter::Event;
 use enroute_protocol::{EventId, Gap};
 use enroute_session::{Client, ClientError, Delivery};
-use enroute_tables::SortedMap;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,10 +78,10 @@ pub(super) struct Consumer {
     pub(super) caller: Caller,
     pub(super) settings: Settings,
     /// The events that have a number and are not settled.
-    unsettled: SortedMap<u64, Received>,
+    unsettled: BTreeMap<u64, Received>,
     last_number: u64,
     /// The requests that the client of a plain consumer has received and may still reply to.
-    open_requests: SortedMap<u64, EventId>,
+    open_requests: BTreeMap<u64, EventId>,
     /// Each gap with the last number before it. A client that has received a later number has seen the gap.
     gaps: Vec<(u64, Gap)>,
     /// The latest settlement that needed a confirmation.
@@ -90,7 +90,7 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn new(client: Client, source: Source, caller: Caller, settings: Settings) -> Consumer {
-        let (unsettled, open_requests) = (SortedMap::new(), SortedMap::new());
+        let (unsettled, open_requests) = (BTreeMap::new(), BTreeMap::new());
         Consumer {
             client,
             source,

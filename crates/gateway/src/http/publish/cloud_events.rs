@@ -10,10 +10,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue};
 use data_encoding::BASE64;
 use enroute_filter::{Timestamp, Value};
-use enroute_tables::SortedMap;
 use percent_encoding::percent_decode_str;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// The attributes that every CloudEvent must have.
 const REQUIRED: [&str; 4] = ["id", "source", "specversion", "type"];
@@ -50,7 +50,7 @@ pub(crate) fn from_headers(headers: &HeaderMap, data: Bytes) -> Result<Converted
 }
 
 pub(crate) fn from_json(text: &str) -> Result<Converted, Problem> {
-    let members: SortedMap<Cow<'_, str>, &RawValue> =
+    let members: BTreeMap<Cow<'_, str>, &RawValue> =
         serde_json::from_str(text).map_err(|error| Problem::bad("event_syntax", error.to_string()))?;
     let mut attributes = Vec::new();
     for (name, value) in &members {
@@ -71,7 +71,7 @@ pub(crate) fn from_json(text: &str) -> Result<Converted, Problem> {
 }
 
 /// Returns the data as binary mode would carry it.
-fn data(members: &SortedMap<Cow<'_, str>, &RawValue>) -> Result<Bytes, Problem> {
+fn data(members: &BTreeMap<Cow<'_, str>, &RawValue>) -> Result<Bytes, Problem> {
     let text = |name: &str| members.get(name).and_then(|value| serde_json::from_str::<String>(value.get()).ok());
     if let Some(encoded) = text("data_base64") {
         let decoded = BASE64.decode(encoded.as_bytes());

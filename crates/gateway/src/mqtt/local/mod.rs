@@ -16,11 +16,10 @@ use bytes::Bytes;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Mode, OpenMode, OpenSession, SessionChange, SessionEvent, SessionState};
-use enroute_tables::SortedMap;
 use futures::future::{BoxFuture, poll_fn};
 use parking_lot::Mutex;
 use queue::{Queue, Source};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -60,7 +59,7 @@ struct Record {
 #[derive(Default)]
 struct State {
     is_persistent: bool,
-    entries: SortedMap<Arc<str>, Bytes>,
+    entries: BTreeMap<Arc<str>, Bytes>,
     alarm: Option<Duration>,
     released_at: Option<Instant>,
     /// The task that reports the session as due.

@@ -7,9 +7,8 @@ use crate::mqtt::stored::digest;
 use enroute_filter::{Event, Filter};
 use enroute_protocol::EventId;
 use enroute_session::{Client, ClientError, Delivery, DurableSubscription, Subscription};
-use enroute_tables::SortedMap;
 use futures::StreamExt;
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -23,7 +22,7 @@ const MAX_RECENT: usize = 4_096;
 pub(super) struct Queue {
     /// The subscriptions with their keys. They take turns.
     sources: VecDeque<(Arc<str>, Source)>,
-    unacknowledged: SortedMap<u64, Event>,
+    unacknowledged: BTreeMap<u64, Event>,
     last_sequence: u64,
     /// The last sequence number that the current holder has received.
     cursor: u64,
@@ -100,7 +99,7 @@ impl Source {
     }
 
     /// Acknowledges the events before the oldest that is still needed, because acknowledgements are cumulative.
-    fn acknowledge(&mut self, unacknowledged: &SortedMap<u64, Event>) {
+    fn acknowledge(&mut self, unacknowledged: &BTreeMap<u64, Event>) {
         let Some(Backlog::Durable(consumer, open)) = &mut self.backlog else { return };
         let done = open.iter().take_while(|(sequence, _)| !unacknowledged.contains_key(sequence)).count();
         if let Some((_, id)) = open.drain(..done).next_back() {

@@ -8,9 +8,9 @@ use crate::task::spawn_until;
 use crate::topics;
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_session::{ClientError, RetainedQuery};
-use enroute_tables::SortedMap;
 use futures::StreamExt;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(in crate::mqtt) struct RetainedCopy(Mutex<Messages>);
 #[derive(Debug, Default)]
 struct Messages {
     /// A deletion stays, because the message that it deletes may arrive after it.
-    by_topic: SortedMap<String, Event>,
+    by_topic: BTreeMap<String, Event>,
     bytes: usize,
     has_warned: bool,
 }
@@ -114,7 +114,7 @@ impl RetainedCopy {
         let pattern = query.pattern.as_deref().unwrap_or_default();
         let prefix = pattern.split(['+', '#']).next().unwrap_or_default().trim_end_matches('/');
         let messages = self.0.lock();
-        let candidates = messages.by_topic.range::<str>((Bound::Included(prefix), Bound::Unbounded));
+        let candidates = messages.by_topic.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let candidates = candidates.take_while(|(topic, _)| topic.starts_with(prefix)).map(|(_, event)| event);
         candidates.filter(|event| !event.payload().is_empty() && query.filter.matches(event)).cloned().collect()
     }

@@ -4,7 +4,7 @@
 //! be wrong, because the queued deliveries may use the same handle for an earlier subscription.
 
 use enroute_broker::Handles;
-use enroute_tables::SortedMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A delivery carries at most this many definitions that it does not need, so that it stays within the frame limit.
@@ -12,7 +12,7 @@ const MAX_EXTRA_DEFINITIONS: usize = 1_024;
 
 /// The latest definition of each handle that is in no queued delivery.
 #[derive(Default)]
-pub(super) struct PendingDefinitions(SortedMap<u32, Arc<str>>);
+pub(super) struct PendingDefinitions(BTreeMap<u32, Arc<str>>);
 
 impl PendingDefinitions {
     /// Keeps the definitions of a dropped delivery.

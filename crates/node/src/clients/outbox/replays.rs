@@ -6,9 +6,8 @@
 
 use super::replies::ReplyQueue;
 use bytes::Bytes;
-use enroute_tables::SortedMap;
 use enroute_wire::ServerFrame;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The most events that are not durable, and their bytes, that a replay may leave unacknowledged. Released clients
@@ -19,7 +18,7 @@ const WINDOW_BYTES: usize = 8 << 20;
 /// The replays of one client that have received an event which is not durable.
 #[derive(Default)]
 pub(super) struct ReplayQueues {
-    by_name: SortedMap<Arc<str>, ReplayQueue>,
+    by_name: BTreeMap<Arc<str>, ReplayQueue>,
 }
 
 #[derive(Default)]

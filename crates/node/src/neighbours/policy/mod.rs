@@ -10,9 +10,9 @@
 //!    must remain reachable, and must keep its own minimum of links or be able to find another one.
 
 use enroute_broker::BrokerId;
-use enroute_tables::{SortedMap, SortedSet};
 use rand::seq::IteratorRandom;
 use rand::{Rng, RngExt};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The expected number of brokers in a partition that dial unreachable members at the same time.
 const CONCURRENT_HEALERS: f64 = 3.0;
@@ -32,7 +32,7 @@ pub(crate) struct Member {
     /// Whether it can be dialled now: it has an address, and no backoff is pending.
     pub(crate) dialable: bool,
     /// The neighbours that it lists.
-    pub(crate) neighbours: SortedSet<BrokerId>,
+    pub(crate) neighbours: BTreeSet<BrokerId>,
 }
 
 /// The origin of a link.
@@ -76,10 +76,10 @@ pub(crate) enum Purpose {
 pub(crate) struct View {
     pub(crate) me: BrokerId,
     /// All known brokers except this one.
-    pub(crate) members: SortedMap<BrokerId, Member>,
-    pub(crate) links: SortedMap<BrokerId, OwnLink>,
+    pub(crate) members: BTreeMap<BrokerId, Member>,
+    pub(crate) links: BTreeMap<BrokerId, OwnLink>,
     /// The dials in progress.
-    pub(crate) dials: SortedMap<BrokerId, Purpose>,
+    pub(crate) dials: BTreeMap<BrokerId, Purpose>,
     /// A new neighbour, and the one that it replaces.
     pub(crate) swap: Option<(BrokerId, BrokerId)>,
     /// Whether a measurement is due.
@@ -225,7 +225,7 @@ impl View {
     fn is_reachable_without(&self, neighbour: BrokerId) -> bool {
         let mine = self.links.iter().filter(|(other, link)| **other != neighbour && link.cost.is_some());
         let mut to_visit: Vec<BrokerId> = mine.map(|(&other, _)| other).collect();
-        let mut seen = SortedSet::from([self.me]);
+        let mut seen = BTreeSet::from([self.me]);
         while let Some(broker) = to_visit.pop() {
             if broker == neighbour {
                 return true;

@@ -10,10 +10,10 @@ const LIMITS: LinkLimits = LinkLimits { min: 3, max: 8 };
 struct Network {
     random: StdRng,
     /// The positions of the live brokers.
-    places: SortedMap<BrokerId, (f64, f64)>,
+    places: BTreeMap<BrokerId, (f64, f64)>,
     /// Each link, once from each end.
-    links: SortedMap<(BrokerId, BrokerId), Reason>,
-    swaps: SortedMap<BrokerId, (BrokerId, BrokerId)>,
+    links: BTreeMap<(BrokerId, BrokerId), Reason>,
+    swaps: BTreeMap<BrokerId, (BrokerId, BrokerId)>,
     /// Whether brokers with even and odd ids are cut off from each other.
     is_partitioned: bool,
 }
@@ -22,7 +22,7 @@ impl Network {
     /// Each broker joins through a random earlier one.
     fn new(seed: u64, brokers: u64) -> Network {
         let random = StdRng::seed_from_u64(seed);
-        let (places, links, swaps) = (SortedMap::new(), SortedMap::new(), SortedMap::new());
+        let (places, links, swaps) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let mut network = Network { random, places, links, swaps, is_partitioned: false };
         for number in 1..=brokers {
             let by_way_of = (number > 1).then(|| BrokerId(network.random.random_range(1..number)));
@@ -59,12 +59,12 @@ impl Network {
         1 + ((ax - bx).hypot(ay - by)) as u32
     }
 
-    fn neighbours(&self, broker: BrokerId) -> SortedSet<BrokerId> {
+    fn neighbours(&self, broker: BrokerId) -> BTreeSet<BrokerId> {
         self.links.range((broker, BrokerId(0))..=(broker, BrokerId(u64::MAX))).map(|((_, to), _)| *to).collect()
     }
 
-    fn reached_from(&self, broker: BrokerId) -> SortedSet<BrokerId> {
-        let (mut seen, mut to_visit) = (SortedSet::from([broker]), vec![broker]);
+    fn reached_from(&self, broker: BrokerId) -> BTreeSet<BrokerId> {
+        let (mut seen, mut to_visit) = (BTreeSet::from([broker]), vec![broker]);
         while let Some(broker) = to_visit.pop() {
             to_visit.extend(self.neighbours(broker).into_iter().filter(|next| seen.insert(*next)));
         }
@@ -89,7 +89,7 @@ impl Network {
             links: own
                 .map(|to| (to, OwnLink { cost: Some(self.cost(me, to)), reason: self.links[&(me, to)] }))
                 .collect(),
-            dials: SortedMap::new(),
+            dials: BTreeMap::new(),
             swap: self.swaps.get(&me).copied(),
             measure,
         }
@@ -160,7 +160,7 @@ impl Network {
     }
 
     fn check(&self, what: &str) {
-        let all: SortedSet<BrokerId> = self.places.keys().copied().collect();
+        let all: BTreeSet<BrokerId> = self.places.keys().copied().collect();
         for &broker in &all {
             let degree = self.neighbours(broker).len();
             let least = LIMITS.min.min(all.len() - 1);
@@ -284,9 +284,9 @@ fn a_returning_broker_is_not_flooded_with_dials() {
 fn undialable_members_and_pending_dials_are_skipped() {
     let mut view = View {
         me: BrokerId(1),
-        members: SortedMap::new(),
-        links: SortedMap::new(),
-        dials: SortedMap::from([(BrokerId(2), Purpose::Heal)]),
+        members: BTreeMap::new(),
+        links: BTreeMap::new(),
+        dials: BTreeMap::from([(BrokerId(2), Purpose::Heal)]),
         swap: None,
         measure: true,
     };

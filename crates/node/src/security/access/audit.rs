@@ -2,8 +2,8 @@
 
 use enroute_broker::{Denial, Right};
 use enroute_filter::{Event, Filter};
-use enroute_tables::SortedMap;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,7 +17,7 @@ const QUIET_PERIOD: Duration = Duration::from_secs(60);
 const MAX_FILTER_CHARS: usize = 1_000;
 
 /// The number of recent denials and the time of the last one, by client and by whether they were publications.
-type DenialCounts = SortedMap<(Arc<str>, bool), (u64, Instant)>;
+type DenialCounts = BTreeMap<(Arc<str>, bool), (u64, Instant)>;
 
 /// Counts denials. Of a series of denials for one client, it logs the 1st, the 10th, the 100th and so on.
 #[derive(Debug, Default)]

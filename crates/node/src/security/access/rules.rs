@@ -7,9 +7,9 @@ use crate::config::units;
 use enroute_broker::rights::{guard_publish, guard_read, guard_unseen};
 use enroute_broker::{Bound, guard_arrays, guard_tables, names_table};
 use enroute_filter::{Filter, LimitExceeded, Limits};
-use enroute_tables::SortedSet;
 use enroute_transport::parse_peer_id;
 use serde::{Deserialize, Deserializer, de::Error};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name of the rule that is derived from a broker's invitation.
@@ -236,7 +236,7 @@ impl AccessRules {
 
 /// Checks the rules as a whole.
 fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
-    let mut names = SortedSet::new();
+    let mut names = BTreeSet::new();
     let mut last = None;
     for rule in rules {
         let name = &rule.name;

@@ -3,8 +3,7 @@
 use super::{Health, conditions, counted, list};
 use crate::{ClientStatus, DroppedEvents, NodeStatus};
 use enroute_protocol::{Counters, CountersExt, Problem, StatusExt};
-use enroute_tables::SortedMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// How long a loss keeps a broker degraded. It is long enough for an alert to fire and for a person to look.
@@ -127,7 +126,7 @@ struct Drops {
     total: u64,
     episode: Episode,
     /// The time of the last drop, by receiver.
-    receivers: SortedMap<String, Duration>,
+    receivers: BTreeMap<String, Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -147,7 +146,7 @@ pub struct HealthMonitor {
     losses: [(u64, Episode); LOSS_COUNTERS.len()],
     clients: Drops,
     links: Drops,
-    link_failures: SortedMap<String, LinkFailures>,
+    link_failures: BTreeMap<String, LinkFailures>,
     identity_conflicts: Episode,
     /// Whether all losses come from one status, which does not say when they happened.
     is_snapshot: bool,
@@ -294,7 +293,7 @@ impl HealthMonitor {
 }
 
 /// Keeps a map within [`MAX_TRACKED`] entries.
-fn evict_oldest<T>(map: &mut SortedMap<String, T>, time: impl Fn(&T) -> Duration) {
+fn evict_oldest<T>(map: &mut BTreeMap<String, T>, time: impl Fn(&T) -> Duration) {
     if map.len() > MAX_TRACKED
         && let Some(oldest) = map.iter().min_by_key(|(_, value)| time(value)).map(|(name, _)| name.clone())
     {

@@ -4,7 +4,7 @@
 //! of the terms of its literal levels. Unlike a trie, this costs no more than the rarest term, wherever the wildcards
 //! are. Terms are hashes, so a result can be wrong, and the caller applies the exact filter.
 
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The term that every topic has.
@@ -12,7 +12,7 @@ const ANY_TOPIC: u64 = 0;
 
 /// Pairs of a term and a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct LevelIndex(SortedSet<(u64, u64)>);
+pub(super) struct LevelIndex(BTreeSet<(u64, u64)>);
 
 /// The outcome of one step of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use crate::envelope::ChangeCursor;
 use crate::{BrokerId, Position, RetainedPage};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
-use enroute_tables::{SortedMap, SortedSet};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -38,7 +38,7 @@ pub(crate) enum RetainedRecord {
 /// The positions up to which the streams of durable events have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SourcePositions {
-    pub(crate) after: SortedMap<BrokerId, Position>,
+    pub(crate) after: BTreeMap<BrokerId, Position>,
     /// The last incarnation in which the map caught up with this broker's own log. It has all events of that one.
     pub(crate) caught_up_in: Option<u64>,
 }
@@ -46,7 +46,7 @@ pub(crate) struct SourcePositions {
 /// How far the map has followed other brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
-    pub(crate) cursors: SortedMap<BrokerId, ChangeCursor>,
+    pub(crate) cursors: BTreeMap<BrokerId, ChangeCursor>,
     pub(crate) sources: SourcePositions,
     pub(crate) is_incomplete: bool,
 }
@@ -72,17 +72,17 @@ pub(crate) struct RetainedMap {
     pub(crate) progress: Progress,
     head: Position,
     /// The entries by slot. A topic keeps its slot, so a lookup that is read in pages finds it exactly once.
-    entries: SortedMap<u64, MapEntry>,
+    entries: BTreeMap<u64, MapEntry>,
     last_slot: u64,
-    by_topic: SortedMap<Box<str>, u64>,
-    by_change: SortedMap<Position, u64>,
-    by_fingerprint: SortedMap<u64, u64>,
+    by_topic: BTreeMap<Box<str>, u64>,
+    by_change: BTreeMap<Position, u64>,
+    by_fingerprint: BTreeMap<u64, u64>,
     /// Has no tombstones.
     levels: LevelIndex,
     /// The slots of tombstones, each after its version.
-    tombstones: SortedSet<(u64, u64)>,
+    tombstones: BTreeSet<(u64, u64)>,
     /// The slots of messages that expire, each after that time.
-    expiring: SortedSet<(u64, u64)>,
+    expiring: BTreeSet<(u64, u64)>,
     bytes: usize,
     digest: u64,
 }

@@ -26,10 +26,9 @@ use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::{BrokerId, OutputExt, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
 use enroute_filter::Event;
-use enroute_tables::SortedMap;
 use map::fingerprint;
 use message::{is_deletion, retained_topic, stated_time};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// The microseconds by which another broker's clock may plausibly be ahead of this one.
@@ -65,7 +64,7 @@ pub(super) struct RetainedState {
     /// The most urgent change that the layer above has not taken yet.
     change: Option<Urgency>,
     /// The last version that was estimated for each source, so that events of equal age stay in order.
-    estimates: SortedMap<BrokerId, u64>,
+    estimates: BTreeMap<BrokerId, u64>,
     /// The positions and sizes of the entries that may still wait for the disk, and the sum of the sizes.
     unstored: VecDeque<(Position, usize)>,
     unstored_bytes: usize,

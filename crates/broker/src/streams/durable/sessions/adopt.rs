@@ -13,14 +13,14 @@ use crate::streams::durable::homes::announce_home;
 use crate::streams::durable::scan::{Outcome, Scan, Task};
 use crate::streams::durable::{Entry, OnCommit, Storage};
 use crate::{After, Position, Refusal};
-use enroute_tables::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(super) struct Adoptions {
-    backlogs: SortedMap<Arc<str>, Backlog>,
+    backlogs: BTreeMap<Arc<str>, Backlog>,
     /// The subscriptions for the next scan.
-    queued: SortedSet<Arc<str>>,
+    queued: BTreeSet<Arc<str>>,
     is_scanning: bool,
     /// Whether a scan has ended since [`Storage::take_adoption_news`].
     pub(super) has_news: bool,
@@ -28,13 +28,13 @@ pub(super) struct Adoptions {
 
 #[derive(Debug, Default)]
 struct Backlog {
-    events: SortedSet<Position>,
+    events: BTreeSet<Position>,
     outcome: Option<Outcome>,
 }
 
 /// The subscriptions of one scan.
 #[derive(Debug)]
-pub(crate) struct AdoptionScan(SortedSet<Arc<str>>);
+pub(crate) struct AdoptionScan(BTreeSet<Arc<str>>);
 
 impl Storage {
     /// Adds an event that is being appended to the backlogs that are being collected.
@@ -81,7 +81,7 @@ impl Streams {
             let is_empty = subscription.waiting == 0 && !subscription.details.needs_count;
             let backlog = adoptions.backlogs.entry(name.clone()).or_insert_with(|| {
                 adoptions.queued.extend((!is_empty).then(|| name.clone()));
-                Backlog { events: SortedSet::new(), outcome: is_empty.then_some(Outcome::Complete) }
+                Backlog { events: BTreeSet::new(), outcome: is_empty.then_some(Outcome::Complete) }
             });
             is_complete &= backlog.outcome.is_some();
         }
@@ -122,7 +122,7 @@ impl Streams {
 
     /// Ends the subscriptions whose backlogs are complete, and returns the step that the caller has to apply.
     pub(crate) fn adopt(&mut self, names: &[Arc<str>], net: &mut Network) -> Result<Step, Refusal> {
-        let (mut subscriptions, mut events) = (Vec::new(), SortedSet::new());
+        let (mut subscriptions, mut events) = (Vec::new(), BTreeSet::new());
         for name in names {
             let backlog = self.storage.sessions.adoptions.backlogs.remove(name);
             let Some((backlog, subscription)) = backlog.zip(self.storage.ledger.subscriptions.get(name)) else {

@@ -6,8 +6,8 @@ use crate::context::Context;
 use crate::envelope::session::Place;
 use crate::streams::durable::Storage;
 use crate::{BrokerId, Role};
-use enroute_tables::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most names that are remembered. A session beyond that is not found from this broker.
@@ -15,9 +15,9 @@ const MAX_NAMES: usize = 4_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Directory {
-    by_name: SortedMap<Arc<str>, Vec<Place>>,
+    by_name: BTreeMap<Arc<str>, Vec<Place>>,
     #[serde(skip)]
-    by_home: SortedMap<BrokerId, SortedSet<Arc<str>>>,
+    by_home: BTreeMap<BrokerId, BTreeSet<Arc<str>>>,
 }
 
 impl Directory {
@@ -91,7 +91,7 @@ impl Storage {
     }
 
     /// The brokers with which this one has shared sessions.
-    pub(crate) fn session_peers(&self) -> &SortedMap<BrokerId, Role> {
+    pub(crate) fn session_peers(&self) -> &BTreeMap<BrokerId, Role> {
         &self.ledger.sessions.peers
     }
 

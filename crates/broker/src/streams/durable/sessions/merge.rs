@@ -13,8 +13,8 @@ use crate::interest::Network;
 use crate::streams::durable::acked::before;
 use crate::streams::durable::{LogRecord, OnCommit, ReadPurpose, Storage};
 use crate::{After, BrokerId, EventId, Position, Refusal, Time};
-use enroute_tables::SortedMap;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most events that are put in order, which limits the size of that entry. A longer queue keeps its order.
@@ -26,7 +26,7 @@ pub(super) struct Inventory {
     /// The highest sequence number that has been examined.
     examined: u64,
     /// The position of each event, and its time of publication in microseconds of the session clock.
-    events: SortedMap<EventId, (Position, i128)>,
+    events: BTreeMap<EventId, (Position, i128)>,
     pub(super) is_reading: bool,
     /// Whether events have been added since the queue was last sorted.
     is_unsorted: bool,
@@ -35,7 +35,7 @@ pub(super) struct Inventory {
 /// Sorts events by their time of publication. That time is approximate, so the ids decide within each origin.
 fn publication_order(mut events: Vec<(i128, EventId, Position)>) -> Vec<Position> {
     events.sort_by_key(|(published, ..)| *published);
-    let mut by_origin = SortedMap::<BrokerId, Vec<(EventId, Position)>>::new();
+    let mut by_origin = BTreeMap::<BrokerId, Vec<(EventId, Position)>>::new();
     for (_, id, at) in &events {
         by_origin.entry(id.origin).or_default().push((*id, *at));
     }
@@ -129,7 +129,7 @@ impl Storage {
             return;
         }
         let known = inventory.events.iter().map(|(id, (at, published))| (*at, (*published, *id, *at)));
-        let known: SortedMap<_, _> = known.collect();
+        let known: BTreeMap<_, _> = known.collect();
         // An event that is queued twice has only one entry in the inventory. Its other copy stays where it is.
         let unsent: Vec<_> = unsent.into_iter().filter(|(_, at)| known.contains_key(at)).collect();
         let sorted = publication_order(unsent.iter().map(|(_, at)| known[at]).collect());

@@ -30,8 +30,8 @@ use crate::{Position, Refusal, SessionInfo, SessionPage, StatusExt, Time};
 use adopt::Adoptions;
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use enroute_tables::{SortedMap, SortedSet};
 use queue::Queues;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,7 @@ pub(super) struct SessionIndex {
     bytes: usize,
     /// The size of the changes since the log last stored anything.
     unstored_bytes: usize,
-    alarms: SortedSet<(Duration, Arc<str>)>,
+    alarms: BTreeSet<(Duration, Arc<str>)>,
     queues: Queues,
     adoptions: Adoptions,
     /// Whether a session has published in this incarnation.
@@ -152,7 +152,7 @@ impl Storage {
     pub(crate) fn session_page(&self, after: Option<&str>, cx: &Context) -> SessionPage {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (mut page, mut bytes) = (SessionPage::default(), 0);
-        for (name, session) in self.ledger.sessions.sessions.range::<str>((start, Bound::Unbounded)) {
+        for (name, session) in self.ledger.sessions.sessions.range::<str, _>((start, Bound::Unbounded)) {
             let is_full = page.sessions.len() == MAX_PAGE_SESSIONS || bytes + session.bytes > MAX_PAGE_BYTES;
             if let Some(last) = page.sessions.last().filter(|_| is_full) {
                 page.next = Some(last.name.clone());
@@ -236,7 +236,7 @@ impl Storage {
             return limit("bytes of changes of sessions that wait for the disk", MAX_UNSTORED_BYTES as u64);
         }
         let removed = remove.iter().map(|key| (key, None));
-        let result: SortedMap<_, Option<&SessionValue>> =
+        let result: BTreeMap<_, Option<&SessionValue>> =
             removed.chain(put.iter().map(|(key, value)| (key, Some(value)))).collect();
         let before = session.map_or((0, 0), |it| (it.bytes, it.subscriptions));
         let (mut bytes, mut subscriptions) = before;

@@ -20,9 +20,8 @@ use crate::streams::durable::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult, Storage};
 use crate::{After, EventId, OutputExt, Position, Problem, Time};
 use enroute_filter::Event;
-use enroute_tables::sorted::Entry as MapEntry;
-use enroute_tables::{SortedMap, SortedSet};
-use std::collections::VecDeque;
+use std::collections::btree_map::Entry as MapEntry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,18 +82,18 @@ pub(crate) struct Audience {
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     /// The number of queues that list each position.
-    references: SortedMap<Position, u32>,
+    references: BTreeMap<Position, u32>,
     total: usize,
-    cache: SortedMap<Position, Body>,
+    cache: BTreeMap<Position, Body>,
     cached_bytes: usize,
     /// The sessions whose events are being delivered.
-    readers: SortedMap<Arc<str>, Reader>,
+    readers: BTreeMap<Arc<str>, Reader>,
     passing_bytes: usize,
     /// The sessions into which others are being merged.
-    pub(super) inventories: SortedMap<Arc<str>, Inventory>,
+    pub(super) inventories: BTreeMap<Arc<str>, Inventory>,
     /// Those that may have an event to deliver, and those whose next event is not stored yet.
-    ready: SortedSet<Arc<str>>,
-    unstored: SortedSet<Arc<str>>,
+    ready: BTreeSet<Arc<str>>,
+    unstored: BTreeSet<Arc<str>>,
     /// The time of the last loss that was logged, and its description.
     last_loss: Option<(Time, String)>,
 }
@@ -105,7 +104,7 @@ struct Reader {
     /// The highest sequence number that has been delivered.
     cursor: u64,
     /// The events that a holder has left unacknowledged while others stay.
-    returned: SortedSet<u64>,
+    returned: BTreeSet<u64>,
     passing: VecDeque<Passing>,
     passing_bytes: usize,
     is_reading: bool,
@@ -296,7 +295,7 @@ impl Storage {
             LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_) => (true, &[][..]),
             _ => return,
         };
-        let excluded: SortedSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();
+        let excluded: BTreeSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();
         let mut names = self.audience(event, is_durable, Time(u64::MAX)).queued;
         names.retain(|name| !excluded.contains(&**name));
         self.push_to_queues(&names, at, true);
@@ -398,7 +397,7 @@ impl Storage {
     }
 
     /// Delivers again the events that a departed holder has not acknowledged.
-    pub(crate) fn return_deliveries(&mut self, name: &Arc<str>, sequences: SortedSet<u64>) {
+    pub(crate) fn return_deliveries(&mut self, name: &Arc<str>, sequences: BTreeSet<u64>) {
         if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
             reader.returned.extend(sequences);
         }

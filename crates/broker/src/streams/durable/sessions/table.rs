@@ -4,9 +4,8 @@ use super::directory::Directory;
 use crate::envelope::reserved::CLEAN_START_KEY;
 use crate::envelope::session::{Change, Place, SessionValue, Standing};
 use crate::{BrokerId, Position, Role, Time};
-use enroute_tables::SortedMap;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,9 +53,9 @@ pub(crate) enum Step {
 /// The sessions whose home is this broker, and its knowledge of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SessionTable {
-    pub(super) sessions: SortedMap<Arc<str>, Box<Session>>,
+    pub(super) sessions: BTreeMap<Arc<str>, Box<Session>>,
     pub(super) directory: Directory,
-    pub(super) peers: SortedMap<BrokerId, Role>,
+    pub(super) peers: BTreeMap<BrokerId, Role>,
 }
 
 impl SessionTable {

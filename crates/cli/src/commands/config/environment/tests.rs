@@ -1,6 +1,6 @@
 use super::super::{Configuration, EXAMPLE, combine, parse};
 use super::*;
-use enroute_tables::SortedSet;
+use std::collections::BTreeSet;
 
 /// Parses `NAME=VALUE` pairs whose names lack the prefix.
 fn environment(variables: &[&str]) -> Environment {
@@ -41,7 +41,7 @@ fn as_variable(value: &Value) -> String {
 
 #[test]
 fn every_setting_has_a_variable() {
-    let paths: SortedSet<String> = [
+    let paths: BTreeSet<String> = [
         "",
         "gateway.",
         "access.",

@@ -14,11 +14,10 @@ use crate::output::{print, tell};
 use crate::table::printable;
 use enroute_filter::Limit;
 use enroute_gateway::GatewayError;
-use enroute_tables::SortedMap;
 use listeners::Listener;
 use options::{Scope, scope};
 use source::Directive;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::fmt::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -143,7 +142,7 @@ impl Import<'_> {
     fn sort(&mut self, directives: Vec<Directive>) -> Result<(Options, Vec<Options>), Failure> {
         // The first listener is the default one, and is current at the start of each file.
         let (mut global, mut listeners) = (Options::default(), vec![Options::default()]);
-        let (mut current, mut is_per_listener, mut has_security) = (SortedMap::new(), false, false);
+        let (mut current, mut is_per_listener, mut has_security) = (BTreeMap::new(), false, false);
         for directive in directives {
             let scope = scope(&directive.name);
             if directive.name == "per_listener_settings" {
