@@ -1,4 +1,5 @@
-# Three brokers and Prometheus, for development on one machine. docs/deployment.md explains how to start them.
+# Three brokers and Prometheus, for development on one machine.
+# docs/operations/deployment.md explains how to start them.
 # Port 7440 needs no authentication here, so every port is published on loopback only.
 name: enroute
 

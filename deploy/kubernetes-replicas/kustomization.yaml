@@ -1,4 +1,4 @@
-# One broker with three replicas. docs/high-availability.md explains the Secret that they need.
+# One broker with three replicas. docs/operations/high-availability.md explains the Secret that they need.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: orders

@@ -1,4 +1,4 @@
-# Three brokers in a closed network. docs/deployment.md explains the Secret that they need.
+# Three brokers in a closed network. docs/operations/deployment.md explains the Secret that they need.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: enroute

@@ -1,5 +1,5 @@
 # Alert rules for brokers that Prometheus scrapes as the job "enroute".
-# docs/monitoring.md gives the cause and the remedy of each kind of problem, and so does `enroute status`.
+# docs/operations/monitoring.md gives the cause and the remedy of each kind of problem, and so does `enroute status`.
 groups:
   - name: enroute
     rules:

@@ -14,12 +14,12 @@ def block(heading, language, page):
     return text
 
 
-def commands(heading, page="deployment.md"):
+def commands(heading, page="operations/deployment.md"):
     """The commands of a section that show no output."""
     return block(heading, "sh", page).replace("\\\n", "").splitlines()
 
 
-def examples(heading, page="deployment.md"):
+def examples(heading, page="operations/deployment.md"):
     """The other commands of a section, each with its output."""
     text = block(heading, "console", page)
     return [tuple(example.split("\n", 1)) for example in re.split(r"^\$ ", text, flags=re.M)[1:]]

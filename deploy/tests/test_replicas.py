@@ -13,7 +13,7 @@ import pytest
 from kubelet import Cluster, create_secret
 from sandbox import DEADLINE_SECONDS, get, until
 
-PAGE = "high-availability.md"
+PAGE = "operations/high-availability.md"
 
 
 @pytest.fixture(scope="module")

@@ -246,7 +246,7 @@ class Configuration(Case):
         nginx, mosquitto, nats = Nginx(self), Mosquitto(self), Nats(self)
         nats.api("STREAM.CREATE.ORDERS", [{"name": "ORDERS", "subjects": ["orders.>"]}])
         nats.api("STREAM.CREATE.ALARMS", [{"name": "ALARMS", "subjects": ["alarms.>"]}])
-        text = (ROOT / "docs/bridges.md").read_text().split("```toml\n")[1].split("```")[0]
+        text = (ROOT / "docs/guides/bridges.md").read_text().split("```toml\n")[1].split("```")[0]
         urls = iter([nginx.url, mosquitto.url, nats.url])
         text = re.sub(r'url = ".*"', lambda _: f'url = "{next(urls)}"', text).replace('"bridge"', '"ann"')
         (self.directory / "password").write_text(PASSWORD + "\n")

@@ -12,7 +12,7 @@ from conftest import ROOT, run
 
 #: `check` builds the wheels beside its virtual environment.
 WHEELS = Path(sys.prefix).with_name("wheels")
-PAGE = (ROOT / "docs/python.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/clients/python.md").read_text(encoding="utf-8")
 EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 

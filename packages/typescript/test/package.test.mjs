@@ -50,7 +50,7 @@ test("the example publishes January and consumes it durably", async (t) => {
 
 test("the manual's examples compile, and print what their comments say", async (t) => {
   const { url } = await Broker.start(t);
-  const manual = readFileSync(join(REPOSITORY, "docs/typescript.md"), "utf8");
+  const manual = readFileSync(join(REPOSITORY, "docs/clients/typescript.md"), "utf8");
   const code = [...manual.matchAll(/^```ts\n(.*?)^```/gms)].map((match) => match[1]).join("\n");
   writeFileSync(join(project, "manual.ts"), code.replaceAll("http://localhost:7480", url));
   const options = ["--strict", "--module", "nodenext", "--target", "es2022", "--skipDefaultLibCheck"];

@@ -103,7 +103,7 @@ fn consumers_publishers_and_requests() {
 
 #[test]
 fn the_example_in_the_manual() {
-    let page = std::fs::read_to_string(here("../../docs/c.md")).unwrap();
+    let page = std::fs::read_to_string(here("../../docs/clients/c.md")).unwrap();
     let block = |language| page.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
     let directory = empty_directory("manual");
     std::fs::write(directory.join("orders.c"), block("c")).unwrap();

@@ -30,7 +30,7 @@ impl ClosedNetwork {
 #[cfg(unix)]
 #[test]
 fn four_commands_make_a_closed_network_of_three_brokers() {
-    let (page, closed) = (page("security.md"), ClosedNetwork(Scratch::new("closed")));
+    let (page, closed) = (page("operations/security.md"), ClosedNetwork(Scratch::new("closed")));
     let lines: Vec<&str> =
         blocks(&page, "sh").into_iter().find(|it| it.contains("network init")).unwrap().lines().collect();
     assert_eq!(lines.len(), 4);
@@ -106,7 +106,7 @@ fn invitation_filters_restrict_a_broker() {
         let refused = closed.run(&format!("enroute invite --data-dir a {options}"));
         assert!(refused.code != Some(0) && refused.stderr.contains(words), "{refused:?}");
     }
-    let page = page("security.md");
+    let page = page("operations/security.md");
     let line = blocks(&page, "sh").into_iter().find(|it| it.contains("--publish")).expect("the manual shows it").trim();
     let broker =
         closed.broker(&format!("enroute run --data-dir north --listen 127.0.0.1:0 --invitation \"$({line})\""));

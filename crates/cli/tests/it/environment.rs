@@ -91,7 +91,7 @@ fn invitations_pass_through_files() {
 
 #[test]
 fn the_variables_in_the_manual_are_valid() {
-    let page = page("configuration.md");
+    let page = page("reference/configuration.md");
     let [block] = blocks(&page, "dotenv")[..] else { panic!("expected one example") };
     let variables = block.lines().map(|line| line.strip_prefix("ENROUTE_RUN_").unwrap().split_once('=').unwrap());
     check(&variables.collect::<Vec<_>>()).succeeds();

@@ -148,10 +148,10 @@ fn http_manual_and_examples_work() {
     let scratch = Scratch::new("http-manual");
     let mut broker = Broker::start(&["--http", "127.0.0.1:0", "--data-dir", &scratch.path("data")]);
     let gateway = gateway(&mut broker);
-    for name in ["http.md", "http-consumers.md"] {
+    for name in ["clients/http.md", "clients/http-consumers.md"] {
         run_examples(&page(name), |command| command.replace("localhost:7480", &gateway));
     }
-    let consumers = page("http-consumers.md");
+    let consumers = page("clients/http-consumers.md");
     let script = blocks(&consumers, "sh")[0].replace("localhost:7480", &gateway);
     let printed = String::from_utf8(Command::new("sh").args(["-c", &script]).output().unwrap().stdout).unwrap();
     assert!(blocks(&consumers, "json")[0].split('…').all(|part| printed.contains(part)), "{printed}");

@@ -29,7 +29,7 @@ fn options(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn every_option_of_every_command_is_in_the_manual() {
-    let page = page("commands.md");
+    let page = page("reference/commands.md");
     let mut commands = vec![String::new()];
     while let Some(command) = commands.pop() {
         let words: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
@@ -45,7 +45,7 @@ fn every_option_of_every_command_is_in_the_manual() {
         if known.contains("--broker") {
             messages.extend(options(section(&page, "Which broker")));
         }
-        assert_eq!(messages, known, "docs/commands.md,{command}");
+        assert_eq!(messages, known, "docs/reference/commands.md,{command}");
     }
 }
 
@@ -55,9 +55,9 @@ fn every_setting_is_in_the_manual() {
     let is_name = |name: &&str| name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
     let lines = example.lines().filter_map(|line| line.trim_start_matches(['#', ' ']).split_once(" = "));
     let known: BTreeSet<&str> = lines.map(|(name, _)| name).filter(is_name).collect();
-    let page = page("configuration.md");
+    let page = page("reference/configuration.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
-    assert_eq!(rows.map(|(name, _)| name).collect::<BTreeSet<_>>(), known, "docs/configuration.md");
+    assert_eq!(rows.map(|(name, _)| name).collect::<BTreeSet<_>>(), known, "docs/reference/configuration.md");
     let scratch = Scratch::new("manual");
     for block in blocks(&page, "toml") {
         let check = run(&["config", "check", &scratch.write("enroute.toml", block)], "");
@@ -69,7 +69,7 @@ fn every_setting_is_in_the_manual() {
 #[test]
 fn examples_print_what_the_manual_says() {
     let program = enroute(&[]).get_program().to_str().unwrap().to_owned();
-    for page in ["commands.md", "filters.md", "eventbridge.md"].map(page) {
+    for page in ["reference/commands.md", "reference/filters.md", "guides/eventbridge.md"].map(page) {
         run_examples(&page, |command| command.replacen("enroute", &program, 1));
     }
 }
