@@ -1,12 +1,11 @@
 //! Authentication and authorisation of the gateway's users.
 
-use crate::auth::acl::{self, AclFile, ClientRules, Permission, TopicRights};
+use crate::auth_files::acl::{self, AclFile, ClientRules, Permission, TopicRights};
 use crate::config::User;
-use crate::http::Parameters;
 use crate::problem::Problem;
 use crate::tls::ClientCertificate;
 use crate::token::{self, TokenHash};
-use axum::extract::{FromRequestParts, Request};
+use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
@@ -146,7 +145,10 @@ impl Access {
     /// Authenticates a request by its token, or as anonymous if that is allowed.
     pub(crate) fn caller(&self, request: &Request) -> Result<Caller, Problem> {
         // A browser's EventSource cannot set headers.
-        let in_query = || Parameters::of(request.uri()).ok()?.all("token").last().map(str::to_owned);
+        let in_query = || {
+            let Query(parameters) = Query::<Vec<(String, String)>>::try_from_uri(request.uri()).ok()?;
+            parameters.into_iter().rfind(|(name, _)| name == "token").map(|(_, token)| token)
+        };
         let token = token::in_headers(request.headers()).or_else(in_query);
         let caller = self.of_token(token.as_deref())?;
         let is_guest = self.has_users() && !caller.is_known();

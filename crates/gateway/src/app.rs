@@ -2,7 +2,6 @@
 
 use crate::access::{Behalf, Caller};
 use crate::devices::Devices;
-use crate::http::Consumers;
 use crate::problem::Problem;
 use crate::status::StatusClient;
 use axum::http::StatusCode;
@@ -39,6 +38,7 @@ type Connecting = Pin<Box<dyn Future<Output = Result<Client, ClientError>> + Sen
 pub(crate) struct App(Arc<AppState>);
 
 /// A handle that does not keep the state alive.
+#[derive(Clone)]
 pub(crate) struct WeakApp(Weak<AppState>);
 
 struct AppState {
@@ -49,7 +49,6 @@ struct AppState {
     devices: Devices,
     /// One permit per open stream.
     streams: Arc<Semaphore>,
-    consumers: Consumers,
     /// One permit per consumer.
     consumer_permits: Arc<Semaphore>,
     has_log: OnceCell<bool>,
@@ -109,7 +108,6 @@ impl App {
             users,
             devices,
             streams,
-            consumers: Consumers::default(),
             consumer_permits: Arc::new(Semaphore::new(MAX_CONSUMERS)),
             has_log: OnceCell::new(),
             stopping,
@@ -126,10 +124,6 @@ impl App {
     /// Returns the connected MQTT clients.
     pub(crate) fn devices(&self) -> &Devices {
         &self.0.devices
-    }
-
-    pub(crate) fn consumers(&self) -> &Consumers {
-        &self.0.consumers
     }
 
     /// Returns whether the broker has a data directory, and so accepts durable events.

@@ -31,13 +31,13 @@
 //! | --- | --- |
 //! | `server.rs`, `tls/` | accepts connections and shuts them down |
 //! | `config/`, `policy.rs` | the configuration, and the part of it that a reload replaces |
-//! | `access.rs`, `rights.rs`, `token.rs` | tokens and permissions |
-//! | `auth/` | the authentication of MQTT clients, password files and ACL files |
-//! | `devices/` | the connected MQTT clients, their listing, and the `$SYS` topics |
+//! | `access.rs`, `token.rs` | tokens and permissions |
+//! | `auth.rs`, `auth_files/` | the authentication of MQTT clients, password files and ACL files |
+//! | `devices/`, `directory/` | the connected MQTT clients; their listing and the `$SYS` topics |
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `task.rs` | spawns background tasks |
-//! | `problem.rs` | the error type of all requests |
+//! | `problem.rs`, `error.rs` | the errors of requests, and of starting and reloading |
 //! | `standby.rs`, `probes.rs` | the gateway of a replica between its periods as leader, and the replica's own probes |
 //! | `http/` | the HTTP API and the dashboard, described by `openapi.json` |
 //! | `mqtt/` | the MQTT server |
@@ -47,8 +47,11 @@
 mod access;
 mod app;
 mod auth;
+mod auth_files;
 mod config;
 mod devices;
+mod directory;
+mod error;
 mod http;
 mod mqtt;
 mod payload;
@@ -64,11 +67,12 @@ mod token;
 mod topics;
 
 pub use access::Behalf;
-pub use auth::passwords::hash_password;
+pub use auth_files::passwords::hash_password;
 pub use config::{CertificateName, Listener, MqttLimits};
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
+pub use error::GatewayError;
 pub use probes::ReplicaProbes;
-pub use server::{Endpoint, Gateway, GatewayError};
+pub use server::{Endpoint, Gateway};
 pub use standby::{Accepted, StandbyGateway};
 pub use tls::Bytestream;
 pub use token::{TokenHash, new_token};

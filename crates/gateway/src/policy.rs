@@ -1,18 +1,15 @@
 //! The settings that a reload replaces while the gateway runs.
 
 use crate::access::{Access, Peer};
-use crate::auth::acl::AclFile;
-use crate::auth::passwords::PasswordFile;
-use crate::config::{DEFAULT_MQTT_ADDRESS, GatewayConfig, Listener, MqttLimits, View, check_users};
-use crate::server::GatewayError;
+use crate::auth_files::acl::AclFile;
+use crate::auth_files::passwords::PasswordFile;
+use crate::config::{DEFAULT_MQTT_ADDRESS, GatewayConfig, Listener, MAIN_LISTENER, MqttLimits, View, check_users};
+use crate::error::GatewayError;
 use crate::tls::Tls;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
-
-/// The index of the listener that stands for the gateway's own `http` and `mqtt` addresses.
-pub(crate) const MAIN_LISTENER: usize = 0;
 
 /// One consistent version of these settings.
 pub(crate) struct Policy {

@@ -2,12 +2,12 @@
 
 use crate::access::{Behalf, Peer};
 use crate::app::{App, Connect, WeakApp};
-use crate::config::{DEFAULT_ADDRESS, GatewayConfig, Listener};
-use crate::devices::listing::Directory;
-use crate::devices::system;
+use crate::config::{DEFAULT_ADDRESS, GatewayConfig, Listener, MAIN_LISTENER};
+use crate::directory::{Directory, system};
+use crate::error::GatewayError;
 use crate::http::{router, websocket_router};
 use crate::mqtt::Mqtt;
-use crate::policy::{MAIN_LISTENER, Policy, SharedPolicy};
+use crate::policy::{Policy, SharedPolicy};
 use crate::task::spawn_until;
 use crate::tls::Bytestream;
 use axum::{Extension, Router};
@@ -21,9 +21,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::fmt;
 use std::future::Future;
-use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
@@ -54,71 +52,12 @@ pub struct Gateway {
     /// The scheme and address of each further listener.
     listeners: Vec<(&'static str, SocketAddr)>,
     app: WeakApp,
+    directory: Directory,
     policy: SharedPolicy,
     /// Held during a reload.
     reloading: parking_lot::Mutex<()>,
     stopping: CancellationToken,
     connections: TaskTracker,
-}
-
-/// The reason why a gateway cannot start or reload.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum GatewayError {
-    /// The gateway cannot listen on an address.
-    #[error(
-        "cannot listen on {address}: {reason} (check whether another program uses the port; port 0 picks a free one)"
-    )]
-    #[non_exhaustive]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The operating system's error.
-        reason: io::Error,
-    },
-    /// Remote clients could connect without a token, and `anonymous` is not set.
-    #[error(
-        "{address} accepts remote connections, but the gateway has no users: append the output of \
-         `enroute token NAME` to the configuration, or set anonymous = true under [gateway]"
-    )]
-    #[non_exhaustive]
-    Open {
-        /// The address.
-        address: SocketAddr,
-    },
-    /// A certificate or its key cannot be used.
-    #[error("{}: {reason}", .file.display())]
-    #[non_exhaustive]
-    Certificate {
-        /// The file.
-        file: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// The list of users is invalid, for example because two of them have the same token.
-    #[error("{0}")]
-    Users(String),
-    /// A password file or an ACL file cannot be used.
-    #[error("{}: {reason}", .file.display())]
-    #[non_exhaustive]
-    File {
-        /// The file.
-        file: PathBuf,
-        /// The cause.
-        reason: String,
-    },
-    /// The settings of a listener contradict each other.
-    #[error("the listener on {address}: {reason}")]
-    #[non_exhaustive]
-    Listener {
-        /// The listener's address.
-        address: SocketAddr,
-        /// The cause.
-        reason: String,
-    },
-    /// The gateway cannot connect to its broker.
-    #[error(transparent)]
-    Client(#[from] ClientError),
 }
 
 // Released as unwind safe. The reloadable state is replaced as a whole, so a panic cannot leave it half updated.
@@ -168,6 +107,7 @@ impl Gateway {
             mqtt: mqtt.iter().find(|socket| socket.index == MAIN_LISTENER).map(|socket| socket.address),
             listeners: further.map(|socket| (socket.scheme, socket.address)).collect(),
             app: app.downgrade(),
+            directory: Directory::new(&app),
             policy: policy.clone(),
             reloading: parking_lot::Mutex::default(),
             stopping,
@@ -180,7 +120,7 @@ impl Gateway {
             for socket in mqtt {
                 gateway.accept_mqtt(socket, &started, &app);
             }
-            spawn_until(app.stopping(), system::update(app.clone(), policy.clone()));
+            spawn_until(app.stopping(), system::update(app.clone(), gateway.directory.clone(), policy.clone()));
             service = Some(started);
         }
         if let Some(socket) = http {
@@ -262,8 +202,8 @@ impl Gateway {
     /// The source of the MQTT clients for the broker's status, or `None` if MQTT is not served. Pass it to
     /// `Node::report_devices`.
     pub fn devices(&self) -> Option<Arc<dyn DeviceDirectory>> {
-        let app = self.app.upgrade().filter(|_| self.mqtt.is_some() || !self.listeners.is_empty())?;
-        Some(Arc::new(Directory(app.downgrade())))
+        self.app.upgrade().filter(|_| self.mqtt.is_some() || !self.listeners.is_empty())?;
+        Some(Arc::new(self.directory.clone()))
     }
 
     /// The URL scheme and the address of each of [`GatewayConfig::listeners`].

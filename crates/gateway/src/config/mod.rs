@@ -18,6 +18,8 @@ pub const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOC
 
 /// The default address for MQTT.
 pub const DEFAULT_MQTT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1883);
+/// The index of the listener that stands for the gateway's own `http` and `mqtt` addresses.
+pub(crate) const MAIN_LISTENER: usize = 0;
 
 /// The configuration of a gateway. In TOML, every field is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -1,13 +1,14 @@
-//! The MQTT clients of a gateway: admits them, lists them for the operator, and applies reloads to them.
+//! The MQTT clients of a gateway: admits them, describes them for the operator, and applies reloads to them.
 
 mod counters;
-pub(crate) mod listing;
-mod stored;
+mod description;
 pub(crate) mod system;
 
+pub(crate) use description::describe;
+
 use crate::access::{Caller, Peer};
-use crate::auth::passwords::Verifier;
 use crate::auth::{Credential, Denied, Login, authenticate};
+use crate::auth_files::passwords::Verifier;
 use crate::policy::{Policy, SharedPolicy};
 use crate::tls::Bytestream;
 use counters::{Counter, Counters, Metered};
@@ -34,7 +35,6 @@ pub(crate) struct Devices {
     /// One permit for each open socket, authenticated or not.
     sockets: Arc<Semaphore>,
     socket_limit: AtomicUsize,
-    listing: listing::Listing,
     pub(crate) system: SystemTopics,
 }
 
@@ -83,7 +83,6 @@ impl Devices {
             verifier: Verifier::default(),
             sockets: Arc::new(Semaphore::new(0)),
             socket_limit: AtomicUsize::new(0),
-            listing: listing::Listing::default(),
             system: SystemTopics::default(),
         }
     }

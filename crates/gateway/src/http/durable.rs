@@ -4,7 +4,7 @@
 //! ACL file, so the gateway checks those against each subscription's filter, and confines a restricted user to names
 //! of its own.
 
-use super::consumers::Prefetched;
+use super::consumers::{Consumers, Prefetched};
 use super::filters::{Params, Values};
 use super::input::{Count, check_name, check_range, count, duration, parse_duration, read_options};
 use super::json;
@@ -13,6 +13,7 @@ use super::parameters::Parameters;
 use crate::access::Caller;
 use crate::app::App;
 use crate::problem::Problem;
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Path, State};
 use axum::http::request::Parts;
@@ -278,9 +279,9 @@ pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
     Ok(json(&PeekedEvents { events: events.collect() }))
 }
 
-pub(crate) async fn purge(target: Target) -> Result<Response, Problem> {
+pub(crate) async fn purge(Extension(consumers): Extension<Consumers>, target: Target) -> Result<Response, Problem> {
     let handle = target.handle(false).await?;
-    let prefetched = Prefetched::of(&target.app, &target.name).await;
+    let prefetched = Prefetched::of(&target.app, &consumers, &target.name).await;
     let purged = handle.purge().await?;
     prefetched.discard(&target.app).await;
     Ok(json(&json!({ "purged": purged })))

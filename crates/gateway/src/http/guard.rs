@@ -8,8 +8,9 @@
 use super::header_text;
 use super::publish::discard;
 use crate::access::{Caller, Peer};
+use crate::config::MAIN_LISTENER;
 use crate::mqtt;
-use crate::policy::{ListenerPolicy, MAIN_LISTENER, Policy, SharedPolicy};
+use crate::policy::{ListenerPolicy, Policy, SharedPolicy};
 use crate::problem::Problem;
 use axum::extract::{Request, State};
 use axum::handler::Handler;

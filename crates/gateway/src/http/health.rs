@@ -2,7 +2,8 @@
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::http::{Parameters, privacy};
+use crate::http::parameters::Parameters;
+use crate::http::privacy;
 use crate::problem::Problem;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -19,20 +19,17 @@ mod stream;
 mod subscribe;
 mod trace;
 
-pub(crate) use consumers::Consumers;
 pub(crate) use metrics::replica_metrics;
-pub(crate) use parameters::Parameters;
 
 use crate::app::App;
 use crate::mqtt;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
-use axum::Router;
 use axum::http::header::{AsHeaderName, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
-use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post};
+use axum::{Extension, Router, middleware};
 use serde::Serialize;
 
 /// Paths with their handlers.
@@ -69,7 +66,7 @@ fn open_routes() -> Routes {
 }
 
 pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
-    let guarded = router_of(routes()).fallback(not_found);
+    let guarded = router_of(routes()).fallback(not_found).layer(Extension(consumers::Consumers::default()));
     let guarded = guarded.layer(middleware::from_fn_with_state(policy.clone(), guard::guard));
     let open = router_of(open_routes()).layer(middleware::from_fn_with_state(policy.clone(), guard::allow_origins));
     let router = guarded.merge(open).with_state(app);

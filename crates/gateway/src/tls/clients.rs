@@ -13,7 +13,7 @@
 use super::x509::{Certificate, RevocationList};
 use super::{certificate_error, read_pem};
 use crate::config::{CertificateName, Listener};
-use crate::server::GatewayError;
+use crate::error::GatewayError;
 use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};

@@ -5,9 +5,8 @@ mod x509;
 
 pub(crate) use clients::ClientCertificate;
 
-use crate::config::{GatewayConfig, Listener};
-use crate::policy::MAIN_LISTENER;
-use crate::server::GatewayError;
+use crate::config::{GatewayConfig, Listener, MAIN_LISTENER};
+use crate::error::GatewayError;
 use clients::ClientVerifier;
 use enroute_filter::Timestamp;
 use rustls::pki_types::pem::{self, PemObject};

@@ -25,6 +25,7 @@ use crate::app::App;
 use crate::problem::Problem;
 use crate::task::spawn;
 use crate::token::random_bytes;
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
@@ -38,6 +39,7 @@ use serde_json::value::RawValue;
 use source::Definition;
 use state::{Consumer, Fetch, Settlement};
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use task::Call;
 use tokio::sync::{mpsc, oneshot};
@@ -48,8 +50,8 @@ const MAX_FETCH_EVENTS: u16 = 1_000;
 const MAX_WAIT: Duration = Duration::from_secs(25);
 
 /// The consumers of a gateway, by id.
-#[derive(Default)]
-pub(crate) struct Consumers(Mutex<HashMap<String, Handle>>);
+#[derive(Clone, Default)]
+pub(crate) struct Consumers(Arc<Mutex<HashMap<String, Handle>>>);
 
 /// The way to a consumer's task.
 #[derive(Clone)]
@@ -90,8 +92,8 @@ struct Nack {
 
 impl Handle {
     /// Finds a consumer. That of another user is reported like an unknown one.
-    fn of(app: &App, caller: &Caller, id: Result<Path<String>, PathRejection>) -> Result<Handle, Problem> {
-        let handle = id.ok().and_then(|Path(id)| app.consumers().0.lock().get(&id).cloned());
+    fn of(consumers: &Consumers, caller: &Caller, id: Result<Path<String>, PathRejection>) -> Result<Handle, Problem> {
+        let handle = id.ok().and_then(|Path(id)| consumers.0.lock().get(&id).cloned());
         handle.filter(|handle| handle.owner.as_deref() == caller.name()).ok_or_else(no_consumer)
     }
 
@@ -112,9 +114,9 @@ pub(super) struct Prefetched(Vec<(Handle, u64)>);
 
 impl Prefetched {
     /// Call this before the purge, so that no later event is included.
-    pub(super) async fn of(app: &App, name: &str) -> Prefetched {
+    pub(super) async fn of(app: &App, consumers: &Consumers, name: &str) -> Prefetched {
         let is_attached = |handle: &&Handle| handle.durable.as_deref() == Some(name);
-        let handles: Vec<Handle> = app.consumers().0.lock().values().filter(is_attached).cloned().collect();
+        let handles: Vec<Handle> = consumers.0.lock().values().filter(is_attached).cloned().collect();
         let mut prefetched = Vec::new();
         for handle in handles {
             if let Ok(number) = handle.call(app, Call::LastPrefetched).await {
@@ -140,6 +142,7 @@ fn no_consumer() -> Problem {
 
 pub(crate) async fn create(
     State(app): State<App>,
+    Extension(consumers): Extension<Consumers>,
     caller: Caller,
     parameters: Parameters,
     headers: HeaderMap,
@@ -154,7 +157,7 @@ pub(crate) async fn create(
     let id = format!("{:032x}", u128::from_le_bytes(random_bytes()));
     let (sender, calls) = mpsc::channel(1);
     let owner = caller.name().map(str::to_owned);
-    app.consumers().0.lock().insert(
+    consumers.0.lock().insert(
         id.clone(),
         Handle { owner, durable: definition.durable, as_documents: settings.as_documents, calls: sender },
     );
@@ -162,7 +165,7 @@ pub(crate) async fn create(
     let location = format!("/v1/consumers/{id}");
     spawn(async move {
         task::run(Consumer::new(client, source, caller, settings), calls, permit, app.stopping()).await;
-        app.consumers().0.lock().remove(&id);
+        consumers.0.lock().remove(&id);
     });
     Ok((StatusCode::CREATED, [(LOCATION, location)], json(&body)).into_response())
 }
@@ -170,6 +173,7 @@ pub(crate) async fn create(
 /// Settles events, and then fetches further ones.
 pub(crate) async fn call(
     State(app): State<App>,
+    Extension(consumers): Extension<Consumers>,
     caller: Caller,
     id: Result<Path<String>, PathRejection>,
     parameters: Parameters,
@@ -181,7 +185,7 @@ pub(crate) async fn call(
     let Count(after) = body.after.unwrap_or_default();
     let max = count("max", body.max, 0..=MAX_FETCH_EVENTS)?.unwrap_or(DEFAULT_FETCH_EVENTS).into();
     let wait = duration("wait", body.wait.as_deref(), Duration::ZERO..=MAX_WAIT)?.unwrap_or_default();
-    let handle = Handle::of(&app, &caller, id)?;
+    let handle = Handle::of(&consumers, &caller, id)?;
 
     let (trace, mut replies, mut warnings) = (TraceHeaders::of(&headers), Vec::new(), Vec::new());
     for Object(Reply { number: Count(number), event }) in body.replies.into_iter().flatten() {
@@ -213,11 +217,12 @@ fn read_reply(json: &str, as_document: bool, warnings: &mut Vec<String>) -> Resu
 
 pub(crate) async fn delete(
     State(app): State<App>,
+    Extension(consumers): Extension<Consumers>,
     caller: Caller,
     id: Result<Path<String>, PathRejection>,
     parameters: Parameters,
 ) -> Result<StatusCode, Problem> {
     parameters.only(&[])?;
-    Handle::of(&app, &caller, id)?.call(&app, Call::Leave).await?;
+    Handle::of(&consumers, &caller, id)?.call(&app, Call::Leave).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -4,24 +4,24 @@
 //! long that listing takes at most a twentieth of the time. The counters and the number of connections are always
 //! current.
 
-use super::{Devices, Entry};
+mod stored;
+pub(crate) mod system;
+
 use crate::app::{App, WeakApp};
 use crate::task::spawn;
-use enroute_protocol::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
+use enroute_protocol::{DeviceInfo, DevicePage, MqttStatus};
 use enroute_session::{ClientError, DeviceDirectory};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Limits of a page, and of the list in the status.
 const MAX_PAGE_DEVICES: usize = 1_000;
 const MAX_PAGE_TEXT_BYTES: usize = 512 << 10;
-/// Limits of one device's entry.
-const MAX_LISTED_SUBSCRIPTIONS: usize = 100;
+/// Longer names are truncated in a page.
 const MAX_NAME_BYTES: usize = 256;
 /// A snapshot that took longer than this is reused for `REUSE_FACTOR` times as long as it took.
 const CHEAP_SNAPSHOT: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ const SNAPSHOT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The latest snapshot.
 #[derive(Default)]
-pub(super) struct Listing {
+struct Listing {
     latest: Mutex<Option<Arc<Snapshot>>>,
     /// Held while a snapshot is taken.
     turn: tokio::sync::Mutex<()>,
@@ -49,24 +49,34 @@ struct Snapshot {
 }
 
 /// Answers the broker's questions about devices. The reference is weak because the gateway owns the broker.
-pub(crate) struct Directory(pub(crate) WeakApp);
+#[derive(Clone)]
+pub(crate) struct Directory {
+    app: WeakApp,
+    listing: Arc<Listing>,
+}
+
+impl Directory {
+    pub(crate) fn new(app: &App) -> Directory {
+        Directory { app: app.downgrade(), listing: Arc::default() }
+    }
+}
 
 impl DeviceDirectory for Directory {
     fn status(&self) -> BoxFuture<'static, Option<MqttStatus>> {
-        let app = self.0.upgrade();
-        Box::pin(async move { Some(status(&app?).await) })
+        let (app, listing) = (self.app.upgrade(), Arc::clone(&self.listing));
+        Box::pin(async move { Some(status(&app?, &listing).await) })
     }
 
     fn page(&self, search: String, after: Option<String>) -> BoxFuture<'static, Result<DevicePage, String>> {
-        let app = self.0.upgrade();
+        let (app, listing) = (self.app.upgrade(), Arc::clone(&self.listing));
         Box::pin(async move {
             let app = app.ok_or("the gateway has stopped")?;
             let after = after.as_deref().map(serde_json::from_str).transpose();
             let after: Option<(String, Option<String>)> = after.map_err(|_| "the position is not that of a page")?;
-            let latest = after.as_ref().and_then(|_| app.devices().listing.latest.lock().clone());
+            let latest = after.as_ref().and_then(|_| listing.latest.lock().clone());
             let snapshot = match latest {
                 Some(latest) => latest,
-                None => snapshot(app).await.map_err(|error| error.to_string())?,
+                None => snapshot(app, listing).await.map_err(|error| error.to_string())?,
             };
             Ok(page(&snapshot.devices, &search, after.as_ref().map(|(id, user)| (id.as_str(), user.as_deref()))))
         })
@@ -74,28 +84,30 @@ impl DeviceDirectory for Directory {
 }
 
 /// Returns the totals, and the devices with the largest backlogs.
-pub(crate) async fn status(app: &App) -> MqttStatus {
+async fn status(app: &App, listing: &Arc<Listing>) -> MqttStatus {
     // A task finishes the snapshot for a later request, if this one stops waiting.
-    if let Ok(Ok(Err(error))) = timeout(SNAPSHOT_TIMEOUT, tokio::spawn(snapshot(app.clone()))).await {
+    if let Ok(Ok(Err(error))) =
+        timeout(SNAPSHOT_TIMEOUT, tokio::spawn(snapshot(app.clone(), Arc::clone(listing)))).await
+    {
         tracing::debug!(%error, "cannot list the MQTT sessions");
     }
-    let latest = app.devices().listing.latest.lock().clone();
+    let latest = listing.latest.lock().clone();
     let mut status = latest.map(|snapshot| snapshot.summary.clone()).unwrap_or_default();
     app.devices().add_counts(&mut status);
     status
 }
 
-async fn snapshot(app: App) -> Result<Arc<Snapshot>, ClientError> {
-    let (asked, listing) = (Instant::now(), &app.devices().listing);
+async fn snapshot(app: App, listing: Arc<Listing>) -> Result<Arc<Snapshot>, ClientError> {
+    let asked = Instant::now();
     let _turn = listing.turn.lock().await;
     if let Some(latest) = listing.latest.lock().clone().filter(|latest| asked < latest.fresh_until) {
         return Ok(latest);
     }
     let started = Instant::now();
-    let (stored, totals) = super::stored::sessions(app.own()).await?;
-    let entries = app.devices().entries();
+    let (stored, totals) = stored::sessions(app.own()).await?;
+    let connected = app.devices().describe_all();
     let combine = move || {
-        let devices = merge(stored, entries.iter().map(|entry| entry.describe()).collect());
+        let devices = merge(stored, connected.collect());
         (summarize(&devices, totals), devices)
     };
     let (summary, devices) = tokio::task::spawn_blocking(combine).await.unwrap_or_default();
@@ -103,11 +115,11 @@ async fn snapshot(app: App) -> Result<Arc<Snapshot>, ClientError> {
     let fresh_until = if cost > CHEAP_SNAPSHOT { started + cost * REUSE_FACTOR } else { started };
     let snapshot = Arc::new(Snapshot { devices, summary, fresh_until });
     *listing.latest.lock() = Some(Arc::clone(&snapshot));
-    let weak = app.downgrade();
+    let weak = Arc::downgrade(&listing);
     spawn(async move {
         sleep_until(fresh_until + SNAPSHOT_LIFETIME).await;
-        if let Some(app) = weak.upgrade() {
-            app.devices().listing.latest.lock().take_if(|latest| latest.fresh_until == fresh_until);
+        if let Some(listing) = weak.upgrade() {
+            listing.latest.lock().take_if(|latest| latest.fresh_until == fresh_until);
         }
     });
     Ok(snapshot)
@@ -174,62 +186,10 @@ fn fill_page<'a>(devices: &mut impl Iterator<Item = &'a DeviceInfo>) -> (Vec<Dev
     (page, last)
 }
 
-/// Starts the description of a device.
-pub(super) fn describe<'a>(
-    client_id: &str,
-    user: Option<&str>,
-    subscriptions: impl ExactSizeIterator<Item = (&'a str, u8)>,
-) -> DeviceInfo {
-    let mut device = DeviceInfo::default();
-    (device.client_id, device.user) = (client_id.to_owned(), user.map(str::to_owned));
-    device.subscription_count = subscriptions.len() as u64;
-    for (topic, qos) in subscriptions.take(MAX_LISTED_SUBSCRIPTIONS) {
-        let mut subscription = DeviceSubscription::default();
-        (subscription.topic, subscription.qos) = (topic.to_owned(), qos);
-        device.subscriptions.push(subscription);
-    }
-    device
-}
-
-impl Entry {
-    fn describe(&self) -> DeviceInfo {
-        let mut connection = DeviceConnection::default();
-        (connection.address, connection.transport) = (self.peer.address.to_string(), self.peer.scheme.to_owned());
-        connection.version = match self.version {
-            3 => "3.1".to_owned(),
-            4 => "3.1.1".to_owned(),
-            other => other.to_string(),
-        };
-        (connection.seconds, connection.keep_alive_seconds) = (self.since.elapsed().as_secs(), self.keep_alive);
-        (connection.received, connection.sent) = (self.received.get(), self.sent.get());
-        connection.in_flight = self.in_flight.load(Ordering::Relaxed) as u64;
-        let subscriptions = self.subscriptions.lock();
-        let subscriptions = subscriptions.iter().map(|(topic, qos)| (topic.as_str(), *qos));
-        let mut device = describe(&self.client_id, self.caller.name(), subscriptions);
-        (device.persistent, device.backlog) = (self.is_persistent, connection.in_flight);
-        device.connection = Some(connection);
-        device
-    }
-}
-
-impl Devices {
-    /// Adds the figures that need no listing.
-    pub(super) fn add_counts(&self, status: &mut MqttStatus) {
-        let (registry, counters) = (self.registry.lock(), &self.counters);
-        (status.connected, status.peak_connected) = (registry.entries.len() as u64, registry.peak as u64);
-        (status.connections_accepted, status.connections_refused) = (counters.accepted.get(), counters.refused.get());
-        let (received, sent) = (&counters.received, &counters.sent);
-        (status.messages_received, status.messages_sent) = (received.messages.get(), sent.messages.get());
-        (status.bytes_received, status.bytes_sent) = (received.bytes.get(), sent.bytes.get());
-        status.payload_bytes_received = received.payload_bytes.get();
-        status.payload_bytes_sent = sent.payload_bytes.get();
-        status.messages_dropped += counters.dropped.get();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::devices::describe;
 
     fn stored(client_id: &str, user: Option<&str>, backlog: u64) -> DeviceInfo {
         let mut device = describe(client_id, user, [("a/#", 1)].into_iter());

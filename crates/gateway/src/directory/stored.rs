@@ -1,6 +1,6 @@
 //! Reads the MQTT sessions that the broker stores.
 
-use super::listing::describe;
+use crate::devices::describe;
 use crate::mqtt::describe_session;
 use enroute_protocol::{DeviceInfo, MqttStatus};
 use enroute_session::{Client, ClientError, SessionInfo};
