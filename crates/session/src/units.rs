@@ -1,4 +1,4 @@
-//! The one syntax for sizes and durations in all settings. The node and the gateway share it.
+//! The one syntax for sizes and durations in settings, in HTTP requests and on the command line.
 
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serializer};
@@ -18,7 +18,7 @@ const SIZES: [(&str, u64); 10] = [
     ("tib", 1 << 40),
 ];
 
-/// The units of the command line, in milliseconds.
+/// The units of durations, in milliseconds.
 const DURATIONS: [(&str, u64); 6] =
     [("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
@@ -103,6 +103,16 @@ pub fn write_optional_duration<S: Serializer>(duration: &Option<Duration>, to: S
     }
 }
 
+/// Reads a duration on the command line. Unlike in a setting, a number without a unit is in seconds, and the number may
+/// have an exponent and fractions of a millisecond.
+pub fn duration_argument(text: &str) -> Result<Duration, String> {
+    let (number, unit) = split(text);
+    let milliseconds = factor(if unit.is_empty() { "s" } else { unit }, &DURATIONS)
+        .ok_or_else(|| format!("unknown unit '{unit}': use ms, s, m, h or d"))?;
+    let number: f64 = number.parse().map_err(|_| "expected a number and a unit, such as 10s")?;
+    Duration::try_from_secs_f64(number * (milliseconds as f64 / 1_000.0)).map_err(|error| error.to_string())
+}
+
 fn parse_size(text: &str) -> Option<u64> {
     parse(&text.to_ascii_lowercase(), &SIZES)
 }
@@ -114,13 +124,25 @@ fn parse_duration(text: &str) -> Option<u64> {
 
 /// Reads a decimal number and a unit, and rounds down to the smallest unit.
 fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let (_, factor) = units.iter().find(|(name, _)| *name == unit.trim_start())?;
+    let (number, unit) = split(text);
+    if !number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        return None;
+    }
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
     let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    u64::try_from(digits.checked_mul(u128::from(*factor))? / scale).ok()
+    u64::try_from(digits.checked_mul(u128::from(factor(unit, units)?))? / scale).ok()
+}
+
+/// Separates the number from the letters that follow it.
+fn split(text: &str) -> (&str, &str) {
+    let text = text.trim();
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    (number.trim_end(), &text[number.len()..])
+}
+
+fn factor(unit: &str, units: &[(&str, u64)]) -> Option<u64> {
+    units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor)
 }
 
 #[cfg(test)]
@@ -142,7 +164,7 @@ mod tests {
         for (text, milliseconds) in [("500ms", 500), ("1.5 m", 90_000), ("7d", 604_800_000)] {
             assert_eq!(parse_duration(text), Some(milliseconds), "{text}");
         }
-        for bad in ["", "7", "s", "-1s", "1M", "1e3s"] {
+        for bad in ["", "7", "s", "-1s", "+1s", "1M", "1e3s"] {
             assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }
