@@ -1,10 +1,11 @@
 //! Connects commands to a broker, and reports the state of their subscriptions.
 
-use crate::arguments;
-use crate::commands::run::DEFAULT_LISTEN;
+use crate::clock::unix_seconds;
 use crate::failure::{Context, Failure};
+use crate::input::read_text;
 use crate::output::tell;
 use crate::runtime::{Interrupts, current_thread};
+use crate::values;
 use clap::Args;
 use enroute_broker::BrokerId;
 use enroute_client::{Builder, Client, ClientError, KEEP_ALIVE_RANGE, Keypair, Multiaddr, Notice, Subscribed};
@@ -21,6 +22,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
+
+/// The default listen address, which is also the default `--broker` of the other commands.
+pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
 
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -41,7 +45,7 @@ pub(crate) struct BrokerOption {
         env = "ENROUTE_BROKER",
         value_delimiter = ',',
         default_value = DEFAULT_LISTEN,
-        value_parser = arguments::address
+        value_parser = values::address
     )]
     broker: Vec<Multiaddr>,
     /// Authenticate with the key in this directory, which `enroute key` creates. Access rules refer to its peer id
@@ -57,7 +61,7 @@ pub(crate) struct BrokerOption {
     #[arg(long, value_name = "FILE", env = "ENROUTE_CA_FILE")]
     ca_file: Option<PathBuf>,
     /// The name of this client in `status`, `top` and the dashboard [default: the command and its process id]
-    #[arg(long, value_name = "NAME", env = "ENROUTE_CLIENT_NAME", value_parser = arguments::name)]
+    #[arg(long, value_name = "NAME", env = "ENROUTE_CLIENT_NAME", value_parser = values::name)]
     client_name: Option<String>,
     /// The interval of heartbeats between this client and its broker, from 1s to 60s [default: 5s]
     #[arg(long, value_name = "DURATION", env = "ENROUTE_KEEP_ALIVE", value_parser = keep_alive)]
@@ -137,7 +141,7 @@ impl BrokerOption {
     #[cfg(feature = "replicas")]
     pub(crate) fn is_given(&self) -> bool {
         let implied = std::env::var("ENROUTE_BROKER").unwrap_or_else(|_| DEFAULT_LISTEN.to_owned());
-        !implied.split(',').map(arguments::address).eq(self.broker.iter().cloned().map(Ok))
+        !implied.split(',').map(values::address).eq(self.broker.iter().cloned().map(Ok))
     }
 
     /// The same credentials for other addresses.
@@ -173,12 +177,12 @@ impl BrokerOption {
             builder = builder.ca_file(file);
         }
         let invitation = match (&self.invitation, &self.invitation_file) {
-            (None, Some(file)) => Some(crate::commands::config::read(file)?.trim().to_owned()),
+            (None, Some(file)) => Some(read_text(file)?.trim().to_owned()),
             (line, _) => line.clone(),
         };
         if let Some(line) = &invitation {
             if let Ok((invitation, _)) = enroute_node::read_invitation(line)
-                && let Some(warning) = invitation.expiry_warning(crate::commands::network::now())
+                && let Some(warning) = invitation.expiry_warning(unix_seconds())
             {
                 tell(format_args!("warning: {warning}"));
             }
@@ -204,7 +208,7 @@ fn replicas_among(addresses: &[Multiaddr], replicas: &[Multiaddr], has_answered_
 }
 
 fn keep_alive(text: &str) -> Result<Duration, String> {
-    let interval = arguments::duration(text)?;
+    let interval = values::duration(text)?;
     if KEEP_ALIVE_RANGE.contains(&interval) { Ok(interval) } else { Err("it must be from 1s to 60s".into()) }
 }
 
@@ -388,7 +392,7 @@ mod tests {
 
     #[test]
     fn only_the_addresses_of_a_set_are_taken_for_its_replicas() {
-        let parse = |list: &str| list.split(' ').map(|it| arguments::address(it).unwrap()).collect::<Vec<_>>();
+        let parse = |list: &str| list.split(' ').map(|it| values::address(it).unwrap()).collect::<Vec<_>>();
         let replicas = parse("/dns4/a/tcp/1 /dns4/b/tcp/1 /ip4/192.0.2.3/tcp/1");
         for (addresses, has_answered_twice, expected) in [
             ("a:1 B:1 192.0.2.3:1", false, &[0, 1, 2][..]),

@@ -1,6 +1,5 @@
 //! Command errors, their messages and their exit codes.
 
-use crate::output::tell;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::io;
@@ -103,20 +102,22 @@ impl Failure {
         }
     }
 
-    /// Prints the message to standard error, and returns the exit code.
-    pub(crate) fn report(&self) -> ExitCode {
+    /// Returns the message for standard error, if there is one.
+    pub(crate) fn message(&self) -> Option<String> {
+        match self {
+            Failure::BrokenPipe | Failure::Interrupted | Failure::Reported => None,
+            Failure::NoResponders => Some("no responders: no subscription matches this request".to_owned()),
+            Failure::Problem(_) => Some(self.text()),
+        }
+    }
+
+    pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Failure::BrokenPipe => ExitCode::SUCCESS,
             Failure::Interrupted => ExitCode::from(INTERRUPTED),
-            Failure::NoResponders => {
-                tell("no responders: no subscription matches this request");
-                ExitCode::from(NO_RESPONDERS)
-            }
-            Failure::Reported => ExitCode::from(FAILED),
-            Failure::Problem(problem) => {
-                tell(problem.render().trim_end());
-                ExitCode::from(if problem.usage { USAGE } else { FAILED })
-            }
+            Failure::NoResponders => ExitCode::from(NO_RESPONDERS),
+            Failure::Problem(problem) if problem.usage => ExitCode::from(USAGE),
+            Failure::Problem(_) | Failure::Reported => ExitCode::from(FAILED),
         }
     }
 }

@@ -6,6 +6,7 @@
 //! was done.
 
 mod arguments;
+mod clock;
 mod commands;
 mod connection;
 mod event_text;
@@ -17,6 +18,7 @@ mod memory;
 mod output;
 mod runtime;
 mod table;
+mod values;
 
 use arguments::{Arguments, Command};
 use clap::{CommandFactory, FromArgMatches};
@@ -39,7 +41,10 @@ fn main() -> ExitCode {
     let result = logging::start(&arguments).and_then(|()| dispatch(arguments.command));
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => {
+            output::report(&failure);
+            failure.exit_code()
+        }
     };
     output::finish();
     code
@@ -71,8 +76,8 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Key(options) => commands::key::run(&options),
         #[cfg(feature = "gateway")]
         Command::Token(options) => commands::token::run(&options),
-        Command::Completions(options) => commands::pages::completions(&options),
-        Command::Man(options) => commands::pages::manual(&options),
-        Command::Version => commands::pages::version(),
+        Command::Completions(options) => commands::pages::completions(&options, Arguments::command()),
+        Command::Man(options) => commands::pages::manual(&options, Arguments::command()),
+        Command::Version => commands::pages::version(&Arguments::command()),
     }
 }

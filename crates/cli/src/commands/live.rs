@@ -1,12 +1,12 @@
 //! `enroute live`: prints the rows that match a query, and then their changes.
 
 use super::tables::TableArguments;
-use crate::arguments;
 use crate::connection::{BrokerOption, close_session, connect_before, reporting_notices};
 use crate::failure::{Context, Failure};
 use crate::filter_text::Parameters;
 use crate::output::{Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
+use crate::values;
 use clap::{ArgGroup, Args};
 use enroute_client::live::{Change, LiveQuery, Query, Source, Warning, ask_filter, page_filter};
 use enroute_client::{Client, ClientError, Refusal};
@@ -25,12 +25,12 @@ pub(crate) struct Options {
     #[arg(value_name = "SCOPE", requires = "key")]
     scope: Option<String>,
     /// The attribute that identifies a row of the private table
-    #[arg(long, value_name = "ATTRIBUTE", value_parser = arguments::attribute)]
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute)]
     key: Option<String>,
     #[command(flatten)]
     private: TableArguments,
     /// Query this named table instead, which `enroute table` or a broker serves
-    #[arg(long, value_name = "NAME", value_parser = arguments::name)]
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
     #[arg(conflicts_with_all = ["key", "order", "since", "max_rows", "max_size"])]
     table: Option<String>,
     /// Print only the rows that match this filter. A row leaves when it stops matching
@@ -40,19 +40,19 @@ pub(crate) struct Options {
     #[arg(long, value_name = "ATTRIBUTE,…", value_delimiter = ',', value_parser = selected)]
     select: Vec<String>,
     /// Print at most one change per key in this interval, such as 1m
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     every: Option<Duration>,
     /// Print an update with "silent":true when a key has had no event for this long
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     silent: Option<Duration>,
     /// Print {"stale":true} when the table has not answered for this long
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration, default_value = "30s")]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "30s")]
     stale_after: Duration,
     /// Exit after the current rows. The exit code is 1 if the table has missed events or evicted rows
     #[arg(long, conflicts_with = "every")]
     exit_when_ready: bool,
     /// Exit after this time. The exit code is 1 if the result is not ready then
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     timeout: Option<Duration>,
     #[command(flatten)]
     parameters: Parameters,
@@ -62,7 +62,7 @@ pub(crate) struct Options {
 
 /// Parses an element of a list such as `celsius, humidity`.
 fn selected(text: &str) -> Result<String, String> {
-    arguments::attribute(text.trim())
+    values::attribute(text.trim())
 }
 
 impl Options {

@@ -1,18 +1,19 @@
 //! `enroute network` and `enroute invite`: closed networks, which admit brokers by invitation.
 
-use crate::arguments;
+use crate::clock::{since_epoch, unix_seconds};
 use crate::connection::BrokerOption;
 use crate::failure::{Context, Failure};
 use crate::filter_text;
 use crate::output::{Output, print, tell};
 use crate::table::printable;
+use crate::values;
 use clap::{Args, Subcommand, ValueEnum};
 use enroute_node::{
     DataDir, Invitation, Invited, Keypair, PeerId, REVOCATION, Settings, Timestamp, read_keypair, revoke,
 };
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The default directory of the network key.
 const DEFAULT_KEY_DIR: &str = "enroute-network";
@@ -27,7 +28,7 @@ pub(crate) enum NetworkCommand {
     /// Revoke the invitations of a broker or client. Prints an event to pipe to `enroute pub`
     Revoke {
         /// The peer id to revoke
-        #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id)]
+        #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id)]
         peer: PeerId,
         #[command(flatten)]
         key: NetworkKey,
@@ -72,7 +73,7 @@ impl MembershipOptions {
 #[derive(Args)]
 pub(crate) struct InviteOptions {
     /// The peer id to invite, as `enroute key` prints it
-    #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id, required_unless_present_any = ["data_dir", "replicas"])]
+    #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id, required_unless_present_any = ["data_dir", "replicas"])]
     peer: Option<PeerId>,
     /// Invite the key in this data directory, creating the directory and the key if needed
     #[arg(long, value_name = "DIR", conflicts_with = "peer")]
@@ -84,7 +85,7 @@ pub(crate) struct InviteOptions {
     #[arg(long, value_name = "ROLE", default_value = "core")]
     role: Role,
     /// A client's team, which access rules match as team:NAME
-    #[arg(long, value_name = "NAME", value_parser = arguments::name)]
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
     team: Option<String>,
     /// Days until the invitation expires
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
@@ -182,7 +183,7 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let [publish, subscribe] =
         [&options.publish, &options.subscribe].map(|text| text.as_deref().map(filter_text::parse).transpose());
     let (publish, subscribe) = (publish?, subscribe?);
-    let mut invitation = Invitation::new(&key, peer, role, now(), options.days);
+    let mut invitation = Invitation::new(&key, peer, role, unix_seconds(), options.days);
     (invitation.team, invitation.publish, invitation.subscribe) = (options.team.clone(), publish, subscribe);
     let line = invitation.sign(&key).map_err(Failure::new)?;
     match &options.output {
@@ -208,13 +209,4 @@ pub(super) fn load_or_create_key(dir: &Path) -> Result<Keypair, Failure> {
         Some(key) => Ok(key),
         None => DataDir::open(dir).and_then(|dir| dir.keypair()).map_err(failed),
     }
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-/// Returns the current time in seconds since 1970, the unit of invitations.
-pub(crate) fn now() -> u64 {
-    since_epoch().as_secs()
 }

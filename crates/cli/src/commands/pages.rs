@@ -1,9 +1,8 @@
 //! `enroute completions`, `enroute man` and `enroute version`.
 
-use crate::arguments::Arguments;
 use crate::failure::{Context, Failure};
 use crate::output::print;
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 use clap_complete::Shell;
 use std::path::PathBuf;
 
@@ -22,19 +21,19 @@ pub(crate) struct Manual {
     directory: PathBuf,
 }
 
-pub(crate) fn completions(options: &Completions) -> Result<(), Failure> {
+pub(crate) fn completions(options: &Completions, mut program: Command) -> Result<(), Failure> {
     let mut script = Vec::new();
-    clap_complete::generate(options.shell, &mut Arguments::command(), "enroute", &mut script);
+    clap_complete::generate(options.shell, &mut program, "enroute", &mut script);
     print(String::from_utf8_lossy(&script).trim_end())
 }
 
-pub(crate) fn version() -> Result<(), Failure> {
-    print(Arguments::command().render_version().trim_end())
+pub(crate) fn version(program: &Command) -> Result<(), Failure> {
+    print(program.render_version().trim_end())
 }
 
-pub(crate) fn manual(options: &Manual) -> Result<(), Failure> {
+pub(crate) fn manual(options: &Manual, program: Command) -> Result<(), Failure> {
     let name = options.directory.display();
     std::fs::create_dir_all(&options.directory)
-        .and_then(|()| clap_mangen::generate_to(Arguments::command(), &options.directory))
+        .and_then(|()| clap_mangen::generate_to(program, &options.directory))
         .context(format!("cannot write man pages into {name}"))
 }

@@ -1,10 +1,10 @@
 //! `enroute producer`: the producer ids of a broker.
 
-use crate::arguments;
 use crate::connection::{BrokerOption, close_session};
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
 use crate::runtime::{Interrupts, current_thread};
+use crate::values;
 use clap::{Args, Subcommand};
 use enroute_broker::Refusal;
 use enroute_client::{Client, ClientError};
@@ -30,7 +30,7 @@ pub(crate) enum ProducerCommand {
 #[derive(Args)]
 pub(crate) struct Target {
     /// The producer id. With several --broker addresses, it is looked up at each
-    #[arg(value_name = "ID", value_parser = arguments::name)]
+    #[arg(value_name = "ID", value_parser = values::name)]
     id: String,
     #[command(flatten)]
     broker: BrokerOption,

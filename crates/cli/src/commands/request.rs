@@ -1,11 +1,11 @@
 //! `enroute request`: sends a request and prints the replies.
 
-use crate::arguments;
 use crate::connection::{BrokerOption, close_session, connect_before};
 use crate::event_text::EventOptions;
 use crate::failure::Failure;
 use crate::output::{Output, tell};
 use crate::runtime::{Interrupts, current_thread};
+use crate::values;
 use clap::Args;
 use enroute_client::{Client, RequestError};
 use enroute_filter::Event;
@@ -28,7 +28,7 @@ pub(crate) struct Options {
     #[arg(long)]
     all: bool,
     /// How long to wait for replies
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration, default_value = "5s")]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, default_value = "5s")]
     timeout: Duration,
 }
 

@@ -1,12 +1,12 @@
 //! Serves named tables for live queries: `enroute table`, and the `[[table]]` sections of a broker's configuration.
 
-use crate::arguments::{self, Position};
 use crate::connection::{BrokerOption, close_session, reporting_notices};
 use crate::failure::{Context, Failure};
 use crate::filter_text::Parameters;
 use crate::output::tell;
 use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
+use crate::values::{self, Position};
 use clap::Args;
 use enroute_client::Client;
 use enroute_client::live::{ServedTable, TableOptions, check_table_name, page_filter};
@@ -26,7 +26,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Args)]
 pub(crate) struct TableArguments {
     /// Keep the event with the greatest value of this attribute, such as a version [default: the last published]
-    #[arg(long, value_name = "ATTRIBUTE", value_parser = arguments::attribute)]
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute)]
     order: Option<String>,
     /// Fill the table with the durable events since a duration such as 7d, a date, a time, or `start`
     #[arg(long, value_name = "TIME", value_parser = period)]
@@ -41,7 +41,7 @@ pub(crate) struct TableArguments {
 
 /// Parses the start of a replay as the time since then.
 fn period(text: &str) -> Result<Duration, String> {
-    match arguments::position(text) {
+    match values::position(text) {
         Ok(Position::Start) => Ok(UNIX_EPOCH.elapsed().unwrap_or_default()),
         Ok(Position::End) => Ok(Duration::ZERO),
         Ok(Position::Ago(duration)) => Ok(duration),
@@ -73,13 +73,13 @@ impl TableArguments {
 #[derive(Args)]
 pub(crate) struct Options {
     /// The name by which `enroute live --table` finds the table. It must be unique in the network
-    #[arg(value_name = "NAME", value_parser = arguments::name)]
+    #[arg(value_name = "NAME", value_parser = values::name)]
     name: String,
     /// The filter for the table's events. It must match all events about the keys, whatever their state
     #[arg(value_name = "SCOPE")]
     scope: String,
     /// The attribute that identifies a row
-    #[arg(long, value_name = "ATTRIBUTE", value_parser = arguments::attribute)]
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute)]
     key: String,
     #[command(flatten)]
     table: TableArguments,

@@ -9,7 +9,7 @@ pub(crate) use argument::json_argument;
 pub(crate) use lines::Lines;
 pub(crate) use text::Text;
 
-use crate::failure::Failure;
+use crate::failure::{Context, Failure};
 use encoding_rs::{UTF_16BE, UTF_16LE};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use gunzip::Gunzip;
@@ -120,6 +120,13 @@ fn decode(head: &[u8], whole: Reader) -> Reader {
     };
     let decoder = DecodeReaderBytesBuilder::new().encoding(encoding).utf8_passthru(true).strip_bom(true).build(whole);
     Box::new(decoder)
+}
+
+/// Reads a text file in UTF-8 or UTF-16.
+pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
+    let mut text = String::new();
+    Source::open(Some(file))?.text()?.read_to_string(&mut text).context(format!("cannot read {}", file.display()))?;
+    Ok(text)
 }
 
 #[cfg(test)]

@@ -93,3 +93,10 @@ impl Write for Log {
         Ok(())
     }
 }
+
+/// Prints the message of a failure to standard error.
+pub(crate) fn report(failure: &Failure) {
+    if let Some(message) = failure.message() {
+        tell(message);
+    }
+}

@@ -10,17 +10,18 @@ mod table;
 
 pub(crate) use environment::{CONFIG_VARIABLE, Environment, path_parser};
 
-use super::run::DEFAULT_LISTEN;
-use super::{gateway, network, replicas, tables};
+use super::{gateway, replicas, tables};
+use crate::clock::unix_seconds;
+use crate::connection::DEFAULT_LISTEN;
 use crate::failure::{Context, Failure};
 use crate::filter_text;
-use crate::input::Source;
+use crate::input::read_text;
 use crate::output::{print, tell};
 use clap::Subcommand;
 use enroute_node::{AccessRules, NodeConfig, NodeError, PeerId, Settings, read_invitation, read_keypair};
 use serde::Deserialize;
 use std::fmt::Display;
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -140,7 +141,7 @@ impl Configuration {
         }
         let invitation = self.settings.invitation.as_deref().and_then(|line| read_invitation(line).ok());
         if let Some((invitation, _)) = invitation
-            && let Some(warning) = invitation.expiry_warning(network::now())
+            && let Some(warning) = invitation.expiry_warning(unix_seconds())
         {
             tell(format_args!("warning: {warning}: create a new one with `enroute invite --peer {}`", invitation.peer));
         }
@@ -209,7 +210,7 @@ struct AccessFileSetting {
 
 /// Reads a configuration file in UTF-8 or UTF-16, if there is one, and applies the variables to it.
 pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Configuration, Failure> {
-    let text = file.map(read).transpose()?.unwrap_or_default();
+    let text = file.map(read_text).transpose()?.unwrap_or_default();
     let (mut configuration, rules_file) = combine(file, &text, environment)?;
     // Relative paths are resolved against the configuration file's directory.
     let directory = file.and_then(Path::parent).unwrap_or(Path::new(""));
@@ -218,7 +219,7 @@ pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Con
     configuration.replicas.file = configuration.replicas.file.map(|file| directory.join(file));
     if let Some(other) = rules_file.access_file {
         let other = directory.join(other);
-        let text = read(&other)?;
+        let text = read_text(&other)?;
         configuration.access =
             rules(&text).map_err(|error| parse_failure(other.display(), secrets::hide(error, &text)))?;
         configuration.warnings = filter_warnings(&text);
@@ -243,13 +244,6 @@ fn combine(
         let located = parse(text).err().filter(|error| environment::without_position(error) == conflict.message);
         in_file(located.unwrap_or(conflict.message))
     })
-}
-
-/// Reads a text file in UTF-8 or UTF-16.
-pub(crate) fn read(file: &Path) -> Result<String, Failure> {
-    let mut text = String::new();
-    Source::open(Some(file))?.text()?.read_to_string(&mut text).context(format!("cannot read {}", file.display()))?;
-    Ok(text)
 }
 
 /// The message shows the line with a caret. The hint names typical artefacts of copy and paste in that line.

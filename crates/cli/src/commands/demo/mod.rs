@@ -10,17 +10,17 @@ mod replay;
 mod report;
 mod scenario;
 
-use crate::arguments;
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::runtime::{Interrupts, multi_thread};
+use crate::values;
 use clap::Args;
 use network::Network;
 
 #[derive(Args)]
 pub(crate) struct Options {
     /// Replay at this multiple of real time, using the timestamps of the events [default: as fast as possible]
-    #[arg(long, value_name = "TIMES", value_parser = arguments::positive)]
+    #[arg(long, value_name = "TIMES", value_parser = values::positive)]
     speed: Option<f64>,
 }
 

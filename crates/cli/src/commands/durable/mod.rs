@@ -2,13 +2,13 @@
 
 mod report;
 
-use crate::arguments::{self, Position};
 use crate::commands::subscribe::any_of;
 use crate::connection::{BrokerOption, close_session, pending_brokers};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use crate::output::{EventFormat, EventLine, Output, tell};
 use crate::table::counted;
+use crate::values::{self, Position};
 use clap::{Args, Subcommand};
 use enroute_client::{
     Client, ClientError, DurableHandle, DurableOptions, Refusal, RejectionKind, Subscribed, WireError,
@@ -48,7 +48,7 @@ pub(crate) enum DurableCommand {
         #[command(flatten)]
         target: Target,
         /// The next event to deliver: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00 or an event id
-        #[arg(value_name = "POSITION", value_parser = arguments::position)]
+        #[arg(value_name = "POSITION", value_parser = values::position)]
         position: Position,
         /// Disconnect attached consumers instead of refusing
         #[arg(long)]
@@ -99,7 +99,7 @@ pub(crate) struct Create {
     #[command(flatten)]
     parameters: Parameters,
     /// The first event: start, end, 2h (ago), 2026-12-24 (UTC), 2026-12-24T08:00+01:00 or an event id [default: end]
-    #[arg(long, alias = "since", value_name = "POSITION", value_parser = arguments::position)]
+    #[arg(long, alias = "since", value_name = "POSITION", value_parser = values::position)]
     from: Option<Position>,
     #[command(flatten)]
     delivery: DeliveryOptions,
@@ -130,16 +130,16 @@ pub(crate) struct Update {
 #[derive(Args)]
 struct DeliveryOptions {
     /// Ordering key for shared consumers: events with the same value of this attribute are delivered one at a time
-    #[arg(long, value_name = "ATTR", value_parser = arguments::attribute)]
+    #[arg(long, value_name = "ATTR", value_parser = values::attribute)]
     key: Option<String>,
     /// Failed delivery attempts after which an event becomes a dead letter. A new subscription allows 16
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     max_attempts: Option<u8>,
     /// Delay before the first redelivery, which doubles with each attempt. A new subscription waits 100ms
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     backoff: Option<Duration>,
     /// Longest delay before a redelivery. A new subscription waits at most 60s
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     max_backoff: Option<Duration>,
 }
 
@@ -199,7 +199,7 @@ pub(crate) fn run(command: DurableCommand) -> Result<(), Failure> {
 
 fn create(create: &Create) -> Result<(), Failure> {
     let Create { target, from, force, .. } = create;
-    if arguments::name(&target.name).map_err(Failure::usage)? != target.name {
+    if values::name(&target.name).map_err(Failure::usage)? != target.name {
         return Err(Failure::usage("a name must not start or end with a space"));
     }
     let filter = any_of(&create.parameters.parse_all(&create.filters)?)?.unwrap_or_else(Filter::never);

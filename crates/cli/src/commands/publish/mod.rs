@@ -16,7 +16,6 @@ mod summary;
 mod table;
 mod unsupported;
 
-use crate::arguments;
 use crate::connection::{BrokerOption, advertise_all, close_session, report_notices};
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
@@ -24,6 +23,7 @@ use crate::input::Source;
 use crate::output::{Progress, tell};
 use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
+use crate::values;
 use clap::Args;
 use enroute_broker::{Mode, Receipt, Refusal, RejectionKind};
 use enroute_client::{Client, ClientError};
@@ -91,11 +91,11 @@ pub(crate) struct Options {
     /// Publish as an idempotent producer: a rerun with the same input resumes after the last stored record. Stops at the
     /// first invalid record
     #[arg(long, value_name = "ID", group = "producer", requires = "durable", conflicts_with = "reliable")]
-    #[arg(value_parser = arguments::name)]
+    #[arg(value_parser = values::name)]
     producer_id: Option<String>,
     /// The name of --producer-id in release 0.1.1, which also accepted it with --reliable and published durably
     #[arg(long = "as", hide = true, value_name = "ID", group = "producer", requires = "durable")]
-    #[arg(value_parser = arguments::name)]
+    #[arg(value_parser = values::name)]
     old_producer_id: Option<String>,
     /// Skip as many records as the broker has of the producer id, even if the input differs from what it stored
     #[arg(long, requires = "producer", conflicts_with = "reliable")]
@@ -104,7 +104,7 @@ pub(crate) struct Options {
     #[arg(long, requires = "producer", conflicts_with = "reliable")]
     allow_failover: bool,
     /// Publish at most this many events per second
-    #[arg(long, value_name = "N", value_parser = arguments::positive)]
+    #[arg(long, value_name = "N", value_parser = values::positive)]
     rate: Option<f64>,
     /// Declare that every event matches this filter; the broker refuses others. Repeatable
     #[arg(long, value_name = "FILTER")]

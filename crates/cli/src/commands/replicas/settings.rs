@@ -28,7 +28,7 @@ pub(crate) struct Config {
     #[serde(deserialize_with = "address")]
     pub(crate) replica_http: Option<SocketAddr>,
     /// Use at least this election timeout, from 300ms to 10s. A failover takes about four times as long [default: 300ms]
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| check_timeout(crate::arguments::duration(text)?))]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| check_timeout(crate::values::duration(text)?))]
     #[serde(deserialize_with = "timeout", serialize_with = "units::write_optional_duration")]
     pub(crate) replica_election_timeout: Option<Duration>,
 }

@@ -6,11 +6,12 @@ mod replica;
 
 use super::config::{self, Configuration, Environment};
 use super::{gateway, replicas, tables};
-use crate::arguments;
+use crate::connection::DEFAULT_LISTEN;
 use crate::failure::{Context, Failure};
-use crate::output::{Output, tell};
+use crate::output::{Output, report, tell};
 use crate::runtime::{Hangups, Interrupts, multi_thread};
 use crate::table::counted;
+use crate::values;
 use clap::Args;
 use enroute_broker::BrokerId;
 use enroute_node::{Multiaddr, Node, NodeConfig, PeerId, StopReason};
@@ -19,8 +20,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use tokio::task::JoinSet;
 
-/// The default listen address, which is also the default `--broker` of the other commands.
-pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
 const SHUTTING_DOWN: &str = "shutting down; interrupt again to stop immediately";
 
 /// Options override environment variables, which override the configuration file.
@@ -44,10 +43,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "ADDRESS", value_parser = NodeConfig::parse_listen)]
     listen: Vec<Multiaddr>,
     /// Stay connected to this broker (/p2p/ID is optional); repeatable. One peer is enough to join a network
-    #[arg(long, value_name = "ADDRESS", value_parser = arguments::address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = values::address)]
     peer: Vec<Multiaddr>,
     /// Also announce this address to other brokers, for example behind NAT or a reverse proxy; repeatable
-    #[arg(long, value_name = "ADDRESS", value_parser = arguments::address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = values::address)]
     announce: Vec<Multiaddr>,
     /// Trust the certificates in this PEM file for wss:// addresses, instead of the system's
     #[arg(long, value_name = "FILE")]
@@ -56,13 +55,13 @@ pub(crate) struct Options {
     #[arg(long)]
     no_mesh: bool,
     /// Run as a leaf broker, attached to the first of these brokers that is reachable
-    #[arg(long, value_name = "ADDRESS", num_args = 1.., value_parser = arguments::address, conflicts_with = "peer")]
+    #[arg(long, value_name = "ADDRESS", num_args = 1.., value_parser = values::address, conflicts_with = "peer")]
     leaf: Vec<Multiaddr>,
     /// Store the identity, durable events and durable subscriptions in this directory, creating it if needed
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Accept broker links only from this peer id and from the configured peers or parents; repeatable
-    #[arg(long, value_name = "PEER_ID", value_parser = arguments::peer_id)]
+    #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id)]
     allow: Vec<PeerId>,
     /// Join a closed network with this output of `enroute invite`. It is stored in the data directory, so later
     /// starts need not repeat it
@@ -235,7 +234,7 @@ impl Announcer {
             let print =
                 |lines: Vec<String>| lines.iter().try_for_each(|line| output.line(line)).and_then(|()| output.flush());
             if let Err(failure @ Failure::Problem(_)) = receiver.into_iter().try_for_each(print) {
-                failure.report();
+                report(&failure);
             }
         });
         Announcer(sender)

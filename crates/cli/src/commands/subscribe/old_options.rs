@@ -1,7 +1,7 @@
 //! The command lines of release 0.1.1, which accepted some options without effect and gave `--within` another meaning.
 
 use super::Options;
-use crate::arguments;
+use crate::values;
 use clap::Args;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub(super) struct OldNames {
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     at_once: Option<u16>,
     /// As `--ack-wait`, but a program is killed only if no other has finished for this long.
-    #[arg(long, hide = true, value_name = "DURATION", conflicts_with = "ack_wait", value_parser = arguments::duration)]
+    #[arg(long, hide = true, value_name = "DURATION", conflicts_with = "ack_wait", value_parser = values::duration)]
     pub(super) within: Option<Duration>,
     /// As `--key`, but a consumer whose subscription cannot take the key attaches without it.
     #[arg(long, hide = true, value_name = "ATTR", conflicts_with = "key")]

@@ -1,11 +1,11 @@
 //! The options of `enroute sub`, and the combinations that make sense.
 
 use super::old_options::OldNames;
-use crate::arguments::{self, Since};
 use crate::connection::BrokerOption;
 use crate::failure::Failure;
 use crate::filter_text::Parameters;
 use crate::output::EventFormat;
+use crate::values::{self, Since};
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) struct Options {
     /// is connected
     ///
     /// Each event is acknowledged once its line is written. `enroute durable` manages these subscriptions.
-    #[arg(long, value_name = "NAME", value_parser = arguments::name, help_heading = DURABLE)]
+    #[arg(long, value_name = "NAME", value_parser = values::name, help_heading = DURABLE)]
     pub(super) durable: Option<String>,
     /// Change the subscription's filter or key even if that discards waiting events or affects other consumers
     #[arg(long, help_heading = DURABLE)]
@@ -58,7 +58,7 @@ pub(crate) struct Options {
     #[arg(long, help_heading = WORKERS)]
     pub(super) shared: bool,
     /// Join this queue group: each event goes to one of its members, at any broker, at most once
-    #[arg(long, value_name = "NAME", value_parser = arguments::name, help_heading = WORKERS)]
+    #[arg(long, value_name = "NAME", value_parser = values::name, help_heading = WORKERS)]
     pub(super) group: Option<String>,
     /// Maximum unacknowledged events per consumer. Use 1 for slow jobs [default: 16]
     #[arg(long, value_name = "N", help_heading = WORKERS)]
@@ -67,10 +67,10 @@ pub(crate) struct Options {
     /// Ack timeout, such as 30s: after it, this consumer's unacknowledged events are redelivered to others
     ///
     /// With --exec, a program that runs longer is killed with its process group, and only its event is redelivered.
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration, help_heading = WORKERS)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = WORKERS)]
     pub(super) ack_wait: Option<Duration>,
     /// Ordering key: events with the same value of this attribute are delivered in order, to one consumer at a time
-    #[arg(long, value_name = "ATTR", value_parser = arguments::attribute, help_heading = WORKERS)]
+    #[arg(long, value_name = "ATTR", value_parser = values::attribute, help_heading = WORKERS)]
     pub(super) key: Option<String>,
     /// Run this program for each event, with the event on standard input. If it fails, the event is redelivered
     ///
@@ -85,7 +85,7 @@ pub(crate) struct Options {
     ///
     /// An event id resumes after that event, but only for the broker that published it. A resume token, which
     /// --resume-file saves, covers all brokers.
-    #[arg(long, value_name = "POSITION", value_parser = arguments::since, help_heading = REPLAY)]
+    #[arg(long, value_name = "POSITION", value_parser = values::since, help_heading = REPLAY)]
     pub(super) since: Option<Since>,
     /// Keep a resume token in this file, and resume from it if the file exists
     ///
@@ -94,14 +94,14 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE", help_heading = REPLAY)]
     pub(super) resume_file: Option<PathBuf>,
     /// From the history, print only the newest event for each value of this attribute. See also `enroute live`
-    #[arg(long, value_name = "ATTR", value_parser = arguments::attribute, help_heading = REPLAY)]
+    #[arg(long, value_name = "ATTR", value_parser = values::attribute, help_heading = REPLAY)]
     pub(super) newest_by: Option<String>,
 
     /// Exit after this many events
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = EXIT)]
     pub(super) count: Option<u64>,
     /// Exit after this time, such as 10s. The exit code is 1 if --count or --exit-when-caught-up is still pending
-    #[arg(long, value_name = "DURATION", value_parser = arguments::duration, help_heading = EXIT)]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = EXIT)]
     pub(super) timeout: Option<Duration>,
     /// Exit after the history of a replay, or the backlog of a durable subscription. The exit code is 1 after a gap
     #[arg(long, help_heading = EXIT)]
@@ -185,13 +185,17 @@ impl Options {
 
 #[cfg(test)]
 mod tests {
-    use crate::arguments::{Arguments, Command};
     use clap::Parser;
+
+    #[derive(Parser)]
+    enum Command {
+        Sub(super::Options),
+    }
 
     /// Returns the warnings.
     fn check(line: &str) -> Result<Vec<String>, String> {
-        let arguments = Arguments::try_parse_from(["enroute", "sub"].into_iter().chain(line.split(' '))).unwrap();
-        let Command::Sub(mut options) = arguments.command else { unreachable!() };
+        let Command::Sub(mut options) =
+            Command::try_parse_from(["enroute", "sub"].into_iter().chain(line.split(' '))).unwrap();
         let warnings = options.adopt_old_names();
         options.check().map(|()| warnings).map_err(|failure| failure.text())
     }
