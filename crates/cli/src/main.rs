@@ -25,7 +25,7 @@ use clap::{CommandFactory, FromArgMatches};
 use failure::Failure;
 use std::process::ExitCode;
 
-// See docs/decisions/0012-mimalloc.md.
+// See docs/design/core-and-node.md#memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

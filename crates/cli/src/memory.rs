@@ -1,5 +1,5 @@
 //! Tunes the allocator so that allocating and releasing memory does not delay events. See
-//! docs/decisions/0012-mimalloc.md.
+//! docs/design/core-and-node.md#memory.
 
 #![allow(unsafe_code, reason = "two functions of the allocator, which take numbers")]
 

@@ -1,7 +1,7 @@
 //! An ordered map and an ordered set that compile to little code.
 //!
 //! The compiler generates the standard `BTreeMap` and `BTreeSet` again for each pair of key and value types, and a
-//! broker has more than a hundred such pairs. See docs/decisions/0059-sorted-maps.md.
+//! broker has more than a hundred such pairs.
 //!
 //! The types here have the common methods of the standard ones, and the same order and serialised form. Their iterators
 //! do not know their length, and a range that ends before its start is empty instead of causing a panic.

@@ -5,7 +5,7 @@
 //! - The writer of a stream, if the connection has few streams. In a broker, an event passes through three tasks: the
 //!   reader, the core and the writer. For a fourth task in a row, tokio would wake another thread.
 //!
-//! See docs/decisions/0034-few-wake-ups.md for the measured gain.
+//! See docs/design/core-and-node.md#few-wake-ups for the measured gain.
 
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::task::AtomicWaker;

@@ -1,4 +1,4 @@
-//! The fast path for a stream of records that repeat their keys (docs/decisions/0055-json-layout.md).
+//! The fast path for a stream of records that repeat their keys (docs/design/events-and-filters.md#reading-json).
 //!
 //! The general path parses, flattens, checks and sorts the keys of every record. This path does that once for each
 //! key. It predicts the next key from the previous record, confirms it with one comparison, and places the value by the

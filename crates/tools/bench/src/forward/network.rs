@@ -183,7 +183,7 @@ impl Programs {
         if self.workload.is_some() && case.foreign > 0 {
             command.args(["--window", &MATCHING_WINDOW.to_string()]);
         }
-        // Configure the allocator like `enroute run` does; see docs/decisions/0012-mimalloc.md.
+        // Configure the allocator like `enroute run` does; see docs/design/core-and-node.md#memory.
         command.env("MIMALLOC_PURGE_DELAY", "60000");
         if case.foreign < HUGE_PAGES_THRESHOLD {
             command.env("MIMALLOC_ALLOW_THP", "0");
