@@ -1,23 +1,28 @@
 //! The public API of the broker. Its methods delegate to the subsystems.
 
 use crate::common::{EVENTS_PER_THREAD, PREFETCH_BATCH, PublicationQueue};
+use crate::compat::OutputAdapter;
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
 use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
+use crate::output::Output;
 use crate::pipeline::Publisher;
 use crate::recipients::Recipients;
 use crate::retained::Retained;
 use crate::streams::Streams;
 use crate::{
-    BrokerId, ClientId, Config, ConfigExt, Handles, Identity, Input, InputExt, Insertions, Interested, LinkId,
-    LinkState, Members, Mode, Neighbour, Output, OutputExt, Purpose, Time,
+    BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
+    Members, Mode, Neighbour, Purpose, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A broker as a deterministic state machine, without sockets, a clock or randomness. See [`Broker::handle`].
+/// The number of outputs at which [`Broker::process_some`] stops.
+pub(crate) const OUTPUTS_PER_BATCH: usize = 64;
+
+/// A broker as a deterministic state machine, without sockets, a clock or randomness. See [`Broker::process`].
 pub struct Broker {
     pub(crate) net: Network,
     pub(crate) local: Recipients,
@@ -28,6 +33,7 @@ pub struct Broker {
     pub(crate) waiting: PublicationQueue<Publisher>,
     /// The requests that wait at a leaf for a path to the core. They do not hold up other publications.
     pub(crate) held_requests: PublicationQueue<Publisher>,
+    pub(crate) adapter: OutputAdapter,
 }
 
 impl Broker {
@@ -46,6 +52,7 @@ impl Broker {
             retained: Retained::default(),
             waiting: PublicationQueue::default(),
             held_requests: PublicationQueue::default(),
+            adapter: OutputAdapter::default(),
         }
     }
 
@@ -77,74 +84,74 @@ impl Broker {
 
     /// Handles one input that happened at `now`, and appends the resulting outputs to `out` in order. Time never runs
     /// backwards. The same inputs at the same times give the same outputs.
-    pub fn handle(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
-        self.net.cx.now = self.net.cx.now.max(now);
-        std::mem::swap(&mut self.net.cx.out, out);
-        self.dispatch(input);
-        std::mem::swap(&mut self.net.cx.out, out);
+    pub fn process(&mut self, input: Input, now: Time, out: &mut Vec<Output>) {
+        self.collect_outputs(now, out, |broker| broker.dispatch(input));
     }
 
-    /// As [`Broker::handle`] for each input, but faster. Stops early when `out` has a few dozen outputs. Returns the
+    /// As [`Broker::process`], for an extension input.
+    pub fn process_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
+        self.collect_outputs(now, out, |broker| broker.dispatch_ext(input));
+    }
+
+    /// As [`Broker::process`] for each input, but faster. Stops early when `out` has a few dozen outputs. Returns the
     /// number of inputs that it has consumed.
     #[inline]
-    pub fn handle_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
-        const MAX_OUTPUTS: usize = 64;
-        self.net.cx.now = self.net.cx.now.max(now);
-        std::mem::swap(&mut self.net.cx.out, out);
-        let mut taken = 0;
-        for input in inputs {
-            self.dispatch(input);
-            taken += 1;
-            if self.net.cx.out.len() >= MAX_OUTPUTS {
-                break;
-            }
-        }
-        std::mem::swap(&mut self.net.cx.out, out);
-        taken
+    pub fn process_some(&mut self, inputs: impl Iterator<Item = Input>, now: Time, out: &mut Vec<Output>) -> usize {
+        self.process_until(OUTPUTS_PER_BATCH, inputs, now, out)
     }
 
-    /// Sets the extension of the configuration, and enables [`OutputExt`]. Call it before the first input.
+    /// Processes inputs, and stops after one that leaves at least `limit` outputs in `out`.
+    #[inline]
+    pub(crate) fn process_until(
+        &mut self,
+        limit: usize,
+        inputs: impl Iterator<Item = Input>,
+        now: Time,
+        out: &mut Vec<Output>,
+    ) -> usize {
+        self.collect_outputs(now, out, |broker| {
+            let mut taken = 0;
+            for input in inputs {
+                broker.dispatch(input);
+                taken += 1;
+                if broker.net.cx.out.len() >= limit {
+                    break;
+                }
+            }
+            taken
+        })
+    }
+
+    /// Advances the time, and lends `out` to the subsystems while `run` runs.
+    #[inline(always)]
+    fn collect_outputs<T>(&mut self, now: Time, out: &mut Vec<Output>, run: impl FnOnce(&mut Broker) -> T) -> T {
+        let first = out.len();
+        self.net.cx.now = self.net.cx.now.max(now);
+        std::mem::swap(&mut self.net.cx.out, out);
+        let result = run(self);
+        std::mem::swap(&mut self.net.cx.out, out);
+        // A read gets its filter last, because its subscription may have changed since the read was requested.
+        for output in out.iter_mut().skip(first) {
+            if let Output::Fetch { read, filter, .. } = output {
+                *filter = self.streams.read_filter(*read);
+            }
+        }
+        result
+    }
+
+    /// Sets the extension of the configuration. Call it before the first input.
     pub fn configure(&mut self, config: ConfigExt) {
         self.net.cx.config_ext = config;
         if self.net.cx.ids.last_event == 0 {
             self.net.cx.begin_sequence();
         }
-        self.net.cx.out_ext.get_or_insert_default();
+        self.adapter.enable_extensions();
     }
 
-    /// As [`Broker::handle`], for an extension input.
-    pub fn handle_ext(&mut self, input: InputExt, now: Time, out: &mut Vec<Output>) {
-        self.net.cx.out_ext.get_or_insert_default();
-        self.net.cx.now = self.net.cx.now.max(now);
-        std::mem::swap(&mut self.net.cx.out, out);
-        self.dispatch_ext(input);
-        std::mem::swap(&mut self.net.cx.out, out);
-    }
-
-    /// Takes the extension outputs since the last call, in order.
-    #[inline]
-    pub fn take_outputs_ext(&mut self) -> Vec<OutputExt> {
-        self.net.cx.out_ext.as_mut().map(std::mem::take).unwrap_or_default()
-    }
-
-    /// The filter of a pending [`Output::Fetch`], if the driver may omit entries from its result. That is optional.
-    pub fn read_filter(&self, read: u64) -> Option<crate::ReadFilter> {
-        self.streams.read_filter(read)
-    }
-
-    /// Lets the deliveries to a client list [`Handles`] instead of names, which is much faster if an event matches many
+    /// Allows [`Output::DeliverByHandles`] for a client, which is much faster than names if an event matches many
     /// subscriptions. Call this after [`Input::ClientConnected`] and before the client's first subscription.
-    ///
-    /// Such a delivery is an [`Output::Deliver`] without names, so that it keeps its order among the other outputs. The
-    /// driver must call [`Broker::next_handles`] once for each, even if it discards the delivery.
     pub fn use_handles(&mut self, client: ClientId) {
         self.local.clients.use_handles(client);
-    }
-
-    /// Takes the handles for the next [`Output::Deliver`] without names. See [`Broker::use_handles`].
-    #[inline]
-    pub fn next_handles(&mut self) -> Option<Handles> {
-        self.local.clients.handles.pop_front()
     }
 
     /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.
@@ -280,7 +287,7 @@ impl Broker {
     }
 
     /// Whether any client, leaf or remote broker would receive this event if it were published here now. `now` is as
-    /// for [`Broker::handle`].
+    /// for [`Broker::process`].
     ///
     /// This costs as much as matching the event.
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
@@ -316,42 +323,6 @@ impl Broker {
     }
 }
 
-/// Old names.
-impl Broker {
-    /// Old name of [`Broker::PREFETCH_BATCH`].
-    pub const EXPECTED: usize = PREFETCH_BATCH;
-
-    /// Old name of [`Broker::should_match_batch`].
-    pub fn may_look_ahead(&self, inputs: usize) -> bool {
-        self.should_match_batch(inputs)
-    }
-
-    /// Old name of [`Broker::match_batch`].
-    pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
-        self.match_batch(inputs, threads);
-    }
-
-    /// Old name of [`Broker::should_prefetch_events`].
-    pub fn expects_events(&self) -> bool {
-        self.should_prefetch_events()
-    }
-
-    /// Old name of [`Broker::prefetch_events`].
-    pub fn expect_events(&mut self, inputs: &[Input]) {
-        self.prefetch_events(inputs);
-    }
-
-    /// Old name of [`Broker::prefetch_subscriptions`].
-    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
-        self.prefetch_subscriptions(client, coming);
-    }
-
-    /// Old name of [`Broker::defer_insertions`].
-    pub fn put_off_insertions(&mut self) {
-        self.defer_insertions();
-    }
-}
-
 /// The event of a publication that is matched immediately.
 fn published_event(input: &Input) -> Option<&Event> {
     match input {
@@ -364,7 +335,7 @@ fn published_event(input: &Input) -> Option<&Event> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, RequestId};
+    use crate::{Command, CommandExt, RequestId};
 
     fn broker() -> Broker {
         let Context { identity, config, .. } = Context::for_test("a", Config::default());
@@ -406,6 +377,31 @@ mod tests {
             all.extend(out);
         }
         assert_eq!(format!("{all:?}"), handle(&mut broker(), &inputs));
+    }
+
+    #[test]
+    fn extension_replies_and_handles_keep_their_order_among_the_outputs() {
+        let (mut broker, client, mut out) = (broker(), ClientId(1), Vec::new());
+        handle(&mut broker, &[Input::Recovered(Default::default()), Input::ClientConnected { client }]);
+        broker.use_handles(client);
+        handle(&mut broker, &[subscribe("a", "n >= 0"), subscribe("b", "n >= 10"), publish(0)]);
+        let command = CommandExt::ListDurable { after: None };
+        broker.process_ext(
+            InputExt::Command { client, request: RequestId(2), command, readable: None },
+            Time(0),
+            &mut out,
+        );
+        broker.process(publish(10), Time(0), &mut out);
+        let [Output::ReplyExt { .. }, Output::DeliverByHandles { handles, .. }, Output::Reply { .. }] = &out[..] else {
+            panic!("{out:?}");
+        };
+        assert_eq!((handles.matching.len(), broker.next_handles()), (2, None));
+    }
+
+    /// Every forwarded event is written to the list of outputs, and read from it.
+    #[test]
+    fn an_output_is_no_larger_than_the_frozen_type() {
+        assert_eq!(size_of::<Output>(), size_of::<crate::Output>());
     }
 
     #[test]

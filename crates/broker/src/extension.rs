@@ -1,11 +1,8 @@
-//! The extensible counterparts of [`Input`](crate::Input), [`Output`](crate::Output) and [`Config`](crate::Config),
-//! which are exhaustive and therefore frozen.
-//!
-//! A driver opts in with [`configure`](crate::Broker::configure). It then passes each [`InputExt`] to
-//! [`handle_ext`](crate::Broker::handle_ext), and drains [`take_outputs_ext`](crate::Broker::take_outputs_ext) after it
-//! has dispatched the ordinary outputs of any input.
+//! The extensible counterparts of [`Input`](crate::Input) and [`Config`](crate::Config), which are exhaustive and
+//! therefore frozen. A driver passes them to [`process_ext`](crate::Broker::process_ext) and
+//! [`configure`](crate::Broker::configure).
 
-use crate::{ClientId, CommandExt, LinkId, Position, ReplyExt, RequestId};
+use crate::{ClientId, CommandExt, LinkId, Position, RequestId};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -103,8 +100,8 @@ pub enum InputExt {
         /// Whether there is any event that the leaf may not read or may not publish.
         is_restricted: bool,
     },
-    /// The oldest part of the log exceeds a retention limit. The driver deletes it when [`OutputExt::Release`] allows
-    /// that, and repeats this input about once a second until then.
+    /// The oldest part of the log exceeds a retention limit. The driver deletes it when
+    /// [`Release`](crate::output::Output::Release) allows that, and repeats this input about once a second until then.
     RetentionDue {
         /// The last position in that part.
         upto: Position,
@@ -137,38 +134,4 @@ pub enum InputExt {
     /// them as a reader's trail: it records a gap for whatever its own log lacks, and ignores repetitions. This needs
     /// [`LOG_FORMAT`](crate::LOG_FORMAT).
     LogCopy(Vec<Position>),
-}
-
-/// An output that [`Output`](crate::Output) has no variant for.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub enum OutputExt {
-    /// Answer an extension command with data.
-    Reply {
-        /// The client.
-        client: ClientId,
-        /// The request number.
-        request: RequestId,
-        /// The answer.
-        reply: ReplyExt,
-    },
-    /// Delete the parts of the log that end at or before this position.
-    Release {
-        /// The position of an earlier [`InputExt::RetentionDue`].
-        upto: Position,
-    },
-    /// Tell a client that it was too slow for some best-effort events, and count them as dropped.
-    Dropped {
-        /// The client.
-        client: ClientId,
-        /// The number of events.
-        events: u64,
-    },
-    /// Log a warning for the operator.
-    Warning(String),
-    /// Report that this leaf broker stops with acknowledged reliable events that it has not sent.
-    LostAtShutdown {
-        /// The number of events.
-        events: u64,
-    },
 }

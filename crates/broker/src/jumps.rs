@@ -1,7 +1,8 @@
 //! The jump to a higher incarnation when another party uses this broker's identity, and its consequences in all layers.
 
 use crate::broker::Broker;
-use crate::{BrokerId, Output, Position};
+use crate::output::Output;
+use crate::{BrokerId, Position};
 
 impl Broker {
     pub(super) fn on_impersonated(&mut self, incarnation: u64) {

@@ -1,8 +1,8 @@
 //! The protocol core of an Enroute broker, without sockets, a clock or async code.
 //!
 //! A [`Broker`] handles one [`Input`] at a time, each with its timestamp, and returns the actions to take as
-//! [`Output`]s. The same inputs at the same times give the same outputs. `enroute-node` drives it over libp2p, and
-//! `netsim` in virtual time.
+//! [outputs](output::Output). The same inputs at the same times give the same outputs. `enroute-node` drives it over
+//! libp2p, and `netsim` in virtual time.
 //!
 //! # The protocol
 //!
@@ -92,6 +92,7 @@ mod broker;
 mod capabilities;
 mod commands;
 mod common;
+mod compat;
 mod config;
 mod context;
 mod dispatch;
@@ -101,6 +102,7 @@ mod groups;
 mod interest;
 mod io;
 mod jumps;
+pub mod output;
 mod pipeline;
 mod recipients;
 mod requests;
@@ -116,6 +118,7 @@ pub use broker::Broker;
 /// Old name of [`CleanupBudget`].
 pub use common::CleanupBudget as Room;
 pub use common::{Bound, CleanupBudget, is_revocation};
+pub use compat::{Output, OutputExt};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
@@ -123,12 +126,13 @@ pub use envelope::{
     Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, is_parcel,
     restore_tests, without_event, without_retained,
 };
-pub use extension::{ConfigExt, InputExt, OutputExt, RetainedConfig, RetentionPolicy, RunConfig};
+pub use extension::{ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
-pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Output, Recovered};
+pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Recovered};
+pub use output::ReadFilter;
 
 pub use routing::{LONG_WAY, Members, cost_of};
 
-pub use streams::{BlockFilter, LOG_FORMAT, ReadFilter, SummaryBuilder};
+pub use streams::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub use subscribers::Insertions;

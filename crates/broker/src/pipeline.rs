@@ -16,13 +16,14 @@ use crate::broker::Broker;
 use crate::context::{Timer, stretch};
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_statement};
 use crate::interest::{Network, Uplink, answer_deadline};
+use crate::output::Output;
 use crate::requests::Requester;
 use crate::routing::SentCopies;
 use crate::sessions::{Layers, PeerKind};
 use crate::subscribers::DeliveryCounts;
 use crate::{
-    BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Output, Purpose, Receipt, Refusal,
-    Reply, RequestId, Time,
+    BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Purpose, Receipt, Refusal, Reply,
+    RequestId, Time,
 };
 use bytes::Bytes;
 use enroute_filter::Event;

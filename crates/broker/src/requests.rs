@@ -19,9 +19,10 @@
 
 use crate::envelope::{MAX_UPSTREAM_HOPS, ReplyKind, ReplyMessage, ResponderCount};
 use crate::interest::Network;
+use crate::output::Output;
 use crate::routing::SentCopies;
 use crate::subscribers::DeliveryCounts;
-use crate::{ClientId, EventId, LinkId, Output};
+use crate::{ClientId, EventId, LinkId};
 use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::smallvec;

@@ -7,9 +7,10 @@
 //!   replicated broker has no home.
 
 use crate::World;
+use enroute_broker::output::Output;
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, DurableCommand, EventId, Input, InputExt, Mode, Output, OutputExt,
-    Purpose, Refusal, Reply, RequestId, Time,
+    Attachment, ClientId, Command, CommandExt, DurableCommand, EventId, Input, InputExt, Mode, Purpose, Refusal, Reply,
+    RequestId, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ impl Interview {
         match output {
             Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } => false,
             Output::Reply { client, request, .. } => *client == self.client && request.0 > 0,
+            Output::ReplyExt { client, .. } => *client == self.client,
             Output::DeliverDurably { client, delivery, .. } => {
                 *client == self.client && delivery.subscriptions[..] != [REPLAY.into()]
             }
@@ -92,13 +94,13 @@ impl World {
         }
         for command in commands {
             let input = InputExt::Command { client, request, command, readable: None };
-            self.drive_deposed(number, |core, now, outputs| core.handle_ext(input, now, outputs));
+            self.drive_deposed(number, |core, now, outputs| core.process_ext(input, now, outputs));
         }
         self.feed_deposed(number, publish(Purpose::Event(Mode::Durable)));
     }
 
     /// Checks the outputs of a deposed leader.
-    pub(crate) fn check_fencing(&mut self, number: u64, outputs: &[Output], outputs_ext: &[OutputExt]) {
+    pub(crate) fn check_fencing(&mut self, number: u64, outputs: &[Output]) {
         let Some(leader) = self.deposed.get_mut(&number) else { return };
         let mut offences = Vec::new();
         if std::mem::replace(&mut leader.incarnation, leader.core.incarnation()) != leader.incarnation {
@@ -107,9 +109,6 @@ impl World {
         for interview in &leader.interviews {
             let misleading = outputs.iter().filter(|output| interview.is_misled_by(output));
             offences.extend(misleading.map(|output| format!("answered from memory: {output:?}")));
-            let is_reply =
-                |it: &&OutputExt| matches!(it, OutputExt::Reply { client, .. } if *client == interview.client);
-            offences.extend(outputs_ext.iter().filter(is_reply).map(|it| format!("answered from memory: {it:?}")));
         }
         let name = self.hosts[leader.host].name.clone();
         for offence in offences {

@@ -8,9 +8,9 @@ use crate::world::SimEvent;
 use crate::world::network::link::{Channel, Connection, End, EndState, Transmission, draw};
 use crate::world::storage::DiskRequest;
 use crate::{Random, World};
+use enroute_broker::output::Output;
 use enroute_broker::{
-    ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Output, OutputExt,
-    Position, Time,
+    ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Position, Time,
 };
 use rand::RngExt;
 
@@ -21,6 +21,18 @@ fn is_lease(message: &Message) -> bool {
 
 fn is_lease_renewal(output: &Output) -> bool {
     matches!(output, Output::Send { message, .. } if is_lease(message))
+}
+
+/// Whether an output counts neither as network activity nor towards an injected crash.
+pub(super) fn is_administrative(output: &Output) -> bool {
+    matches!(
+        output,
+        Output::ReplyExt { .. }
+            | Output::Release { .. }
+            | Output::Warning(_)
+            | Output::Dropped { .. }
+            | Output::LostAtShutdown { .. }
+    )
 }
 
 /// The description of a message that is sent over a connection.
@@ -53,7 +65,7 @@ pub fn resent(random: &mut Random, loss: f64, bytes: u64) -> u64 {
 impl World {
     /// Executes one output of a broker.
     pub(crate) fn perform(&mut self, host: usize, output: Output) {
-        if !is_lease_renewal(&output) {
+        if !is_lease_renewal(&output) && !is_administrative(&output) {
             self.scheduler.last_activity = self.now;
         }
         if let (Some(usage), Output::DeliverDurably { client, delivery, .. }) = (&mut self.oracle.link_usage, &output) {
@@ -100,8 +112,7 @@ impl World {
                 self.submit_to_disk(host, DiskRequest::Append { at, entry, moment: self.oracle.history.moment() });
             }
             Output::Checkpoint(checkpoint) => self.submit_to_disk(host, DiskRequest::Checkpoint(checkpoint)),
-            Output::Fetch { read, after, bytes } => {
-                let filter = self.hosts[host].core.as_ref().and_then(|core| core.read_filter(read));
+            Output::Fetch { read, after, bytes, filter } => {
                 self.submit_to_disk(host, DiskRequest::Fetch { read, after, bytes, filter })
             }
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
@@ -146,15 +157,11 @@ impl World {
             Output::Notice(notice) => {
                 self.complain(format!("broker {} logged a warning: {notice}", self.hosts[host].name));
             }
-        }
-    }
-
-    /// Dispatches an extension output. Warnings and counts of dropped events appear only in the trace.
-    pub(crate) fn perform_ext(&mut self, host: usize, output: &OutputExt) {
-        match output {
-            OutputExt::Release { upto } => self.release(host, *upto),
-            OutputExt::Reply { client, request, reply } => self.on_reply_ext(*client, *request, reply),
-            _ => {}
+            Output::Release { upto } => self.release(host, upto),
+            Output::ReplyExt { client, request, reply } => self.on_reply_ext(client, request, &reply),
+            // These appear only in the trace.
+            Output::Warning(_) | Output::Dropped { .. } | Output::LostAtShutdown { .. } => {}
+            output => self.complain(format!("the simulator does not know the output {output:?}")),
         }
     }
 

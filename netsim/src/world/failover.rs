@@ -10,7 +10,8 @@ use crate::oracle::fencing::Interview;
 use crate::world::SimEvent;
 use crate::world::network::link::{Connection, EndState};
 use crate::world::storage::segments::Segments;
-use enroute_broker::{Broker, Input, LinkId, Output, Time, is_control};
+use enroute_broker::output::Output;
+use enroute_broker::{Broker, Input, LinkId, Time, is_control};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -150,7 +151,7 @@ impl World {
             input => Some(input),
         };
         if let Some(input) = input {
-            self.drive_deposed(number, |core, now, outputs| core.handle(input, now, outputs));
+            self.drive_deposed(number, |core, now, outputs| core.process(input, now, outputs));
         }
     }
 
@@ -159,14 +160,13 @@ impl World {
         let Some(leader) = self.deposed.get_mut(&number) else { return };
         let (host, mut outputs) = (leader.host, Vec::new());
         handle(&mut leader.core, self.now, &mut outputs);
-        let outputs_ext = leader.core.take_outputs_ext();
         let wake = leader.core.wake_at().map(|at| at.max(self.now + Duration::from_micros(1)));
         let is_sooner = |at: &Time| leader.wake.is_none_or(|wake| wake <= self.now || *at < wake);
         if let Some(at) = wake.filter(|at| *at < leader.halts_at && is_sooner(at)) {
             leader.wake = Some(at);
             self.scheduler.defer(at, Box::new(move |world| world.feed_deposed(number, Input::Timer)));
         }
-        self.check_fencing(number, &outputs, &outputs_ext);
+        self.check_fencing(number, &outputs);
         for output in outputs {
             self.trace(host, &("deposed", &output));
             self.perform_deposed(number, host, output);
@@ -185,7 +185,7 @@ impl World {
             Output::CloseLink { link, .. } => {
                 self.send_from_deposed(number, link, Input::LinkDown { link: far_end(link), unsent: Vec::new() });
             }
-            Output::Fetch { read, after, bytes } => {
+            Output::Fetch { read, after, bytes, .. } => {
                 let Some(fetched) = self.deposed.get(&number).map(|it| it.log.read(after, bytes)) else { return };
                 let input = Input::Fetched { read, fetched };
                 self.later(Duration::from_millis(1), Box::new(move |world| world.feed_deposed(number, input)));

@@ -23,9 +23,8 @@ use crate::{Bounds, Capacity, Count, Domain, LinkPlan, LinkSettings, Random, see
 use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
-use enroute_broker::{
-    Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Output, OutputExt, Status, Time,
-};
+use enroute_broker::output::Output;
+use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
 use failover::Deposed;
 use network::Network;
 use network::leaf::Uplinks;
@@ -420,13 +419,13 @@ impl World {
             Input::Event { frame, .. } => self.charge_input(host, frame.event.len()),
             _ => {}
         }
-        self.drive(host, timer, |core, now, outputs| core.handle(input, now, outputs));
+        self.drive(host, timer, |core, now, outputs| core.process(input, now, outputs));
     }
 
     /// As [`World::feed`], for an extension input.
     pub(crate) fn feed_ext(&mut self, host: usize, input: InputExt) {
         self.trace(host, &input);
-        self.drive(host, false, |core, now, outputs| core.handle_ext(input, now, outputs));
+        self.drive(host, false, |core, now, outputs| core.process_ext(input, now, outputs));
     }
 
     fn drive(&mut self, host: usize, timer: bool, handle: impl FnOnce(&mut Broker, Time, &mut Vec<Output>)) {
@@ -445,24 +444,19 @@ impl World {
             }
             handle(core, self.now, &mut outputs);
         }
-        self.resolve_handles(host, &mut outputs);
-        let outputs_ext = self.hosts[host].core.as_mut().map(Broker::take_outputs_ext).unwrap_or_default();
-        if outputs_ext.iter().any(|output| matches!(output, OutputExt::Release { .. })) {
+        self.resolve_handles(&mut outputs);
+        if outputs.iter().any(|output| matches!(output, Output::Release { .. })) {
             self.oracle.durable.release_keys(host);
         }
         for output in outputs.drain(..) {
             self.trace(host, &output);
+            let is_counted = !driver::is_administrative(&output);
             self.perform(host, output);
-            if self.count_down_to_crash(host) {
+            if is_counted && self.count_down_to_crash(host) {
                 break;
             }
         }
         self.outputs = outputs;
-        let is_up = self.hosts[host].core.is_some();
-        for output in outputs_ext.iter().filter(|_| is_up) {
-            self.trace(host, output);
-            self.perform_ext(host, output);
-        }
         self.flush_bypass(MAX_BYPASS_MESSAGES);
         self.note_waiting(host);
         self.publish_probes();

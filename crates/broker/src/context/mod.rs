@@ -6,10 +6,10 @@ mod timers;
 
 use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
 use crate::envelope::{BASE_SHIFT, Origin, Stream};
-use crate::io::put;
+use crate::output::{Output, put};
 use crate::{
     BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventId, Identity, LinkId, Notice,
-    Output, OutputExt, Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
+    Position, Receipt, Refusal, Reply, ReplyExt, RequestId, Time,
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
@@ -41,8 +41,6 @@ pub(crate) struct Context {
     pub(crate) counters_ext: CountersExt,
     /// The outputs of the current input. It is empty between inputs.
     pub(crate) out: Vec<Output>,
-    /// `None` until the driver has opted in to extensions.
-    pub(crate) out_ext: Option<Vec<OutputExt>>,
     pub(crate) ids: Ids,
     duplicates: DuplicateWindow,
     /// The same for the events in stream messages. Each kind of stream can lag far behind its source's other events.
@@ -79,7 +77,6 @@ impl Context {
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
             out: Vec::new(),
-            out_ext: None,
             ids: Ids::default(),
             duplicates: DuplicateWindow::default(),
             stream_duplicates: Default::default(),
@@ -127,13 +124,6 @@ impl Context {
         self.ids.last_event = self.ids.base;
     }
 
-    /// Emits an extension output. A driver that has not opted in would never drain it, so it gets none.
-    pub(crate) fn emit(&mut self, output: OutputExt) {
-        if let Some(out) = &mut self.out_ext {
-            out.push(output);
-        }
-    }
-
     /// Asks the driver to close a link.
     pub(crate) fn close_link(&mut self, link: LinkId, reason: CloseReason) {
         self.round_trips.remove_link(link);
@@ -146,7 +136,7 @@ impl Context {
     }
 
     pub(crate) fn reply_ext(&mut self, client: ClientId, request: RequestId, reply: ReplyExt) {
-        self.emit(OutputExt::Reply { client, request, reply });
+        self.out.push(Output::ReplyExt { client, request, reply });
     }
 
     /// Refuses a client's request.

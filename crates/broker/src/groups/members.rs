@@ -7,10 +7,10 @@ use crate::envelope::{
     Assignment, AssignmentKind, GroupMarker, GroupMessage, MAX_GROUP_NAME_BYTES, MAX_UNWANTED, uses_reserved_attribute,
 };
 use crate::interest::{MemberFilter, Network, Requester};
+use crate::output::Output;
 use crate::requests::Requests;
 use crate::{
-    AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Output, Position, Refusal, RequestId, Sharing,
-    Time,
+    AnnouncedFilter, BrokerId, ClientId, Delivery, GroupStatus, LinkId, Position, Refusal, RequestId, Sharing, Time,
 };
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;

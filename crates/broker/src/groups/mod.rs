@@ -97,7 +97,8 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Config, Output, RequestId, Sharing};
+    use crate::output::Output;
+    use crate::{Config, RequestId, Sharing};
 
     /// A group of two members with room for one event each, after three events.
     fn busy_group() -> (Groups, Requests, Network) {

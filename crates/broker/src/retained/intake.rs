@@ -10,9 +10,10 @@
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::interest::Network;
+use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, SourcePositions, Streams, retained_filter};
-use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
+use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +145,7 @@ impl Intake {
 /// An unreachable source still has its events, and history from before the first contact was never promised.
 fn warn_of_gap(gap: Gap, cx: &mut Context) {
     if !gap.is_unreachable() && gap.after.incarnation != 0 && gap.until.origin != cx.identity.id {
-        cx.emit(OutputExt::Warning(format!(
+        cx.out.push(Output::Warning(format!(
             "broker {} deleted events before this broker could read them; retained messages among them are lost unless \
              another MQTT gateway has them",
             gap.until.origin

@@ -3,9 +3,8 @@
 use super::Router;
 use super::topology::Accepted;
 use crate::context::{Context, Timer};
-use crate::{
-    BrokerId, CloseReason, LinkId, LinkState, MAX_ADDRESSES, Message, Notice, Output, Scope, ScopeRecord, Version,
-};
+use crate::output::Output;
+use crate::{BrokerId, CloseReason, LinkId, LinkState, MAX_ADDRESSES, Message, Notice, Scope, ScopeRecord, Version};
 use std::sync::Arc;
 
 /// The maximum length of an address that the wire format can carry.

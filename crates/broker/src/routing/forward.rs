@@ -5,8 +5,8 @@
 
 use super::Router;
 use crate::context::{Context, Timer, stretch};
-use crate::io::put;
-use crate::{BrokerId, EventFrame, EventId, LinkId, Output, Time};
+use crate::output::{Output, put};
+use crate::{BrokerId, EventFrame, EventId, LinkId, Time};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};

@@ -13,7 +13,8 @@
 
 use super::Router;
 use crate::context::{Context, Timer};
-use crate::{BrokerId, LinkId, Notice, Output, Position, Time};
+use crate::output::Output;
+use crate::{BrokerId, LinkId, Notice, Position, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 

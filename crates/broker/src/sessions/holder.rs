@@ -10,10 +10,11 @@ use crate::envelope::session::{
     SessionValue, Snapshot, Standing, Target, Then,
 };
 use crate::interest::Network;
+use crate::output::Output;
 use crate::session_delivery::REDELIVERY;
 use crate::{
-    BrokerId, ClientId, Delivery, OpenMode, OpenSession, Output, Position, Refusal, RejectionKind, Reply, ReplyExt,
-    RequestId, SessionChange, SessionCommand, SessionEntry, SessionNotice, SessionState, Time,
+    BrokerId, ClientId, Delivery, OpenMode, OpenSession, Position, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
+    SessionChange, SessionCommand, SessionEntry, SessionNotice, SessionState, Time,
 };
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,8 @@
 
 use super::{Layers, PeerKind, Sessions};
 use crate::envelope::session::{Place, SessionMessage, Standing};
-use crate::{BrokerId, OutputExt, Time};
+use crate::output::Output;
+use crate::{BrokerId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +137,7 @@ impl Sessions {
             for name in &names {
                 storage.set_place(name, home, None, cx);
             }
-            cx.emit(OutputExt::Warning(format!(
+            cx.out.push(Output::Warning(format!(
                 "broker {home} has been unreachable for {MAX_ABSENCE_DAYS} days; the clients of its {} sessions now \
                  get new ones",
                 names.len()

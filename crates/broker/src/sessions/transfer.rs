@@ -12,8 +12,9 @@ use crate::envelope::session::{
     Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
 };
 use crate::interest::Network;
+use crate::output::Output;
 use crate::streams::Step;
-use crate::{BrokerId, OutputExt, Refusal, RejectionKind, Time};
+use crate::{BrokerId, Refusal, RejectionKind, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -320,7 +321,7 @@ impl Sessions {
                     transfer.has_warned = true;
                     let warning = "converted sessions keep their messages until the brokers at which their clients have \
                                    newer sessions are upgraded to release 0.1.3";
-                    lower.net.cx.emit(OutputExt::Warning(warning.to_owned()));
+                    lower.net.cx.out.push(Output::Warning(warning.to_owned()));
                 }
                 self.pause_transfer(&name, lower);
             }

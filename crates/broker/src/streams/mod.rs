@@ -54,7 +54,7 @@ mod unreachable;
 mod upstream;
 
 pub(crate) use durable::retained::{RetainedMap, RetainedRecord, SourcePositions, Urgency, retained_filter};
-pub use durable::{BlockFilter, LOG_FORMAT, ReadFilter, SummaryBuilder};
+pub use durable::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use response::Response;
 
 use crate::capabilities::Capability;

@@ -15,9 +15,10 @@ use crate::envelope::{
     Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, is_same_run,
 };
 use crate::interest::Network;
+use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::routing::ScopeView;
-use crate::{BrokerId, EventId, Notice, Output, Position, Time};
+use crate::{BrokerId, EventId, Notice, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
 use std::time::Duration;

@@ -7,8 +7,9 @@ use super::{Streams, event_id};
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
+use crate::output::Output;
 use crate::recipients::Recipients;
-use crate::{Gap, Output, Position};
+use crate::{Gap, Position};
 
 impl Streams {
     /// Starts the timeout after which a stream's source counts as given up, unless it is reachable by then.

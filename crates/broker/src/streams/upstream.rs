@@ -14,7 +14,8 @@ use crate::context::Timer;
 use crate::envelope::reserved::{PARENT, PARTIAL_STREAM_BIT};
 use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::{BrokerId, EventId, OutputExt, Position, Problem, Time};
+use crate::output::Output;
+use crate::{BrokerId, EventId, Position, Problem, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
@@ -108,7 +109,7 @@ impl Streams {
         let source = &self.sources[net.cx.own_stream(Stream::Reliable)];
         let unsent = source.events.len() - source.first_unsent();
         if net.interest.uplink.is_some() && unsent > 0 {
-            net.cx.emit(OutputExt::LostAtShutdown { events: unsent as u64 });
+            net.cx.out.push(Output::LostAtShutdown { events: unsent as u64 });
         }
     }
 

@@ -4,8 +4,9 @@ use super::Clients;
 use crate::capabilities::Capability;
 use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
+use crate::output::Output;
 use crate::routing::SentCopies;
-use crate::{EventFrame, EventId, LinkId, Output, Time};
+use crate::{EventFrame, EventId, LinkId, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
 

@@ -14,8 +14,8 @@ use crate::common::CleanupBudget;
 use crate::context::Context;
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
-use crate::io::put;
-use crate::{ClientId, Delivery, EventId, Handles, LinkId, Output, Refusal, Reply, RequestId, Time};
+use crate::output::{Output, put};
+use crate::{ClientId, Delivery, EventId, LinkId, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
@@ -36,7 +36,7 @@ const MAX_TOTAL_WEIGHT: usize = 96 << 20;
 #[derive(Debug, Default)]
 struct Client {
     subscriptions: Names,
-    /// Whether its deliveries may list [`Handles`] instead of names.
+    /// Whether its deliveries may list [`Handles`](crate::Handles) instead of names.
     uses_handles: bool,
     /// The owner id in the scope and the filter of each advertisement, by name.
     advertisements: BTreeMap<Arc<str>, (u64, Arc<Filter>)>,
@@ -72,8 +72,6 @@ pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
     departed: VecDeque<DepartedClient>,
     pub(crate) index: SubscriptionIndex,
-    /// The handles of the deliveries without names, in the order of those outputs.
-    pub(crate) handles: VecDeque<Handles>,
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
 }
@@ -121,9 +119,8 @@ impl Clients {
                     put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
                 }
                 Receiver::Handles(client, handles) => {
-                    self.handles.push_back(handles);
-                    let (event, subscriptions) = (event.as_bytes().clone(), Arc::default());
-                    put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
+                    let event = event.as_bytes().clone();
+                    put(out, || Output::DeliverByHandles { client, id, event, handles });
                 }
                 Receiver::Leaf(link) => leaves.push(link),
             },

@@ -21,9 +21,10 @@ use crate::security::macs::MacKeys;
 use crate::security::signatures::Signer;
 use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
+use enroute_broker::output::Output;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
-    Message, Output, Recovered, RunConfig, Time, WatchId,
+    Message, Recovered, RunConfig, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -383,7 +384,7 @@ impl EventLoop {
 
     fn handle(&mut self, input: Input) {
         let now = self.now();
-        self.broker.handle(input, now, &mut self.outputs);
+        self.broker.process(input, now, &mut self.outputs);
         self.dispatch_outputs(now);
         self.flush_notifications();
     }
@@ -391,7 +392,7 @@ impl EventLoop {
     fn handle_ext(&mut self, input: InputExt) {
         let now = self.now();
         self.broker.set_wall_clock(unix_time(), now);
-        self.broker.handle_ext(input, now, &mut self.outputs);
+        self.broker.process_ext(input, now, &mut self.outputs);
         self.dispatch_outputs(now);
         self.flush_notifications();
     }
@@ -439,7 +440,7 @@ impl EventLoop {
             if let Some(ended) = self.links.remove(&link) {
                 let unsent = ended.events.take_unsent();
                 self.closing.insert(link, ended);
-                self.broker.handle(Input::LinkDown { link, unsent }, now, &mut self.outputs);
+                self.broker.process(Input::LinkDown { link, unsent }, now, &mut self.outputs);
             }
         }
     }

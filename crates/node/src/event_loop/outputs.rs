@@ -4,7 +4,8 @@ use super::{Endpoint, EventLoop};
 use crate::clients::outbox::{Outbox, Receipts};
 use crate::event_loop::backlog::{PushOutcome, Queued, WakeUp};
 use crate::storage::replication::{Fetch, LogRequest};
-use enroute_broker::{ClientId, Delivery, EventFrame, LinkId, Message, Output, OutputExt, Reply};
+use enroute_broker::output::Output;
+use enroute_broker::{ClientId, Delivery, EventFrame, EventId, Handles, LinkId, Message, Reply};
 use enroute_wire::{ServerFrame, ServerFrameExt};
 
 impl EventLoop {
@@ -20,6 +21,10 @@ impl EventLoop {
                     // A delivery may disconnect its client, which then gets only the receipts that are already queued.
                     self.push_receipts(held.take_if(|(to, _)| to == client));
                     self.deliver(*client, delivery);
+                }
+                Output::DeliverByHandles { client, id, event, handles } => {
+                    self.push_receipts(held.take_if(|(to, _)| to == client));
+                    self.deliver_by_handles(*client, *id, event, std::mem::take(handles));
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
@@ -37,29 +42,6 @@ impl EventLoop {
         self.push_receipts(held);
         outputs.clear();
         self.outputs = outputs;
-        for output in self.broker.take_outputs_ext() {
-            self.dispatch_ext(output);
-        }
-    }
-
-    #[cold]
-    fn dispatch_ext(&mut self, output: OutputExt) {
-        match output {
-            OutputExt::Reply { client, request, reply } => {
-                self.answer(client, ServerFrameExt::Reply { request, reply }.into());
-            }
-            OutputExt::Release { upto } => self.send_to_log(LogRequest::Release { upto }),
-            OutputExt::Dropped { client, events } => self.enqueue(client, |outbox| {
-                outbox.backlog().dropped += events;
-                true
-            }),
-            OutputExt::LostAtShutdown { events } => {
-                self.context.lost_at_shutdown.fetch_add(events, std::sync::atomic::Ordering::Relaxed);
-                tracing::warn!(events, "the broker is stopping, so its unsent reliable events are lost");
-            }
-            OutputExt::Warning(warning) => tracing::warn!("{warning}"),
-            _ => tracing::error!("the node does not know an output of its core, which is a bug"),
-        }
     }
 
     #[inline(always)]
@@ -70,13 +52,14 @@ impl EventLoop {
 
     #[inline(always)]
     fn deliver(&mut self, client: ClientId, delivery: &Delivery) {
-        let handles = if delivery.subscriptions.is_empty() { self.broker.next_handles() } else { None };
         let Some(entry) = self.clients.get(&client) else { return };
-        let queued = match handles {
-            Some(handles) => entry.outbox.deliver_handles(delivery, handles),
-            None => entry.outbox.deliver(delivery),
-        };
-        self.on_delivered(queued, client);
+        self.on_delivered(entry.outbox.deliver(delivery), client);
+    }
+
+    #[inline(always)]
+    fn deliver_by_handles(&mut self, client: ClientId, id: EventId, event: &[u8], handles: Handles) {
+        let Some(entry) = self.clients.get(&client) else { return };
+        self.on_delivered(entry.outbox.deliver_handles(id, event, handles), client);
     }
 
     #[inline(always)]
@@ -99,6 +82,7 @@ impl EventLoop {
         }
     }
 
+    /// Dispatches an output that [`EventLoop::dispatch_all`] does not read in place.
     #[inline(never)]
     fn dispatch(&mut self, output: Output) {
         match output {
@@ -113,8 +97,6 @@ impl EventLoop {
                     self.overflowed.push(link.id);
                 }
             }
-            Output::Forward { link, frame } => self.forward(link, &frame),
-            Output::Deliver { client, delivery } => self.deliver(client, &delivery),
             Output::DeliverDurably { client, at, delivery, durable, age, tries } => {
                 let is_replay = |name| self.broker.has_replay(client, name);
                 let is_droppable = !durable && delivery.subscriptions.first().is_some_and(is_replay);
@@ -129,13 +111,8 @@ impl EventLoop {
             Output::CaughtUp { client, name } => self.answer(client, ServerFrame::CaughtUp(name)),
             Output::Append { at, entry } => self.send_to_log(LogRequest::Append { at, entry }),
             Output::Checkpoint(checkpoint) => self.send_to_log(LogRequest::Checkpoint(checkpoint)),
-            Output::Fetch { read, after, bytes } => {
-                self.send_to_log(LogRequest::Fetch(Fetch {
-                    read,
-                    after,
-                    bytes,
-                    filter: self.broker.read_filter(read),
-                }));
+            Output::Fetch { read, after, bytes, filter } => {
+                self.send_to_log(LogRequest::Fetch(Fetch { read, after, bytes, filter }));
             }
             Output::Gap { client, gap } => self.enqueue(client, |outbox| outbox.push_gap(gap)),
             Output::Reply { client, request, reply } => {
@@ -148,6 +125,20 @@ impl EventLoop {
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
             Output::IdentityInUse => self.context.on_identity_in_use(),
             Output::Notice(notice) => tracing::warn!("{notice}"),
+            Output::ReplyExt { client, request, reply } => {
+                self.answer(client, ServerFrameExt::Reply { request, reply }.into());
+            }
+            Output::Release { upto } => self.send_to_log(LogRequest::Release { upto }),
+            Output::Dropped { client, events } => self.enqueue(client, |outbox| {
+                outbox.backlog().dropped += events;
+                true
+            }),
+            Output::LostAtShutdown { events } => {
+                self.context.lost_at_shutdown.fetch_add(events, std::sync::atomic::Ordering::Relaxed);
+                tracing::warn!(events, "the broker is stopping, so its unsent reliable events are lost");
+            }
+            Output::Warning(warning) => tracing::warn!("{warning}"),
+            _ => tracing::error!("the node does not know an output of its core, which is a bug"),
         }
     }
 

@@ -228,7 +228,7 @@ impl EventLoop {
         let now = self.now();
         let mut woken = Instant::now();
         while inputs.len() > 0 {
-            let taken = self.broker.handle_some(inputs.by_ref().take(EVERY as usize), now, &mut self.outputs);
+            let taken = self.broker.process_some(inputs.by_ref().take(EVERY as usize), now, &mut self.outputs);
             self.dispatch_outputs(now);
             // The last few events are not worth a clock check.
             let is_rest = taken < EVERY as usize && inputs.len() == 0;

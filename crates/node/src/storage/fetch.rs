@@ -5,7 +5,7 @@ use super::{entry_of, from_log, to_log};
 use enroute_broker::{After, Fetched, ReadFilter, Time};
 use enroute_log::{Error, Log, ReadResult};
 
-/// A read that the core has asked for; see [`Output::Fetch`](enroute_broker::Output::Fetch).
+/// A read that the core has asked for; see [`Output::Fetch`](enroute_broker::output::Output::Fetch).
 #[derive(Debug)]
 pub struct Fetch {
     /// The number that the answer repeats.

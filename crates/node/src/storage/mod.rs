@@ -50,14 +50,14 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// A request to the log's thread, or to a [replicated storage](replication).
 #[derive(Debug)]
 pub enum LogRequest {
-    /// See [`Output::Append`](enroute_broker::Output::Append).
+    /// See [`Output::Append`](enroute_broker::output::Output::Append).
     Append {
         /// The position of the entry.
         at: Position,
         /// Its content.
         entry: Bytes,
     },
-    /// See [`Output::Checkpoint`](enroute_broker::Output::Checkpoint).
+    /// See [`Output::Checkpoint`](enroute_broker::output::Output::Checkpoint).
     Checkpoint(Bytes),
     /// Reads entries.
     Fetch(Fetch),

@@ -1,7 +1,8 @@
 //! Subscription handles, which simulated clients translate into names as real ones do.
 
 use crate::World;
-use enroute_broker::{ClientId, Output};
+use enroute_broker::output::Output;
+use enroute_broker::{ClientId, Delivery, EventId, Handles};
 use std::sync::Arc;
 
 /// One connection in this many is that of an older client, which receives only names.
@@ -17,25 +18,27 @@ impl World {
         }
     }
 
-    /// Fills in the names of the deliveries that have handles, so that the oracle checks them like all others.
-    pub(crate) fn resolve_handles(&mut self, host: usize, outputs: &mut [Output]) {
+    /// Replaces the handles of deliveries with names, so that the oracle checks them like all others.
+    pub(crate) fn resolve_handles(&mut self, outputs: &mut [Output]) {
         for output in outputs {
-            if let Output::Deliver { client, delivery } = output
-                && delivery.subscriptions.is_empty()
-                && let Some(handles) = self.hosts[host].core.as_mut().and_then(|core| core.next_handles())
-                && let Some(number) = self.clients.of(*client)
-            {
-                let defined = &mut self.clients[number].handles;
-                defined.extend(handles.definitions);
-                let names = handles.matching.iter().map(|handle| defined.get(handle).cloned());
-                match names.collect::<Option<Vec<Arc<str>>>>() {
-                    Some(mut names) => {
-                        names.sort_unstable();
-                        delivery.subscriptions = names.into();
-                    }
-                    None => self.complain(format!("event {} was delivered with an undefined handle", delivery.id)),
-                }
+            if let Output::DeliverByHandles { client, id, event, handles } = output {
+                let subscriptions = self.names_of_handles(*client, *id, std::mem::take(handles)).into();
+                let delivery = Delivery { id: *id, event: std::mem::take(event), subscriptions };
+                *output = Output::Deliver { client: *client, delivery };
             }
         }
+    }
+
+    fn names_of_handles(&mut self, client: ClientId, id: EventId, handles: Handles) -> Vec<Arc<str>> {
+        let Some(number) = self.clients.of(client) else { return Vec::new() };
+        let defined = &mut self.clients[number].handles;
+        defined.extend(handles.definitions);
+        let names = handles.matching.iter().map(|handle| defined.get(handle).cloned());
+        let Some(mut names) = names.collect::<Option<Vec<_>>>() else {
+            self.complain(format!("event {id} was delivered with an undefined handle"));
+            return Vec::new();
+        };
+        names.sort_unstable();
+        names
     }
 }

@@ -224,13 +224,13 @@ impl World {
         let (recovered, gaps) = (machine.disk.recover(self.now), machine.disk.log.gaps(machine.incarnation));
         let mut outputs = Vec::new();
         if let Some(core) = &mut machine.core {
-            core.handle(Input::Recovered(recovered), self.now, &mut outputs);
-            core.handle_ext(InputExt::LogFormat(LOG_FORMAT), self.now, &mut outputs);
+            core.process(Input::Recovered(recovered), self.now, &mut outputs);
+            core.process_ext(InputExt::LogFormat(LOG_FORMAT), self.now, &mut outputs);
             for [after, until] in gaps {
-                core.handle_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
+                core.process_ext(InputExt::LogGap { after, until }, self.now, &mut outputs);
             }
             if !machine.disk.outvoted.is_empty() {
-                core.handle_ext(InputExt::LogCopy(machine.disk.outvoted.clone()), self.now, &mut outputs);
+                core.process_ext(InputExt::LogCopy(machine.disk.outvoted.clone()), self.now, &mut outputs);
             }
         }
         for output in outputs {

@@ -18,9 +18,10 @@ use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::Verdict;
 use crate::interest::Network;
+use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{Response, Streams};
-use crate::{BrokerId, ClientId, Output, Position, Refusal, Reply, ReplyExt, RequestId};
+use crate::{BrokerId, ClientId, Position, Refusal, Reply, ReplyExt, RequestId};
 use std::sync::Arc;
 
 /// The fence of a failed log, which is never stored.

@@ -5,9 +5,10 @@ use super::{LOG_FORMAT, LogRecord, OnCommit, Storage};
 use crate::context::Context;
 use crate::envelope::{LostRange, Trail};
 use crate::interest::Network;
+use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::{BrokerId, OutputExt, Position};
+use crate::{BrokerId, Position};
 use std::sync::Arc;
 
 impl Storage {
@@ -64,7 +65,7 @@ impl Storage {
         if let Some(range) = range {
             let gap = range.to_gap(cx.identity.id);
             let cause = "another broker or a replica has seen events that this log no longer has, as after a restore";
-            cx.emit(OutputExt::Warning(format!("{cause}; subscribers are notified of the gap: {gap}")));
+            cx.out.push(Output::Warning(format!("{cause}; subscribers are notified of the gap: {gap}")));
             self.report_own_loss(range, cx);
         }
         self.append(&LogRecord::Abandoned(branch), None, OnCommit::Milestone(range), cx);

@@ -41,7 +41,6 @@ pub use entry::LOG_FORMAT;
 pub(crate) use entry::{Entry, LogRecord};
 pub(crate) use history::History;
 pub(crate) use lineage::{Loss, OPEN_END};
-pub use read_filter::ReadFilter;
 pub(crate) use sessions::{Session, Step};
 pub use summary::{BlockFilter, SummaryBuilder};
 
@@ -49,11 +48,12 @@ use crate::common::FilterIndex;
 use crate::context::{Context, Timer};
 use crate::envelope::{LostRange, Origin, Stream, Verdict};
 use crate::interest::{Network, Requester};
+use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{Response, Streams};
 use crate::{
-    After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Output, Position, Recovered, Refusal, Reply, ReplyExt,
-    RequestId, Time,
+    After, BrokerId, ClientId, EventId, Fetched, Gap, Notice, Position, Recovered, Refusal, Reply, ReplyExt, RequestId,
+    Time,
 };
 use backfill::Backfills;
 use consumer::ConsumerSet;
@@ -390,7 +390,7 @@ impl Storage {
         self.last_read += 1;
         let read = self.last_read;
         self.reads.insert(read, purpose);
-        cx.out.push(Output::Fetch { read, after, bytes });
+        cx.out.push(Output::Fetch { read, after, bytes, filter: None });
         read
     }
 

@@ -3,6 +3,7 @@
 use super::scan::Task;
 use super::summary::BlockFilter;
 use super::{LogRecord, ReadPurpose, entry};
+use crate::ReadFilter;
 use crate::common::PeerFilter;
 use crate::streams::Streams;
 use bytes::Bytes;
@@ -26,16 +27,6 @@ impl Content {
             Some((_, None)) => Content::Other,
         }
     }
-}
-
-/// The entries that one [`Output::Fetch`](crate::Output::Fetch) needs. See [`Broker::read_filter`](crate::Broker).
-///
-/// The driver may omit all other entries from its result, except for two. The first entry of the requested range shows
-/// where and when that range starts. The last entry that the driver has examined shows where the next read continues.
-#[derive(Clone, Debug)]
-pub struct ReadFilter {
-    filter: Arc<PeerFilter>,
-    is_optional: bool,
 }
 
 impl ReadFilter {

@@ -13,9 +13,10 @@ use super::{Entry, LogRecord, OnCommit, Storage};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
+use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::{After, BrokerId, Gap, OutputExt, Position, Refusal, RejectionKind, RetentionPolicy, Time};
+use crate::{After, BrokerId, Gap, Position, Refusal, RejectionKind, RetentionPolicy, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -264,7 +265,7 @@ impl Streams {
             }
             if events + dead_letters > 0 {
                 self.storage.retention.last_eviction = Some((net.cx.now, name.clone()));
-                net.cx.emit(OutputExt::Warning(format!(
+                net.cx.out.push(Output::Warning(format!(
                     "retention deleted {events} unacknowledged events and {dead_letters} dead letters of the durable \
                      subscription {name:?}"
                 )));
@@ -272,7 +273,7 @@ impl Streams {
         }
         if net.interest.uplink.is_some() && self.storage.ledger.publishes && self.has_reader_before(upto, net) {
             self.storage.retention.last_unsent_eviction = Some(net.cx.now);
-            net.cx.emit(OutputExt::Warning(UNSENT_EVICTION.into()));
+            net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
         }
         self.storage.evict_queued(upto, &mut net.cx);
         for consumer in self.storage.consumers.values_mut() {
@@ -283,7 +284,7 @@ impl Streams {
         } else if upto > self.storage.ledger.evicted_upto {
             self.storage.append(&LogRecord::Evicted { upto, losses }, None, OnCommit::Nothing, &mut net.cx);
         }
-        net.cx.emit(OutputExt::Release { upto });
+        net.cx.out.push(Output::Release { upto });
         self.storage.retention.blockers = None;
         self.set_log_full(false, net);
     }
@@ -292,7 +293,7 @@ impl Streams {
         let was_full = std::mem::replace(&mut self.storage.retention.is_full, is_full);
         if is_full && !was_full {
             let blocker = self.storage.retention.describe_blocker();
-            net.cx.emit(OutputExt::Warning(format!("the log is full and refuses durable events: {blocker}")));
+            net.cx.out.push(Output::Warning(format!("the log is full and refuses durable events: {blocker}")));
         } else if was_full {
             self.resume_sources(net);
         }

@@ -7,8 +7,9 @@
 use super::Storage;
 use crate::context::Context;
 use crate::interest::Network;
+use crate::output::Output;
 use crate::streams::Streams;
-use crate::{OutputExt, Position, Refusal, RejectionKind};
+use crate::{Position, Refusal, RejectionKind};
 
 /// An upper estimate of the bytes that an entry takes besides its event.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
@@ -57,7 +58,7 @@ impl Storage {
     fn begin_shortage(&mut self, bytes: u64, cx: &mut Context) {
         if !self.space.is_short() {
             self.space.needed = Some(bytes + RESUME_BYTES);
-            cx.emit(OutputExt::Warning("the disk is nearly full, so durable events are refused".into()));
+            cx.out.push(Output::Warning("the disk is nearly full, so durable events are refused".into()));
         }
     }
 }

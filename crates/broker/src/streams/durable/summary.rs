@@ -130,7 +130,7 @@ impl SummaryBuilder {
     /// The version of the summaries. A driver must discard stored summaries of any other version.
     pub const VERSION: u32 = 2;
 
-    /// Adds an entry of [`Output::Append`](crate::Output::Append) to the current block.
+    /// Adds an entry of [`Output::Append`](crate::output::Output::Append) to the current block.
     pub fn add(&mut self, entry: &Bytes) {
         let event = match Content::of(entry) {
             Content::Event(event) => event,

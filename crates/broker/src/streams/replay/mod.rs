@@ -23,8 +23,9 @@ use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
+use crate::output::Output;
 use crate::routing::FAILOVER_TIMEOUT;
-use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Output, OutputExt, Position, RequestId, Time};
+use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use read_ahead::ReadAhead;
@@ -528,7 +529,7 @@ impl Streams {
 
     fn report_replay_drops(&self, client: ClientId, events: u64, cx: &mut Context) {
         if events > 0 && !self.storage.is_backfill(client) {
-            cx.emit(OutputExt::Dropped { client, events });
+            cx.out.push(Output::Dropped { client, events });
         }
     }
 

@@ -263,12 +263,12 @@ impl Outbox {
     }
 
     /// As [`Outbox::deliver`], with handles in place of the delivery's names.
-    pub(crate) fn deliver_handles(&self, Delivery { id, event, .. }: &Delivery, mut handles: Handles) -> Queued {
+    pub(crate) fn deliver_handles(&self, id: EventId, event: &[u8], mut handles: Handles) -> Queued {
         let mut state = self.state.lock();
         state.definitions.add_to(&mut handles);
         let mut is_encoded = false;
         let queued = self.put(&mut state, event, handle_delivery_size(event, &handles), |out| {
-            encode_handle_delivery(*id, event, &handles, out).inspect(|()| is_encoded = true)
+            encode_handle_delivery(id, event, &handles, out).inspect(|()| is_encoded = true)
         });
         if !is_encoded {
             state.definitions.keep(handles);

@@ -4,9 +4,10 @@
 //! Steps are timed in thread CPU time, so other processes have little effect.
 
 use crate::clock::thread_time;
+use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, Command, Config, ControlBatch, Identity, Input, LinkId, Message, Neighbour, Output,
-    RequestId, Role, Time,
+    Broker, BrokerId, ClientId, Command, Config, ControlBatch, Identity, Input, LinkId, Message, Neighbour, RequestId,
+    Role, Time,
 };
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, ValueRef};
 use std::collections::VecDeque;
@@ -134,14 +135,14 @@ impl Core {
     pub(crate) fn delivers(&mut self, event: &Event) -> bool {
         let mut outputs = Vec::new();
         let input = Input::Publish { client: ClientId(2), request: RequestId(1), event: event.clone() };
-        self.broker.handle(input, self.now, &mut outputs);
+        self.broker.process(input, self.now, &mut outputs);
         outputs.iter().any(|output| matches!(output, Output::Deliver { .. }))
     }
 
     /// Handles an input and returns the messages for neighbours.
     fn answers(&mut self, input: Input) -> Vec<Message> {
         let mut outputs = Vec::new();
-        self.broker.handle(input, self.now, &mut outputs);
+        self.broker.process(input, self.now, &mut outputs);
         let messages = outputs.into_iter().filter_map(|output| match output {
             Output::Send { message, .. } => Some(message),
             _ => None,

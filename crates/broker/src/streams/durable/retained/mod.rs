@@ -24,7 +24,8 @@ pub(crate) use message::retained_filter;
 use super::{LogRecord, OnCommit, Storage};
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
-use crate::{BrokerId, OutputExt, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
+use crate::output::Output;
+use crate::{BrokerId, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
 use enroute_filter::Event;
 use map::fingerprint;
 use message::{is_deletion, retained_topic, stated_time};
@@ -266,7 +267,7 @@ impl Storage {
         if warned_at.is_none_or(|at| cx.now.since(at) >= WARNING_INTERVAL) {
             *warned_at = Some(cx.now);
             let topic = &topic[..topic.floor_char_boundary(200)];
-            cx.emit(OutputExt::Warning(format!(
+            cx.out.push(Output::Warning(format!(
                 "retained messages have reached max_retained_messages or max_retained_size: {action} of the topic \
                  {topic:?} ({count} since the start)"
             )));

@@ -15,10 +15,11 @@ use crate::envelope::Stream;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::reserved::attribute::QOS;
 use crate::envelope::session::{Change, SessionDelivery};
+use crate::output::Output;
 use crate::streams::durable::acked::before;
 use crate::streams::durable::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult, Storage};
-use crate::{After, EventId, OutputExt, Position, Problem, Time};
+use crate::{After, EventId, Position, Problem, Time};
 use enroute_filter::Event;
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -323,7 +324,7 @@ impl Storage {
         let last_loss = &mut self.sessions.queues.last_loss;
         if last_loss.as_ref().is_none_or(|(at, _)| *at + WARNING_INTERVAL <= cx.now) {
             *last_loss = Some((cx.now, warning.clone()));
-            cx.emit(OutputExt::Warning(warning));
+            cx.out.push(Output::Warning(warning));
         }
     }
 

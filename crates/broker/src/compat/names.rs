@@ -1,0 +1,40 @@
+//! The old names of renamed methods.
+
+use crate::{Broker, ClientId, Input};
+use enroute_filter::Filter;
+
+/// Old names.
+impl Broker {
+    /// Old name of [`Broker::PREFETCH_BATCH`].
+    pub const EXPECTED: usize = Broker::PREFETCH_BATCH;
+
+    /// Old name of [`Broker::should_match_batch`].
+    pub fn may_look_ahead(&self, inputs: usize) -> bool {
+        self.should_match_batch(inputs)
+    }
+
+    /// Old name of [`Broker::match_batch`].
+    pub fn look_ahead(&mut self, inputs: &[Input], threads: usize) {
+        self.match_batch(inputs, threads);
+    }
+
+    /// Old name of [`Broker::should_prefetch_events`].
+    pub fn expects_events(&self) -> bool {
+        self.should_prefetch_events()
+    }
+
+    /// Old name of [`Broker::prefetch_events`].
+    pub fn expect_events(&mut self, inputs: &[Input]) {
+        self.prefetch_events(inputs);
+    }
+
+    /// Old name of [`Broker::prefetch_subscriptions`].
+    pub fn expect_subscriptions(&mut self, client: ClientId, coming: &[(&str, &Filter)]) {
+        self.prefetch_subscriptions(client, coming);
+    }
+
+    /// Old name of [`Broker::defer_insertions`].
+    pub fn put_off_insertions(&mut self) {
+        self.defer_insertions();
+    }
+}

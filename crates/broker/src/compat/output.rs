@@ -1,0 +1,165 @@
+//! The two output types of releases before 0.1.3.
+
+use crate::{
+    After, ClientId, CloseReason, Delivery, EventFrame, EventId, Gap, LinkId, Message, Notice, Position, Reply,
+    ReplyExt, RequestId,
+};
+#[cfg(doc)]
+use crate::{Input, InputExt};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// An output of [`Broker::handle`](crate::Broker::handle). This type is exhaustive and frozen. New drivers use
+/// [`output::Output`](crate::output::Output).
+#[derive(Clone, Debug)]
+pub enum Output {
+    /// Send a control message.
+    Send {
+        /// The link.
+        link: LinkId,
+        /// The message.
+        message: Message,
+    },
+    /// Send an event to a neighbour.
+    Forward {
+        /// The link.
+        link: LinkId,
+        /// The event.
+        frame: EventFrame,
+    },
+    /// Deliver an event to a client.
+    Deliver {
+        /// The client.
+        client: ClientId,
+        /// The event and the subscriptions that it matches.
+        delivery: Delivery,
+    },
+    /// Deliver an event that the client acknowledges, such as one of a durable subscription. The driver must not drop
+    /// it. The core limits the number of unacknowledged deliveries.
+    DeliverDurably {
+        /// The client.
+        client: ClientId,
+        /// The position with which the client acknowledges the event.
+        at: Position,
+        /// The event, and the name of the durable subscription.
+        delivery: Delivery,
+        /// Whether the event is durable, so that a replay can resume after it.
+        durable: bool,
+        /// The time since its publication, as far as this broker knows.
+        age: Duration,
+        /// The number of earlier deliveries to any consumer of the subscription. After a restart, this includes
+        /// deliveries that may not have happened.
+        tries: u8,
+    },
+    /// Deliver a reply to a client's request. The driver may drop it only if the client's queue is very long.
+    Answer {
+        /// The client.
+        client: ClientId,
+        /// The request.
+        to: EventId,
+        /// The validated reply. It is empty if no more replies will follow.
+        event: Bytes,
+    },
+    /// Notify a client that another client has taken over or deleted its durable subscription.
+    TakenOver {
+        /// The client.
+        client: ClientId,
+        /// The durable subscription.
+        name: Arc<str>,
+    },
+    /// Notify a client that its replay has delivered all available earlier events.
+    CaughtUp {
+        /// The client.
+        client: ClientId,
+        /// The subscription.
+        name: Arc<str>,
+    },
+    /// Append an entry to the log, in the order of the outputs. [`Input::Stored`] reports when it is durable.
+    Append {
+        /// The entry's position, which is greater than the previous one.
+        at: Position,
+        /// The entry's content.
+        entry: Bytes,
+    },
+    /// Start a new log segment with this checkpoint, after all earlier appends. Recovery need not read the earlier
+    /// segments.
+    Checkpoint(Bytes),
+    /// Read from the log, and return the entries in [`Input::Fetched`].
+    Fetch {
+        /// The number of the request.
+        read: u64,
+        /// The start of the read.
+        after: After,
+        /// The number of bytes to read. The result may be slightly larger.
+        bytes: usize,
+    },
+    /// Notify a client that reliable or durable events which may match its subscriptions are unavailable.
+    Gap {
+        /// The client.
+        client: ClientId,
+        /// The range of those events.
+        gap: Gap,
+    },
+    /// Reply to a client's command or publication.
+    Reply {
+        /// The client.
+        client: ClientId,
+        /// The number of its request.
+        request: RequestId,
+        /// The reply.
+        reply: Reply,
+    },
+    /// Close a link after sending its queued messages. The driver reports no [`Input::LinkDown`] for it.
+    CloseLink {
+        /// The link.
+        link: LinkId,
+        /// The reason, which the driver sends to the other end.
+        reason: CloseReason,
+    },
+    /// Store this incarnation so that the next start exceeds it.
+    ///
+    /// A [replicated](crate::replicated_start_nonce) broker outputs this twice: before an [`Output::Append`], and again
+    /// when that entry is stored and it starts to use the incarnation. Its driver must store both in order.
+    StoreIncarnation(u64),
+    /// Another party keeps using this broker's identity. The messages do not show whether it is a second broker with
+    /// the same key or a forger. A driver that knows of a second broker shuts down. Otherwise it continues, as the core
+    /// does.
+    IdentityInUse,
+    /// Report a problem to the operator.
+    Notice(Notice),
+}
+
+/// An output that [`Output`] has no variant for.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum OutputExt {
+    /// Answer an extension command with data.
+    Reply {
+        /// The client.
+        client: ClientId,
+        /// The request number.
+        request: RequestId,
+        /// The answer.
+        reply: ReplyExt,
+    },
+    /// Delete the parts of the log that end at or before this position.
+    Release {
+        /// The position of an earlier [`InputExt::RetentionDue`].
+        upto: Position,
+    },
+    /// Tell a client that it was too slow for some best-effort events, and count them as dropped.
+    Dropped {
+        /// The client.
+        client: ClientId,
+        /// The number of events.
+        events: u64,
+    },
+    /// Log a warning for the operator.
+    Warning(String),
+    /// Report that this leaf broker stops with acknowledged reliable events that it has not sent.
+    LostAtShutdown {
+        /// The number of events.
+        events: u64,
+    },
+}
