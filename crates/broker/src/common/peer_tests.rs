@@ -5,7 +5,8 @@
 //! [`FormulaTest::cost`], which are an upper estimate of about 10 ns each.
 //!
 //! 1. A test whose cost does not depend on the event, such as `a > b + 30`, goes into a matcher, which evaluates many
-//!    similar tests together. These tests cost at most [`MAX_INDEXED_STEPS`] in all.
+//!    similar tests together. These tests cost at most [`MAX_INDEXED_STEPS`] in all. A polygon does not, because its
+//!    bounding box already selects the candidates.
 //! 2. Every other test is evaluated only if the rest of its conjunction matches. It is charged for the strings and
 //!    arrays that it reads, up to [`MAX_STEPS_PER_EVENT`] for all tests.
 //! 3. The tests of rule 2 weigh at most [`MAX_HELD_WEIGHT`], which limits the memory of compiled regular expressions.
@@ -32,18 +33,51 @@ const MAX_REQUEST_WEIGHT: u64 = 1 << 26;
 /// The steps that are charged for reaching a test, apart from evaluating it.
 const STEPS_PER_TEST: u64 = 10;
 
-/// The cost of a test for 1 KiB of input, which also grows with the memory that the test takes.
-fn weight(test: &FormulaTest) -> u64 {
-    test.cost(1 << 10)
+/// A test with its cost, which takes longer to estimate than many tests take to evaluate.
+#[derive(Debug, PartialEq, Eq)]
+struct CostedTest {
+    test: FormulaTest,
+    /// The cost without any input.
+    fixed: u64,
+    /// The cost for 1 KiB of input, which also grows with the memory that the test takes.
+    weight: u64,
+}
+
+impl CostedTest {
+    fn new(test: FormulaTest) -> CostedTest {
+        CostedTest { fixed: test.cost(0), weight: test.cost(1 << 10), test }
+    }
+
+    /// Whether the test is of the kind that rule 1 describes.
+    fn suits_matcher(&self) -> bool {
+        self.weight == self.fixed && (self.test.outline().is_some() || self.test.bounds().is_empty())
+    }
+
+    /// The steps for measuring the test's input in an event, and those for evaluating it.
+    fn steps_for(&self, event: &Event) -> (u64, u64) {
+        if self.weight == self.fixed {
+            return (0, self.fixed);
+        }
+        let event = event.expanded();
+        let length = |name: &Arc<str>| match event.get(name) {
+            Some(ValueRef::String(text)) => text.len(),
+            _ => 0,
+        };
+        let attributes = self.test.formula().attributes();
+        let (names, bytes) = attributes.fold((0, 0), |(n, bytes), name| (n + 1, bytes + length(name)));
+        // `EXISTS a.*` names no attribute, and may read all of them.
+        let bytes = if names == 0 { event.as_bytes().len() - event.payload().len() } else { bytes };
+        (names, self.fixed + (self.weight - self.fixed).saturating_mul(bytes as u64).div_ceil(1 << 10))
+    }
 }
 
 /// Takes tests until they have used up `room`. The remaining ones are not decoded.
-fn take_within(mut tests: impl Iterator<Item = FormulaTest>, room: &mut u64) -> Vec<FormulaTest> {
+fn take_within(mut tests: impl Iterator<Item = FormulaTest>, room: &mut u64) -> Vec<CostedTest> {
     let mut taken = Vec::new();
     while *room > 0
-        && let Some(test) = tests.next()
+        && let Some(test) = tests.next().map(CostedTest::new)
     {
-        *room = room.saturating_sub(weight(&test));
+        *room = room.saturating_sub(test.weight);
         taken.push(test);
     }
     taken
@@ -67,28 +101,21 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Charges one evaluation of a test. Returns false if too little is left for it.
-    fn charge(&mut self, test: &FormulaTest) -> bool {
+    fn charge(&mut self, test: &CostedTest) -> bool {
         if self.steps < STEPS_PER_TEST {
             return false;
         }
-        let event = self.event.expanded();
-        let length = |name: &Arc<str>| match event.get(name) {
-            Some(ValueRef::String(text)) => text.len(),
-            _ => 0,
-        };
-        let (names, bytes) = test.formula().attributes().fold((0, 0), |(n, bytes), name| (n + 1, bytes + length(name)));
-        // `EXISTS a.*` names no attribute, and may read all of them.
-        let cost = test.cost(if names == 0 { event.as_bytes().len() - event.payload().len() } else { bytes });
+        let (measuring, cost) = test.steps_for(self.event);
         // Finding the cost is work too, even if the test is then skipped.
-        self.steps = self.steps.saturating_sub(STEPS_PER_TEST + names);
+        self.steps = self.steps.saturating_sub(STEPS_PER_TEST + measuring);
         let left = self.steps.checked_sub(cost);
         self.steps = left.unwrap_or(self.steps);
         left.is_some()
     }
 
     /// Returns false if the event is known to fail one of the tests.
-    fn may_pass(&mut self, tests: &[FormulaTest]) -> bool {
-        tests.iter().all(|test| !self.charge(test) || test.matches_with(self.event, &mut self.arrays))
+    fn may_pass(&mut self, tests: &[CostedTest]) -> bool {
+        tests.iter().all(|it| !self.charge(it) || it.test.matches_with(self.event, &mut self.arrays))
     }
 }
 
@@ -122,7 +149,7 @@ struct Entry {
     /// The cost of its tests under rule 1.
     indexed_steps: u64,
     /// Its tests under rule 2.
-    tests: Vec<FormulaTest>,
+    tests: Vec<CostedTest>,
     /// Whether rule 3 has cost it a test.
     is_widened: bool,
 }
@@ -136,20 +163,21 @@ impl Contents {
         if matches!(&tests[..], [only] if matches!(only.membership(), Some((_, Value::String(_))))) {
             plain = as_written(&plain, std::mem::take(&mut tests));
         }
-        let mut indexed = self.values.acquire(&tests);
-        let values = indexed.iter().map(|bound| bound.formula().clone()).collect();
+        let (mut indexed, values) = self.values.acquire(&tests);
         let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
-        for test in tests {
-            let weight = weight(&test);
-            if entry.values.is_empty() && weight == test.cost(0) && self.indexed_steps + weight <= MAX_INDEXED_STEPS {
+        for costed in tests.into_iter().map(CostedTest::new) {
+            let weight = costed.weight;
+            if entry.values.is_empty() && self.indexed_steps + weight <= MAX_INDEXED_STEPS && costed.suits_matcher() {
                 self.indexed_steps += weight;
                 entry.indexed_steps += weight;
-                indexed.push(test);
-            } else if self.held_weight < MAX_HELD_WEIGHT && !indexed.contains(&test) {
+                indexed.push(costed.test);
+            } else if self.held_weight < MAX_HELD_WEIGHT && !indexed.contains(&costed.test) {
                 self.held_weight += weight;
-                entry.tests.push(test);
+                // Most entries have one test, and room for four would double their memory.
+                entry.tests.reserve_exact(1);
+                entry.tests.push(costed);
             } else {
-                entry.is_widened |= !indexed.contains(&test);
+                entry.is_widened |= !indexed.contains(&costed.test);
             }
         }
         self.widened += usize::from(entry.is_widened);
@@ -168,7 +196,7 @@ impl Contents {
             self.widened -= usize::from(entry.is_widened);
             uncount(&mut self.owners, &entry.owner);
             self.indexed_steps -= entry.indexed_steps;
-            self.held_weight -= entry.tests.iter().map(weight).sum::<u64>();
+            self.held_weight -= entry.tests.iter().map(|test| test.weight).sum::<u64>();
         }
     }
 
@@ -206,16 +234,19 @@ struct SimpleValues(BTreeMap<Formula, usize>);
 
 impl SimpleValues {
     /// Returns one bound for each simple value that the tests read and that is within the limit, and counts its use.
-    fn acquire(&mut self, tests: &[FormulaTest]) -> Vec<FormulaTest> {
-        let mut bounds: Vec<FormulaTest> = Vec::new();
+    /// Also returns those values, which all conjunctions share.
+    fn acquire(&mut self, tests: &[FormulaTest]) -> (Vec<FormulaTest>, Vec<Formula>) {
+        let (mut bounds, mut values) = (Vec::new(), Vec::new());
         for bound in tests.iter().flat_map(FormulaTest::simple_bounds) {
             let has_room = self.0.len() < MAX_SIMPLE_VALUES || self.0.contains_key(bound.formula());
-            if has_room && bounds.iter().all(|other| other.formula() != bound.formula()) {
-                *self.0.entry(bound.formula().clone()).or_default() += 1;
+            if has_room && !values.contains(bound.formula()) {
+                let uses = self.0.entry(bound.formula().clone());
+                values.push(uses.key().clone());
+                *uses.or_default() += 1;
                 bounds.push(bound);
             }
         }
-        bounds
+        (bounds, values)
     }
 
     fn release(&mut self, values: &[Formula]) {
@@ -276,7 +307,7 @@ pub(crate) struct PeerFilter {
     /// The filter as it was requested.
     pub(crate) requested: Arc<Filter>,
     /// For each conjunction, the part that is always evaluated and the tests that count against the limit.
-    conjunctions: Vec<(Conjunction, Vec<FormulaTest>)>,
+    conjunctions: Vec<(Conjunction, Vec<CostedTest>)>,
 }
 
 impl PeerFilter {
@@ -307,7 +338,7 @@ impl PeerFilter {
     /// For each conjunction, constraints that all its matches satisfy. They include the bounds of its tests.
     pub(crate) fn necessary_constraints(&self) -> impl Iterator<Item = Vec<Constraint>> {
         self.conjunctions.iter().map(|(exact, tests)| {
-            let bounds = exact.formulas().iter().chain(tests).flat_map(FormulaTest::bounds);
+            let bounds = exact.formulas().iter().chain(tests.iter().map(|it| &it.test)).flat_map(FormulaTest::bounds);
             exact.constraints().iter().cloned().chain(bounds).collect()
         })
     }
@@ -336,7 +367,7 @@ impl<'a> TestRestorer<'a> {
             return announced;
         }
         let tests = take_within(all_tests(&announced), &mut self.room);
-        as_written(&announced, tests.into_iter().filter(|test| self.evaluation.charge(test)).collect())
+        as_written(&announced, tests.into_iter().filter(|it| self.evaluation.charge(it)).map(|it| it.test).collect())
     }
 }
 

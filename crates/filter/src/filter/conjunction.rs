@@ -197,6 +197,7 @@ impl Conjunction {
         let constraints: Option<Vec<Constraint>> = pairs(self, other)
             .map(|pair| match pair {
                 Pair::Left(only) | Pair::Right(only) => Some(only.clone()),
+                Pair::Both(mine, theirs) if mine == theirs => Some(mine.clone()),
                 Pair::Both(mine, theirs) => {
                     Some(Constraint::new(mine.attribute().clone(), mine.test().intersection(theirs.test())?))
                 }

@@ -159,7 +159,8 @@ impl Formula {
         // For each intermediate result, its last step and the start of its entries in `required`.
         let mut results: Vec<(&Step, usize)> = Vec::new();
         for step in self.steps() {
-            let operands = results.split_off(results.len() - step.arity());
+            let first = results.len() - step.arity();
+            let operands = &results[first..];
             let start = operands.first().map_or(required.len(), |(_, start)| *start);
             match step {
                 Step::Apply(operation) if operation.accepts_unknown() => required.truncate(start),
@@ -179,6 +180,7 @@ impl Formula {
                 }
                 Step::Attribute(_) | Step::Constant(_) | Step::Below(_) => {}
             }
+            results.truncate(first);
             results.push((step, start));
         }
         required

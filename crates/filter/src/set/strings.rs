@@ -220,6 +220,8 @@ impl StringSet {
             terms.retain(|old| !term.join(old));
         }
         terms.retain(|term| !intervals.covers(&term.within));
+        // Most sets keep one term for their whole life, and a push would reserve room for four.
+        terms.reserve_exact(new.len());
         for term in new {
             if !intervals.covers(&term.within) {
                 insert(&mut terms, term);

@@ -3,8 +3,10 @@
 use crate::common::CleanupBudget;
 use crate::{AnnouncedFilter, Digest, InterestPart};
 use enroute_matcher::SubscriptionId;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The sync state of one sender. The caller stores the filters themselves.
 #[derive(Debug, Default)]
@@ -107,9 +109,14 @@ impl InterestReceiver {
     }
 }
 
-/// A set of filters with their local ids.
+/// A set of filters with their local ids, in the order of their hashes.
 #[derive(Debug, Default)]
-pub(crate) struct FilterSet(BTreeMap<AnnouncedFilter, SubscriptionId>);
+pub(crate) struct FilterSet(BTreeMap<(u64, AnnouncedFilter), SubscriptionId>);
+
+/// The hash comes first, so that a search does not have to fetch the bytes of other filters.
+fn key(filter: &AnnouncedFilter) -> (u64, AnnouncedFilter) {
+    (xxh3_64(&filter.0), filter.clone())
+}
 
 impl FilterSet {
     pub(crate) fn len(&self) -> usize {
@@ -117,18 +124,18 @@ impl FilterSet {
     }
 
     pub(crate) fn contains(&self, filter: &AnnouncedFilter) -> bool {
-        self.0.contains_key(filter)
+        self.0.contains_key(&key(filter))
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&AnnouncedFilter, SubscriptionId)> {
-        self.0.iter().map(|(filter, &id)| (filter, id))
+        self.0.iter().map(|((_, filter), &id)| (filter, id))
     }
 
     /// Applies a step. New filters get the ids after `last_id`.
     pub(crate) fn change(&mut self, step: Step, last_id: &mut u64) -> Changes {
         let gone = if step.whole {
             let kept: BTreeSet<&AnnouncedFilter> = step.added.iter().collect();
-            self.0.keys().filter(|filter| !kept.contains(filter)).cloned().collect()
+            self.iter().map(|(filter, _)| filter).filter(|filter| !kept.contains(filter)).cloned().collect()
         } else {
             step.removed
         };
@@ -144,19 +151,16 @@ impl FilterSet {
 
     /// Adds a filter, and returns its id if it is new.
     fn add(&mut self, filter: &AnnouncedFilter, last_id: &mut u64) -> Option<SubscriptionId> {
-        if self.contains(filter) {
-            return None;
-        }
+        let Entry::Vacant(entry) = self.0.entry(key(filter)) else { return None };
         *last_id += 1;
-        self.0.insert(filter.clone(), SubscriptionId(*last_id));
-        Some(SubscriptionId(*last_id))
+        Some(*entry.insert(SubscriptionId(*last_id)))
     }
 
     /// Removes and returns filters until the budget is spent.
     pub(crate) fn drain_within(&mut self, budget: &mut CleanupBudget) -> Vec<(AnnouncedFilter, SubscriptionId)> {
         let mut some = Vec::new();
         while !budget.is_spent()
-            && let Some((filter, id)) = self.0.pop_first()
+            && let Some(((_, filter), id)) = self.0.pop_first()
         {
             budget.spend(1, filter.0.len());
             some.push((filter, id));
@@ -165,7 +169,7 @@ impl FilterSet {
     }
 
     fn remove(&mut self, filter: &AnnouncedFilter) -> Option<SubscriptionId> {
-        self.0.remove(filter)
+        self.0.remove(&key(filter))
     }
 }
 
@@ -211,7 +215,8 @@ mod tests {
         let mut take = |part: InterestPart| {
             let (progress, _) =
                 received.apply(1, part.into(), 9, |step| (filters.change(step, &mut last_id), filters.len()));
-            let held: Vec<_> = filters.iter().map(|(filter, _)| filter.clone()).collect();
+            let mut held: Vec<_> = filters.iter().map(|(filter, _)| filter.clone()).collect();
+            held.sort();
             (progress, received.is_verified, held)
         };
         let digest = |names: &[&'static str]| self::filters(names).iter().fold(Digest::default(), Digest::with);

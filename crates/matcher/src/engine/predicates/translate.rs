@@ -95,7 +95,8 @@ impl Translator<'_> {
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
         for test in derived_bounds(&formulas).iter().chain(formulas) {
-            if let Some((part, more)) = test.outline().filter(|_| !(is_alone && test.formula().is_without_constants()))
+            if !(is_alone && test.formula().is_without_constants())
+                && let Some((part, more)) = test.outline()
             {
                 outline.and(part);
                 constants.extend(more);
