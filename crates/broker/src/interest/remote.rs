@@ -13,7 +13,7 @@ use crate::routing::Router;
 use crate::{AnnouncedFilter, BrokerId, Interest, Notice, Payload};
 use enroute_filter::{Conjunction, Event};
 use enroute_matcher::Owner;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The number of consecutive full syncs that may fail their digest before the next one is delayed.
@@ -38,13 +38,16 @@ struct PeerSync {
 pub(crate) struct RemoteInterest {
     peers: BTreeMap<BrokerId, PeerSync>,
     pub(crate) filters: Box<dyn RemoteFilters>,
+    /// The core brokers whose answer to a new scope has arrived only in part. A large answer can take longer than
+    /// publications wait, so these brokers get every event meanwhile.
+    answering: BTreeSet<BrokerId>,
     /// A reusable buffer for the result of [`RemoteInterest::interested`].
     interested: Vec<Owner>,
 }
 
 impl RemoteInterest {
     pub(super) fn new(filters: Box<dyn RemoteFilters>) -> RemoteInterest {
-        RemoteInterest { peers: BTreeMap::new(), filters, interested: Vec::new() }
+        RemoteInterest { peers: BTreeMap::new(), filters, answering: BTreeSet::new(), interested: Vec::new() }
     }
 
     /// The number of filters that a broker has announced.
@@ -77,10 +80,15 @@ impl RemoteInterest {
         self.filters.filters()
     }
 
-    /// The sorted brokers that match an event and may receive it.
+    /// The sorted brokers that may match an event and may receive it.
     pub(super) fn interested(&mut self, event: &Event, bounds: &Bounds) -> &[Owner] {
         self.interested.clear();
         self.filters.interested(event, &mut self.interested);
+        for owner in self.answering.iter().map(|broker| Owner(broker.0)) {
+            if let Err(place) = self.interested.binary_search(&owner) {
+                self.interested.insert(place, owner);
+            }
+        }
         bounds.narrow(&mut self.interested, event);
         &self.interested
     }
@@ -142,6 +150,10 @@ impl Interests {
         let limit = cx.config.filters_per_broker;
         let before = self.remote.peers.get(&from).map_or(0, |peer| peer.interest.scope_version);
         match self.apply_interest(from, interest, limit, router, cx) {
+            Some(Progress::Incomplete) if scope_version > before => {
+                self.remote.answering.insert(from);
+                return false;
+            }
             None | Some(Progress::Incomplete) => return false,
             Some(Progress::Complete) => self.check_digest(from, version, scope_version, whole, router, cx),
             Some(Progress::TooMany) => {
@@ -150,6 +162,7 @@ impl Interests {
                 self.assume_match_all(from, scope_version, router, cx);
             }
         }
+        self.remote.answering.remove(&from);
         if scope_version > before {
             // A response to any newer scope counts, because the sender is not to blame if the scope keeps changing.
             self.view.response_deadlines.answered(from);
@@ -160,6 +173,7 @@ impl Interests {
     /// Discards a broker's interest.
     pub(crate) fn drop_remote_interest(&mut self, broker: BrokerId) {
         self.remote.peers.remove(&broker);
+        self.remote.answering.remove(&broker);
         self.remote.filters.forget(broker);
     }
 
@@ -175,6 +189,7 @@ impl Interests {
     /// has a scope.
     pub(crate) fn clear_remote_interest(&mut self, router: &Router, cx: &mut Context) {
         self.remote.peers.clear();
+        self.remote.answering.clear();
         self.remote.filters.clear();
         self.changes.remote.clear();
         self.changes.is_remote_cleared = true;
@@ -289,6 +304,24 @@ mod tests {
         let mut net = Network::for_test("a", Config::default());
         receive(&mut net, 1, true, "x = 1", None);
         assert_eq!(net.interest.remote.count(SENDER), 0);
+    }
+
+    #[test]
+    fn a_broker_gets_every_event_until_its_answer_is_complete() {
+        let mut net = Network::for_test("a", Config::default());
+        advertise(&mut net, true);
+        let event = Event::builder().attribute("x", 2).build().expect("an event");
+        let begin_full_sync = |net: &mut Network| {
+            let (added, removed, digest) = Default::default();
+            let part = InterestPart { version: 1, whole: true, added, removed, last: false, digest };
+            net.interest.on_interest(SENDER, Interest::new(1, part), &mut net.router, &mut net.cx);
+        };
+        begin_full_sync(&mut net);
+        assert_eq!(net.interest.interested(&event), [Owner(SENDER.0)]);
+        receive(&mut net, 1, true, "x = 1", None);
+        assert_eq!(net.interest.interested(&event), []);
+        begin_full_sync(&mut net);
+        assert_eq!(net.interest.interested(&event), [], "the earlier answer to the same scope still holds");
     }
 
     #[test]
