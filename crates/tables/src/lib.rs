@@ -3,19 +3,20 @@
 //! At that size, a lookup mostly waits for memory. A caller can [`prefetch`] many addresses first, so that the waits
 //! overlap.
 //!
-//! This crate also has [sorting](Order) and [ordered maps](sorted) that compile to little code. The other crates of
-//! Enroute share it, and applications do not need it.
+//! This crate also has [sorting](Order) that compiles to little code. The other crates of Enroute share it, and
+//! applications do not need it.
 
 mod cache;
+mod compat;
 mod directory;
 mod flat;
 mod hash;
 mod multimap;
 mod order;
 mod pages;
-pub mod sorted;
 
 pub use cache::{prefetch, prefetch_all};
+pub use compat::sorted::{self, SortedMap, SortedSet};
 pub use directory::Directory;
 pub use flat::{Flat, Item};
 pub use hash::{fold, hash_number};
@@ -23,4 +24,3 @@ pub use hash::{fold, hash_number};
 pub use multimap::Multimap;
 pub use order::Order;
 pub use pages::Pages;
-pub use sorted::{SortedMap, SortedSet};

@@ -1,7 +1,8 @@
-//! An ordered map and an ordered set that compile to little code.
+//! An ordered map and an ordered set for programs that were written against release 0.1.2. Use `BTreeMap` and
+//! `BTreeSet` instead, as all crates of Enroute do.
 //!
-//! The compiler generates the standard `BTreeMap` and `BTreeSet` again for each pair of key and value types, and a
-//! broker has more than a hundred such pairs.
+//! These types cannot wrap the standard ones: methods such as `pop_first`, `retain` and those of [`Entry`] were
+//! released without the bound `K: Ord`, which a B-tree requires.
 //!
 //! The types here have the common methods of the standard ones, and the same order and serialised form. Their iterators
 //! do not know their length, and a range that ends before its start is empty instead of causing a panic.

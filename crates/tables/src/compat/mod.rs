@@ -1,0 +1,3 @@
+//! Released types that Enroute itself does not use.
+
+pub mod sorted;
