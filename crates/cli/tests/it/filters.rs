@@ -43,6 +43,15 @@ fn covers_answers_line_by_line() {
 }
 
 #[test]
+fn eval_and_explain_see_all_of_a_document() {
+    let (filter, event) = ("text SUFFIX 'z'", format!(r#"{{"text":"{}z"}}"#, "a".repeat(100_000)));
+    let line = format!(r#"{{"filter":"{filter}","event":{event}}}"#);
+    assert_eq!(run(&["filter", "eval", "--document"], &line).json()["match"], true);
+    let explained = run(&["filter", "explain", filter, "--json", "--document", "--event", "-"], &event);
+    assert_eq!(explained.json()["match"], true);
+}
+
+#[test]
 fn eval_answers_before_more_is_read() {
     let mut running = Running::start(&["filter", "eval", "--time", "at"]);
     for _ in 0..3 {

@@ -94,7 +94,7 @@ fn read_sample(options: &ExplainOptions) -> Result<Option<Event>, Failure> {
         }
         (Some(argument), reading) => {
             let text = json_argument(argument, "event")?;
-            reading.as_ref().unwrap_or(&EventOptions::default()).read(&text).map(Some)
+            reading.as_ref().unwrap_or(&EventOptions::default()).read_as(&text, options.document).map(Some)
         }
     }
 }

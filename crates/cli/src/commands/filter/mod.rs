@@ -52,6 +52,9 @@ pub(crate) struct ExplainOptions {
     event: Option<String>,
     #[command(flatten)]
     reading: Option<EventOptions>,
+    /// Read the event as a whole document, as `pub --document` does
+    #[arg(long, requires = "event")]
+    document: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -62,6 +65,9 @@ pub(crate) struct ExplainOptions {
 pub(crate) struct EvalOptions {
     #[command(flatten)]
     reading: EventOptions,
+    /// Read each event as a whole document, as `pub --document` does
+    #[arg(long)]
+    document: bool,
 }
 
 /// See [`FilterCommand::Convert`].
