@@ -27,7 +27,7 @@ pub fn guard_read(permission: &Filter) -> Filter {
 
 /// Narrows a permission to read, so that neither an object nor a [hidden](Event::HIDDEN) value counts as absent.
 pub fn guard_unseen(permission: &Filter) -> Filter {
-    narrow(permission, |conjunction| without_hidden(&without_objects(conjunction)?))
+    narrow(&narrow(permission, |conjunction| without_hidden(&without_objects(conjunction)?)), with_readable_indexes)
 }
 
 /// Returns whether [`guard_unseen`] has narrowed a filter.
@@ -37,12 +37,12 @@ pub fn is_guarded(filter: &Filter) -> bool {
 }
 
 fn guard_containers(permission: &Filter) -> Filter {
-    narrow(&guard_arrays(permission), without_objects)
+    narrow(&narrow(&guard_arrays(permission), without_objects), with_readable_indexes)
 }
 
 /// Narrows each conjunction. A result that exceeds the limits of a filter permits nothing.
-pub(crate) fn narrow(permission: &Filter, guard: fn(&Conjunction) -> Option<Conjunction>) -> Filter {
-    let guarded: Vec<Conjunction> = permission.conjunctions().iter().filter_map(guard).collect();
+pub(crate) fn narrow<I: IntoIterator<Item = Conjunction>>(permission: &Filter, guard: fn(&Conjunction) -> I) -> Filter {
+    let guarded: Vec<Conjunction> = permission.conjunctions().iter().flat_map(guard).collect();
     if guarded == permission.conjunctions() {
         return permission.clone();
     }
@@ -60,9 +60,17 @@ fn without_objects(conjunction: &Conjunction) -> Option<Conjunction> {
         .try_fold(conjunction.with_narrowed_bodies(guard_containers)?, |all, name| all.without_object(name))
 }
 
+/// Keeps `COALESCE(items[0].card, 0) = 0` from matching if that member is an object, an array or unreadable.
+fn with_readable_indexes(conjunction: &Conjunction) -> Vec<Conjunction> {
+    let mut guards = conjunction.index_guards(guard_containers);
+    let guarded = guards.try_fold(Filter::from(conjunction.clone()), |all, guard| all.and(&guard, &Limits::default()));
+    guarded.map_or_else(|_| Vec::new(), |filter| filter.conjunctions().to_vec())
+}
+
 fn without_hidden(conjunction: &Conjunction) -> Option<Conjunction> {
-    // A hidden number is null in its array, which matters if a quantifier tests for absence.
-    let tests_elements = conjunction.has_narrowed_body(guard_containers);
+    // A hidden number is null in its array, which matters if an element is tested for absence.
+    let tests_elements =
+        conjunction.has_narrowed_body(guard_containers) || conjunction.index_guards(guard_containers).next().is_some();
     let arrays = fields(conjunction).filter(|name| tests_elements && name.ends_with(Event::ARRAY_SUFFIX));
     let markers = optional_fields(conjunction).chain(arrays).flat_map(|name| {
         let (prefix, name) = name.strip_prefix(ORIGINAL).map_or(("", name), |name| (ORIGINAL, name));

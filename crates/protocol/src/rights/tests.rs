@@ -33,6 +33,17 @@ fn no_value_counts_as_absent() {
         ("ALL(i IN items WHERE i.card IS NULL)", r#"{"items":[{"n":1}]}"#, true),
         ("ALL(i IN items WHERE i.card IS NULL)", r#"{"items":[{"card":[1]}]}"#, false),
         ("NOT ANY(i IN items WHERE i.card IS NOT NULL)", r#"{"items":[{"card":{"n":1}}]}"#, false),
+        ("COALESCE(items[0].card, 0) = 0", r#"{"n":1}"#, true),
+        ("COALESCE(items[0].card, 0) = 0", r#"{"items":[]}"#, true),
+        ("COALESCE(items[0].card, 0) = 0", r#"{"items":[{"n":1},{"card":1}]}"#, true),
+        ("COALESCE(items[0].card, 0) = 0", r#"{"items":[{"card":[1]}]}"#, false),
+        ("COALESCE(items[0].card, 0) = 0", r#"{"items":[{"card":{"n":1}}]}"#, false),
+        ("COALESCE(items[0].card, 0) = 0", r#"{"items":[{"card":1e999}]}"#, false),
+        ("items[0].card = 1", r#"{"items":[{"card":1},{"card":[1]}]}"#, true),
+        ("items[0] IS DISTINCT FROM 1", r#"{"items":[{"n":1}]}"#, false),
+        ("COALESCE(a[0].b[0].c, 0) = 0", r#"{"a":[{"b":[{"c":0}]}]}"#, true),
+        ("COALESCE(a[0].b[0].c, 0) = 0", r#"{"a":[{"b":[{"c":[1]}]}]}"#, false),
+        ("ALL(i IN a WHERE i.b[0].c IS DISTINCT FROM 1)", r#"{"a":[{"b":[{"c":[1]}]}]}"#, false),
     ] {
         let (event, readable) = (document(text), guard_read(&filter(permission)));
         let results = [readable.matches(&event), may_publish(&guard_publish(&filter(permission)), &event)];
