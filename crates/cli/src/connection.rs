@@ -8,6 +8,7 @@ use crate::runtime::{Interrupts, current_thread};
 use crate::values;
 use clap::Args;
 use enroute_broker::BrokerId;
+use enroute_broker::software::Software;
 use enroute_client::{Builder, Client, ClientError, KEEP_ALIVE_RANGE, Keypair, Multiaddr, Notice, Subscribed};
 use enroute_filter::Filter;
 use enroute_node::read_keypair;
@@ -159,7 +160,7 @@ impl BrokerOption {
     async fn session(&self, reconnect: bool) -> Result<(Client, Vec<Multiaddr>), Failure> {
         let command = COMMAND.get().map_or("enroute", String::as_str);
         let name = self.client_name.clone().unwrap_or_else(|| format!("{command}[{}]", std::process::id()));
-        let software = format!("enroute {} as {name}", env!("CARGO_PKG_VERSION"));
+        let software = Software::client(concat!("enroute ", env!("CARGO_PKG_VERSION")), &name).to_string();
         let mut brokers = self.broker.iter().cloned();
         let first = brokers.next().ok_or_else(|| Failure::usage("--broker is empty"))?;
         let mut builder =

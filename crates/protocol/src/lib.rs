@@ -15,6 +15,8 @@ mod live;
 mod message;
 #[doc(hidden)]
 pub mod rights;
+#[doc(hidden)]
+pub mod software;
 mod status;
 mod trace;
 mod types;

@@ -6,6 +6,7 @@ use crate::operation::{Operation, spawn};
 use crate::runtime::check_process;
 use enroute_client::{Builder, SlowSubscriber, parse_address};
 use enroute_node::{AccessRules, Node, Options, Settings, read_keypair};
+use enroute_protocol::software::Software;
 use pyo3::prelude::*;
 use std::path::PathBuf;
 
@@ -71,7 +72,7 @@ fn builder(options: ConnectOptions) -> Result<Builder, Failure> {
 
 /// `enroute status` shows the part after "as" as the client's name.
 fn software(name: &str) -> String {
-    format!("enroute-python {} as {name}", env!("CARGO_PKG_VERSION"))
+    Software::client(concat!("enroute-python ", env!("CARGO_PKG_VERSION")), name).to_string()
 }
 
 /// Starts a broker from the text of a configuration file, and connects a client to it.

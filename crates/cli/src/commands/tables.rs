@@ -8,6 +8,7 @@ use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
 use crate::values::{self, Position};
 use clap::Args;
+use enroute_broker::software::Software;
 use enroute_client::Client;
 use enroute_client::live::{ServedTable, TableOptions, check_table_name, page_filter};
 use enroute_filter::Filter;
@@ -180,7 +181,8 @@ impl Config {
         for table in &self.table {
             let (name, options, starting) =
                 (table.name.clone(), table.options().map_err(Failure::new)?, starting.clone());
-            let software = format!("enroute {} as table {name}", env!("CARGO_PKG_VERSION"));
+            let software =
+                Software::client(concat!("enroute ", env!("CARGO_PKG_VERSION")), &format!("table {name}")).to_string();
             // The broker's policy for slow subscribers may disconnect a table during a burst.
             let session = enroute_node::Options { software, reconnect: true, ..Default::default() };
             let client = node.client_with(session).await.context("cannot connect a table to the broker")?;

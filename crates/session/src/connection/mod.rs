@@ -21,6 +21,7 @@ use crate::{ClientError, IdleTimeout, KEEP_ALIVE_RANGE, Options, ProgressCounter
 use bytes::{Bytes, BytesMut};
 use enroute_filter::Limits;
 use enroute_protocol::BrokerId;
+use enroute_protocol::software::Software;
 use enroute_wire::{
     self as wire, ClientFrame, ClientHello, FrameReader, Names, ReplicaHello, ServerFrame, ServerHello, ShortText,
 };
@@ -126,7 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// The hello has the broker's name after the name of its software.
     pub(crate) fn broker_name(&self) -> Option<String> {
         let software = self.hello.software.to_string();
-        software.split_once(" on ").map(|(_, name)| name.to_owned()).filter(|name| !name.is_empty())
+        Software::parse_broker(&software).name.filter(|name| !name.is_empty()).map(str::to_owned)
     }
 
     /// Runs until the connection fails, or returns `Ok` when the session is closed. The unsent requests in `pending` go

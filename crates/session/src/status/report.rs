@@ -3,6 +3,7 @@
 use crate::status::health::{Health, HealthMonitor};
 use crate::{Client, ClientError, ClientStatus, NodeStatus, ReplicaSetStatus, Resources};
 use enroute_filter::Event;
+use enroute_protocol::software::Software;
 use enroute_protocol::{MqttStatus, StatusExt};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -176,10 +177,7 @@ impl ClientStatus {
     /// A client whose software is `enroute 0.1.2 as billing` is named `billing`. Any other client is named by its
     /// software, which for gateway clients includes the user and the MQTT client id.
     pub fn name(&self) -> &str {
-        match self.software.split_once(" as ") {
-            Some((software, name)) if software.starts_with("enroute") && !name.is_empty() => name,
-            _ => &self.software,
-        }
+        Software::parse_client(&self.software).name.unwrap_or(&self.software)
     }
 }
 

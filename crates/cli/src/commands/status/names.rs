@@ -1,5 +1,6 @@
 //! Display names of brokers.
 
+use enroute_broker::software::Software;
 use enroute_client::NodeStatus;
 use std::collections::BTreeMap;
 
@@ -14,8 +15,7 @@ impl<'a> Names<'a> {
         let neighbours = status.link_queues.iter().map(|link| (&*link.neighbour, &*link.software));
         let past = status.past_neighbours.iter().map(|(id, software)| (&**id, &**software));
         let all = past.chain(neighbours).chain([(&*status.broker.id, &*status.software)]);
-        // The software string has the form "SOFTWARE on NAME".
-        let named = all.filter_map(|(id, software)| Some((id, software.split_once(" on ")?.1)));
+        let named = all.filter_map(|(id, software)| Some((id, Software::parse_broker(software).name?)));
         Names { own: &status.broker.id, names: named.collect() }
     }
 

@@ -2,6 +2,7 @@
 
 use super::names::Names;
 use crate::table::{count, counted, printable};
+use enroute_broker::software::Software;
 use enroute_broker::{Counters, ImperfectStatus, ReliableStatus, Status, UplinkStatus};
 use enroute_client::NO_PUBLISHERS;
 use enroute_client::{NodeStatus, StatusReport};
@@ -34,7 +35,7 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
     let (status, broker) = (&report.status, &report.status.broker);
     let mut lines = Lines::default();
     lines.add("role", if broker.uplink.is_some() { "leaf" } else { "core" });
-    lines.add("software", status.software.split(" on ").next().unwrap_or_default());
+    lines.add("software", Software::parse_broker(&status.software).product);
     for address in &status.addresses {
         lines.add("listening", address);
     }

@@ -3,6 +3,7 @@
 use super::{MAX_NAMED, counted, list};
 use crate::NodeStatus;
 use enroute_protocol::Problem;
+use enroute_protocol::software::Software;
 
 /// Returns the current conditions. `full_peers` are the addresses of peers that need no link.
 pub(super) fn find(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem> {
@@ -85,8 +86,8 @@ fn unreachable_peers(status: &NodeStatus, full_peers: &[String]) -> Vec<Problem>
 pub(super) fn broker_name(status: &NodeStatus, id: &str) -> String {
     let link = status.link_queues.iter().find(|link| link.neighbour == id);
     let software = link.map(|link| &link.software).or_else(|| status.past_neighbours.get(id));
-    match software.and_then(|software| software.split_once(" on ")) {
-        Some((_, name)) => format!("{name} ({id})"),
+    match software.and_then(|software| Software::parse_broker(software).name) {
+        Some(name) => format!("{name} ({id})"),
         None => id.to_owned(),
     }
 }
