@@ -7,13 +7,13 @@
 use bytes::Bytes;
 use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits, PayloadFields};
 use enroute_client::{Delivery, Event, TraceContext, Value, ValueRef};
+use enroute_protocol::attribute;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-const VIA_ATTRIBUTE: &str = "enroute.via";
 const VIA_HEADER: &str = "Enroute-Via";
-const TRACEPARENT: &str = "traceparent";
-const TRACESTATE: &str = "tracestate";
+const TRACEPARENT: &str = TraceContext::TRACEPARENT;
+const TRACESTATE: &str = TraceContext::TRACESTATE;
 /// The following two limits are those of Enroute's own MQTT gateway, so that the same filters work for both.
 const MAX_LEVELS: usize = 32;
 const MAX_VALUE_BYTES: usize = 256;
@@ -52,7 +52,7 @@ impl Outgoing {
     /// Returns `None` if the event has crossed this bridge before.
     pub(crate) fn new(delivery: &Delivery, bridge: &str, envelope: bool) -> Option<Outgoing> {
         let (id, event) = (delivery.id.to_string(), delivery.event.clone());
-        let via = event.get(VIA_ATTRIBUTE).and_then(ValueRef::as_str).unwrap_or_default();
+        let via = event.get(attribute::VIA).and_then(ValueRef::as_str).unwrap_or_default();
         if bridges(via).any(|name| name == bridge) {
             return None;
         }
@@ -137,10 +137,10 @@ impl Incoming {
     pub(crate) fn to_dead_letter(&self, bridge: &str, subscription: &str, reason: &str) -> Event {
         let short = |text: &str| text.chars().take(MAX_REPORTED_CHARS).collect::<String>();
         Event::builder()
-            .attribute("enroute.failed", subscription)
-            .attribute("enroute.reason", short(reason))
-            .attribute(VIA_ATTRIBUTE, bridge)
-            .attribute(format!("failed.{}", self.addressing.attribute()), short(&self.address))
+            .attribute(attribute::FAILED, subscription)
+            .attribute(attribute::REASON, short(reason))
+            .attribute(attribute::VIA, bridge)
+            .attribute(format!("{}{}", attribute::ORIGINAL_PREFIX, self.addressing.attribute()), short(&self.address))
             .build()
             .expect("four short attributes are within the limits")
     }
@@ -158,7 +158,7 @@ impl Incoming {
             attributes.extend(levels.zip(1..).map(|(text, level)| (format!("{name}.l{level}"), text.into())));
         }
         attributes.insert(name.into(), self.address.as_str().into());
-        attributes.insert(VIA_ATTRIBUTE.into(), extend(self.header(VIA_HEADER).unwrap_or_default(), bridge).into());
+        attributes.insert(attribute::VIA.into(), extend(self.header(VIA_HEADER).unwrap_or_default(), bridge).into());
         attributes
     }
 
@@ -167,7 +167,7 @@ impl Incoming {
         let level = name.strip_prefix(self.addressing.attribute()).and_then(|rest| rest.strip_prefix(".l"));
         let is_level = level.is_some_and(|number| number.parse::<u8>().is_ok());
         is_level
-            || ["enroute.", "mqtt."].iter().any(|prefix| name.starts_with(prefix))
+            || [attribute::ENROUTE_PREFIX, attribute::MQTT_PREFIX].iter().any(|prefix| name.starts_with(prefix))
             || name.starts_with(char::is_control)
     }
 }

@@ -3,6 +3,7 @@
 use crate::problem::Problem;
 use bytes::Bytes;
 use enroute_filter::{Event, EventBuilder, JsonEvent, JsonEvents, JsonReader, Limits, PayloadFields, Value};
+use enroute_protocol::attribute::MQTT_PREFIX;
 use std::cell::RefCell;
 
 /// Maximum length of a text payload that becomes the attribute `value`.
@@ -97,7 +98,7 @@ pub(crate) fn or_document(event: &Event) -> Bytes {
 
 /// Returns whether a name is reserved for topic levels and MQTT metadata.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    name.starts_with("topic.l") || name.starts_with("mqtt.")
+    name.starts_with("topic.l") || name.starts_with(MQTT_PREFIX)
 }
 
 /// Returns whether a payload may yield attributes. This is much cheaper than extracting them.

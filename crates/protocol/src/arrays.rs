@@ -3,6 +3,7 @@
 //! A filter treats an array under a scalar's name as absent, so `ssn IS NULL` matches `{"ssn": ["1"]}`. That is
 //! harmless in a subscription, but a permission with this filter must not deliver the array.
 
+use crate::attribute::ENROUTE_PREFIX;
 use crate::rights::narrow;
 use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Test};
 
@@ -21,7 +22,7 @@ fn guard(conjunction: &Conjunction) -> Option<Conjunction> {
     };
     let mut names: Vec<&str> = Vec::new();
     for name in attributes(conjunction).filter(|name| may_be_absent(name)).chain(objects(conjunction)) {
-        if name.starts_with("enroute.") {
+        if name.starts_with(ENROUTE_PREFIX) {
             continue;
         }
         if !name.ends_with(Event::ARRAY_SUFFIX) {

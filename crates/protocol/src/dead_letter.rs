@@ -5,12 +5,8 @@
 //! as `confidential IS NULL`, matches all of them, including those of excluded events. [`guard_dead_letters`] closes
 //! that hole.
 
+use crate::attribute::{ENROUTE_PREFIX, EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
-
-/// The attribute that marks a dead letter and names its durable subscription.
-const FAILED: &str = "enroute.failed";
-/// The prefix of the original event's attributes.
-pub(crate) const ORIGINAL: &str = "failed.";
 
 /// Narrows a read permission, so that it matches a dead letter only if it also permits the original event.
 ///
@@ -62,11 +58,11 @@ pub fn is_dead_letter(event: &Event) -> bool {
 }
 
 fn may_be_in_dead_letter(attribute: &str) -> bool {
-    attribute.starts_with(ORIGINAL) || attribute.starts_with("enroute.")
+    attribute.starts_with(ORIGINAL_PREFIX) || attribute.starts_with(ENROUTE_PREFIX)
 }
 
 fn describes_dead_letter(attribute: &str) -> bool {
-    attribute.starts_with(ORIGINAL) || [FAILED, "enroute.reason", "enroute.event"].contains(&attribute)
+    attribute.starts_with(ORIGINAL_PREFIX) || [FAILED, REASON, EVENT].contains(&attribute)
 }
 
 /// Whether an expression reads the original event. `COALESCE` and `NOT EXISTS a.*` can pass when their attributes are
@@ -89,7 +85,7 @@ fn rename(conjunction: &Conjunction) -> Option<Conjunction> {
         return None;
     }
     let renamed = conjunction.constraints().iter().filter(|it| is_about_original(it)).map(|constraint| {
-        let name = format!("{ORIGINAL}{}", constraint.attribute());
+        let name = format!("{ORIGINAL_PREFIX}{}", constraint.attribute());
         let fits = name.len() <= Limit::AttributeName.default_maximum();
         fits.then(|| Constraint::new(name, constraint.test().clone()))
     });
@@ -123,7 +119,7 @@ mod tests {
             ("secret IS NULL AND enroute.failed = 'pay'", Some(true), false, false),
             ("secret IS NULL OR enroute.failed = 'pay'", Some(true), false, true),
         ] {
-            let dead_letter = original(ORIGINAL, secret).attribute(FAILED, "pay").build().unwrap();
+            let dead_letter = original(ORIGINAL_PREFIX, secret).attribute(FAILED, "pay").build().unwrap();
             assert!(is_dead_letter(&dead_letter));
             let reads = [original("", secret).build().unwrap(), dead_letter].map(|it| guarded(permission).matches(&it));
             assert_eq!(reads, [reads_original, reads_dead_letter], "{permission} with {secret:?}");

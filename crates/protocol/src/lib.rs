@@ -3,6 +3,8 @@
 //! `enroute-wire` encodes these types. `enroute-broker` implements their behaviour and re-exports them.
 
 mod arrays;
+#[doc(hidden)]
+pub mod attribute;
 mod client;
 mod close_reason;
 mod control_batch;

@@ -7,14 +7,15 @@
 //! A page holds its rows in the payload, where no filter sees them. A permission that only excludes events, such as
 //! `secret IS NULL`, would therefore match pages with secret rows. [`guard_tables`] closes that hole.
 
+use crate::attribute;
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test};
 
 /// The attribute of an ask, whose value is the table's name.
-pub const ASK_ATTRIBUTE: &str = "enroute.ask";
+pub const ASK_ATTRIBUTE: &str = attribute::ASK;
 /// The attribute of a page whose value is the table's name.
-pub const TABLE_ATTRIBUTE: &str = "enroute.table";
+pub const TABLE_ATTRIBUTE: &str = attribute::TABLE;
 /// The attribute of a page whose value is the reader's id.
-pub const READER_ATTRIBUTE: &str = "enroute.reader";
+pub const READER_ATTRIBUTE: &str = attribute::READER;
 
 /// Returns the filter for the asks to a table.
 pub fn ask_filter(table: &str) -> Filter {

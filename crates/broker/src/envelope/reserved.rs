@@ -164,8 +164,10 @@ pub(crate) const SESSION_NAME_PREFIX: &str = "\u{1}session\u{1}";
 /// A leaf broker stores the subscriptions of the rest of the network under this id, which no broker has.
 pub(crate) const PARENT: BrokerId = BrokerId(0);
 
-/// Reserved attribute names.
+/// Reserved attribute names: those of events, and the marks that only announced filters have.
 pub(crate) mod attribute {
+    pub(crate) use enroute_protocol::attribute::*;
+
     /// Clients may not filter on an attribute that starts with this character. It sorts before all others.
     pub(crate) const INTERNAL_PREFIX: char = '\u{1}';
     /// Starts the attribute that marks the announced filter of a group.
@@ -175,22 +177,4 @@ pub(crate) mod attribute {
     pub(crate) const TEST_PREFIX: &str = "\u{1}test\u{1}";
     /// The mark that replaces the tests of a filter for a broker that is not known to index them.
     pub(crate) const WIDENED_MARK: &str = "\u{1}test\u{1}!";
-    /// An event whose attributes all start with this is a revocation, which every broker may send and receive.
-    pub(crate) const REVOCATION_PREFIX: &str = "enroute.revocation";
-    /// The event's time to live, in seconds.
-    pub(crate) const TTL: &str = "enroute.ttl";
-    /// Marks a retained message.
-    pub(crate) const MQTT_RETAIN: &str = "mqtt.retain";
-    /// The time at which a retained message was published, in microseconds since 1970.
-    pub(crate) const MQTT_AT: &str = "mqtt.at";
-    /// The MQTT QoS of an event, if it is above 0. A stored session queues such an event even if it is not durable.
-    pub(crate) const QOS: &str = "mqtt.qos";
-    /// The subscription in which a dead letter failed.
-    pub(crate) const FAILED: &str = "enroute.failed";
-    /// The reason that the last consumer of a dead letter gave.
-    pub(crate) const REASON: &str = "enroute.reason";
-    /// The id of a dead letter's original event.
-    pub(crate) const EVENT: &str = "enroute.event";
-    /// Prefixes the original attributes of a dead letter, so that the original subscribers do not match it.
-    pub(crate) const ORIGINAL_PREFIX: &str = "failed.";
 }

@@ -20,19 +20,15 @@ use crate::{payload, topics};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
+use enroute_protocol::attribute::{MQTT_AT, MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, MQTT_RETAIN, TTL};
+use enroute_session::TraceContext;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub(crate) const QOS: &str = "mqtt.qos";
-pub(crate) const RETAIN: &str = "mqtt.retain";
-pub(crate) const AT: &str = "mqtt.at";
-const CLIENT: &str = "mqtt.client";
-const PROPERTIES: &str = "mqtt.properties";
-const TTL: &str = "enroute.ttl";
-const TRACE_CONTEXT: [&str; 2] = ["traceparent", "tracestate"];
+const TRACE_CONTEXT: [&str; 2] = [TraceContext::TRACEPARENT, TraceContext::TRACESTATE];
 const MAX_TRACE_BYTES: usize = 4_096;
 /// Enough for a QoS and a topic of six levels.
 const TYPICAL_ATTRIBUTES: usize = 8;
@@ -88,20 +84,20 @@ impl MessageConverter {
         let mut attributes = topics::attributes(&publish.topic)?;
         let mut set = |name: &str, value: Value| attributes.push((name.to_owned(), value));
         if publish.qos > QoS::AtMostOnce {
-            set(QOS, i64::from(publish.qos.value()).into());
+            set(MQTT_QOS, i64::from(publish.qos.value()).into());
         }
         if publish.retain {
-            set(RETAIN, true.into());
+            set(MQTT_RETAIN, true.into());
         }
         if let Some(client) = self.client {
-            set(CLIENT, client.into());
+            set(MQTT_CLIENT, client.into());
         }
         let expiry = publish.properties.as_ref().and_then(|properties| properties.message_expiry_interval);
         if let Some(expiry) = expiry {
             set(TTL, i64::from(expiry.get()).into());
         }
         if publish.retain || expiry.is_some() {
-            set(AT, now().saturating_sub(self.age.as_micros().try_into().unwrap_or_default()).into());
+            set(MQTT_AT, now().saturating_sub(self.age.as_micros().try_into().unwrap_or_default()).into());
         }
         if let Some(properties) = &publish.properties {
             add_properties(properties, &mut attributes)?;
@@ -115,7 +111,7 @@ impl MessageConverter {
 fn plain_event(publish: &Publish) -> Option<Event> {
     let mut attributes = Vec::with_capacity(TYPICAL_ATTRIBUTES);
     if publish.qos > QoS::AtMostOnce {
-        attributes.push((QOS, ValueRef::Int(publish.qos.value().into())));
+        attributes.push((MQTT_QOS, ValueRef::Int(publish.qos.value().into())));
     }
     topics::push_attributes(&publish.topic, &mut attributes).ok()?;
     let mut encode = |payload: &[u8]| Event::from_attributes(&mut attributes, payload, &Limits::default()).ok();
@@ -152,7 +148,7 @@ fn add_properties(properties: &PublishProperties, attributes: &mut Vec<(String, 
     };
     let json = serde_json::to_string(&others).unwrap_or_default();
     if json != "{}" {
-        attributes.push((PROPERTIES.to_owned(), json.into()));
+        attributes.push((MQTT_PROPERTIES.to_owned(), json.into()));
     }
     let mut taken: HashSet<String> = attributes.iter().map(|(name, _)| name.clone()).collect();
     for (name, text) in others.user {
@@ -178,8 +174,10 @@ fn plain_publish(event: &Event) -> Option<Publish> {
     let topic = loop {
         match attributes.next()? {
             (b"topic", RawValue::String(topic)) => break topic.to_str(),
-            (name, RawValue::Int(level @ 1..=2)) if name == QOS.as_bytes() => qos = QoS::try_from(level as u8).ok()?,
-            (name, _) if name.starts_with(b"mqtt.") || name == TTL.as_bytes() => return None,
+            (name, RawValue::Int(level @ 1..=2)) if name == MQTT_QOS.as_bytes() => {
+                qos = QoS::try_from(level as u8).ok()?
+            }
+            (name, _) if name.starts_with(MQTT_PREFIX.as_bytes()) || name == TTL.as_bytes() => return None,
             _ => {}
         }
     };
@@ -205,7 +203,7 @@ fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
         None => Bytes::copy_from_slice(text("topic").filter(|topic| is_topic(topic))?.as_bytes()).try_into().ok()?,
     };
     let qos = qos(event);
-    let written: Option<Properties> = text(PROPERTIES).and_then(|json| serde_json::from_str(json).ok());
+    let written: Option<Properties> = text(MQTT_PROPERTIES).and_then(|json| serde_json::from_str(json).ok());
     let mut properties = PublishProperties::default();
     let mut payload = payload::or_document(event);
     match written {
@@ -216,7 +214,8 @@ fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     }
     add_trace_context(event, &mut properties);
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
-        let age = event.get(AT).and_then(ValueRef::as_i64).map_or(0, |at| now().saturating_sub(at).max(0) / SECOND);
+        let age =
+            event.get(MQTT_AT).and_then(ValueRef::as_i64).map_or(0, |at| now().saturating_sub(at).max(0) / SECOND);
         properties.message_expiry_interval = Some(NonZeroU32::new(u32::try_from(ttl.saturating_sub(age)).ok()?)?);
     }
     let retain = is_retained(event);
@@ -248,15 +247,15 @@ impl Properties {
 }
 
 pub(super) fn is_retained(event: &Event) -> bool {
-    event.get(RETAIN).and_then(ValueRef::as_bool) == Some(true)
+    event.get(MQTT_RETAIN).and_then(ValueRef::as_bool) == Some(true)
 }
 
 pub(super) fn is_from(event: &Event, client: i64) -> bool {
-    event.get(CLIENT).and_then(ValueRef::as_i64) == Some(client)
+    event.get(MQTT_CLIENT).and_then(ValueRef::as_i64) == Some(client)
 }
 
 pub(super) fn qos(event: &Event) -> QoS {
-    match event.get(QOS).and_then(ValueRef::as_i64) {
+    match event.get(MQTT_QOS).and_then(ValueRef::as_i64) {
         Some(1) => QoS::AtLeastOnce,
         Some(2) => QoS::ExactlyOnce,
         Some(_) | None => QoS::AtMostOnce,
@@ -313,11 +312,11 @@ mod tests {
             ("topic.a", 1.into()),
             ("topic.l2", "b".into()),
             ("topic.l3", "c".into()),
-            (QOS, 7.into()),
-            (QOS, 1.0.into()),
-            (RETAIN, true.into()),
+            (MQTT_QOS, 7.into()),
+            (MQTT_QOS, 1.0.into()),
+            (MQTT_RETAIN, true.into()),
             (TTL, 60.into()),
-            (PROPERTIES, r#"{"is_text":true}"#.into()),
+            (MQTT_PROPERTIES, r#"{"is_text":true}"#.into()),
             (TRACE_CONTEXT[0], "00".into()),
         ];
         let mut fast = 0;

@@ -7,7 +7,6 @@
 //!
 //! The release did not store QoS 0 and shared subscriptions, so a converted session is marked as incomplete.
 
-use super::message;
 use super::shared::with_qos;
 use super::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, seconds};
 use super::subscription::{Selection, Subscription};
@@ -16,6 +15,7 @@ use crate::config::View;
 use crate::policy::Policy;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
+use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
 use futures::{StreamExt, stream};
 use std::collections::{BTreeMap, HashSet};
@@ -106,7 +106,7 @@ fn subscription(pattern: &str, filter: &str, views: &[View]) -> Option<Subscript
     let anybody = Caller::default();
     let plain = Selection::of(pattern, &[], &anybody, views).ok()?;
     let mut options = SubscriptionEntry { qos: 1, ..SubscriptionEntry::default() };
-    let has_qos = format!("{} IS NOT NULL", message::QOS);
+    let has_qos = format!("{MQTT_QOS} IS NOT NULL");
     if with_qos(&plain.filter, "IS NOT NULL") != Filter::parse(filter).ok()? {
         // The old filter excluded QoS 0 messages, which came through a second subscription.
         options.conditions.push(filter.replace(&has_qos, "TRUE"));

@@ -61,7 +61,7 @@ use wire::Wire;
 #[derive(Clone)]
 pub(crate) struct Mqtt(Arc<Service>);
 
-pub(crate) use message::{AT, QOS, RETAIN, now};
+pub(crate) use message::now;
 pub(crate) use stored::describe_session;
 pub(crate) use websocket::upgrade;
 

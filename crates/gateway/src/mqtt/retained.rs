@@ -5,6 +5,7 @@ use super::message;
 use crate::access::Caller;
 use crate::app::App;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
+use enroute_protocol::attribute::MQTT_AT;
 use enroute_session::{ClientError, RetainedQuery};
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +106,7 @@ impl Lookup {
                 None => self.query = None,
             }
             if self.until.is_some() {
-                events.retain(|event| event.get(message::AT).and_then(ValueRef::as_i64) <= self.until);
+                events.retain(|event| event.get(MQTT_AT).and_then(ValueRef::as_i64) <= self.until);
             }
             if !events.is_empty() {
                 return Ok(Some(events));

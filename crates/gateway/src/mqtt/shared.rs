@@ -7,7 +7,6 @@
 //! The queue has an entry for each member with a persistent session. Its home deletes it when no member is connected
 //! and none of those sessions is left.
 
-use super::message;
 use super::service::Service;
 use super::session::Session;
 use super::stored::{self, seconds};
@@ -17,6 +16,7 @@ use crate::app::{App, DELIVERY_WINDOW};
 use crate::task::spawn;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::RejectionKind;
+use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{
     Client, ClientError, GroupOptions, OpenMode, OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession,
 };
@@ -204,6 +204,6 @@ async fn open(client: &Client, name: &str, change: SessionChange) -> Result<Stor
 
 /// Restricts a filter to the events whose QoS attribute passes a test.
 pub(super) fn with_qos(filter: &Filter, test: &str) -> Filter {
-    let qos = Filter::parse(&format!("{} {test}", message::QOS)).unwrap_or_else(|_| Filter::always());
+    let qos = Filter::parse(&format!("{MQTT_QOS} {test}")).unwrap_or_else(|_| Filter::always());
     filter.and(&qos, &Limits::default()).unwrap_or_else(|_| filter.clone())
 }

@@ -18,6 +18,7 @@ use crate::storage::data_dir::read_if_exists;
 use crate::storage::file_writer::FileWriter;
 use crate::{NodeError, clients};
 use data_encoding::HEXLOWER;
+use enroute_broker::attribute::{self, REVOCATION_DIGEST, REVOCATION_LIST, REVOCATION_RECIPIENT};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
 use enroute_session::{Client, ClientError, Delivery, MemberOptions, Options};
 use futures::StreamExt;
@@ -30,15 +31,8 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The attribute that carries a revocation from [`revoke`](crate::revoke).
-pub const REVOCATION: &str = "enroute.revocation";
+pub const REVOCATION: &str = attribute::REVOCATION;
 // All of these names begin with `REVOCATION`, which lets the events pass the filters of invitations.
-/// Marks a request for the whole list, and every reply.
-const LIST_REQUEST: &str = "enroute.revocations";
-/// The peer id of the neighbour that a request is for.
-const RECIPIENT: &str = "enroute.revocations_for";
-/// The digest of the list of the broker that replies.
-const DIGEST: &str = "enroute.revocations_digest";
-
 /// The file in the data directory, with one revocation per line.
 const FILE: &str = "revocations";
 const REMEDY: &str = "Restore the file, or delete it so that the broker fetches the revocations from its neighbours";
@@ -170,23 +164,23 @@ impl RevocationClient<'_> {
     }
 
     async fn subscribe(&self) -> Result<(), ClientError> {
-        let for_me = Constraint::compare(RECIPIENT, Comparison::Eq, self.context.peer.to_string().as_str());
+        let for_me = Constraint::compare(REVOCATION_RECIPIENT, Comparison::Eq, self.context.peer.to_string().as_str());
         self.client.subscribe("revocations", any_of([present(REVOCATION), for_me])).await.map(drop)
     }
 
     /// Without an advertisement, other brokers would send this one all of their filters.
     async fn advertise(&self) -> Result<(), ClientError> {
-        let filter = || any_of([REVOCATION, LIST_REQUEST, RECIPIENT].map(present));
+        let filter = || any_of([REVOCATION, REVOCATION_LIST, REVOCATION_RECIPIENT].map(present));
         let advertise = || async { self.client.advertise("revocations", filter()).await.map(drop) };
         self.advertised.get_or_try_init(advertise).await.copied()
     }
 
     async fn receive(&self) -> Result<(), ClientError> {
         while let Some(delivery) = self.client.next().await {
-            let is_exchange = delivery.event.get(RECIPIENT).is_some();
+            let is_exchange = delivery.event.get(REVOCATION_RECIPIENT).is_some();
             self.apply(&delivery.event, is_exchange).await;
             if is_exchange {
-                self.reply(&delivery, Event::builder().attribute(DIGEST, self.digest())).await;
+                self.reply(&delivery, Event::builder().attribute(REVOCATION_DIGEST, self.digest())).await;
             }
         }
         let error = self.client.connection().borrow().last_error().cloned();
@@ -198,13 +192,15 @@ impl RevocationClient<'_> {
         self.context.query(|joined| ControlInput::Joined { others: 1, joined }).await;
         self.advertise().await?;
         loop {
-            let request = Event::builder().attribute(LIST_REQUEST, true).build().map_err(|error| failed(&error))?;
+            let request = Event::builder().attribute(REVOCATION_LIST, true).build().map_err(|error| failed(&error))?;
             if let Ok(reply) = self.client.request(request, REQUEST_TIMEOUT).await {
                 self.apply(&reply, true).await;
             }
             // The broker is in the group only between its own requests, so that it never answers itself.
-            let mut member =
-                self.client.group(LIST_REQUEST, any_of([present(LIST_REQUEST)]), MemberOptions::default()).await?;
+            let mut member = self
+                .client
+                .group(REVOCATION_LIST, any_of([present(REVOCATION_LIST)]), MemberOptions::default())
+                .await?;
             let is_quiet = self.context.config.has_long_keep_alive();
             let next_request = Instant::now() + if is_quiet { QUIET_POLL_INTERVAL } else { POLL_INTERVAL };
             while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
@@ -249,12 +245,14 @@ impl RevocationClient<'_> {
     /// Sends revocations to a neighbour, and returns the digest of its list. `None` if it never replies, because the
     /// link is down again or its release has no exchange.
     async fn send(&self, neighbour: PeerId, lines: &[String]) -> Result<Option<String>, ClientError> {
-        let request = Event::builder().attribute(RECIPIENT, neighbour.to_string()).payload(to_text(lines).into_bytes());
+        let request = Event::builder()
+            .attribute(REVOCATION_RECIPIENT, neighbour.to_string())
+            .payload(to_text(lines).into_bytes());
         let request = request.build().map_err(|error| failed(&error))?;
         for timeout in EXCHANGE_TIMEOUTS.map(Duration::from_millis) {
             let next_attempt = Instant::now() + timeout;
             if let Ok(reply) = self.client.request(request.clone(), timeout).await
-                && let Some(digest) = reply.get(DIGEST).and_then(|digest| digest.as_str())
+                && let Some(digest) = reply.get(REVOCATION_DIGEST).and_then(|digest| digest.as_str())
             {
                 return Ok(Some(digest.to_owned()));
             }
@@ -265,7 +263,7 @@ impl RevocationClient<'_> {
     }
 
     async fn reply(&self, request: &Delivery, reply: EventBuilder) {
-        if let Ok(reply) = reply.attribute(LIST_REQUEST, true).build() {
+        if let Ok(reply) = reply.attribute(REVOCATION_LIST, true).build() {
             // A requester that has stopped waiting asks again.
             let _ = self.client.reply(request, reply).await;
         }

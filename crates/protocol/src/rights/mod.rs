@@ -10,7 +10,7 @@ mod tests;
 pub use payload::may_publish;
 
 use crate::arrays::{attributes, may_be_absent, objects};
-use crate::dead_letter::ORIGINAL;
+use crate::attribute::{ENROUTE_PREFIX, MQTT_PREFIX, ORIGINAL_PREFIX};
 use crate::{guard_arrays, guard_dead_letters, guard_tables};
 use enroute_filter::{Conjunction, Constraint, Event, Filter, Limits, Test};
 
@@ -73,7 +73,7 @@ fn without_hidden(conjunction: &Conjunction) -> Option<Conjunction> {
         conjunction.has_narrowed_body(guard_containers) || conjunction.index_guards(guard_containers).next().is_some();
     let arrays = fields(conjunction).filter(|name| tests_elements && name.ends_with(Event::ARRAY_SUFFIX));
     let markers = optional_fields(conjunction).chain(arrays).flat_map(|name| {
-        let (prefix, name) = name.strip_prefix(ORIGINAL).map_or(("", name), |name| (ORIGINAL, name));
+        let (prefix, name) = name.strip_prefix(ORIGINAL_PREFIX).map_or(("", name), |name| (ORIGINAL_PREFIX, name));
         [Event::HIDDEN, &Event::hidden_marker(name)].map(|marker| [prefix, marker].concat())
     });
     let untested = markers.filter(|marker| conjunction.test(marker).is_none());
@@ -91,10 +91,10 @@ fn optional_fields(conjunction: &Conjunction) -> impl Iterator<Item = &str> {
 
 /// Whether an attribute describes the message and not its content, or is the array guard of such an attribute.
 fn is_metadata(name: &str) -> bool {
-    let name = name.strip_prefix(ORIGINAL).unwrap_or(name);
+    let name = name.strip_prefix(ORIGINAL_PREFIX).unwrap_or(name);
     let is_level = |prefix| name.strip_prefix(prefix).is_some_and(|rest| without_suffix(rest).parse::<u8>().is_ok());
     ["topic.l", "subject.l"].into_iter().any(is_level)
-        || ["enroute.", "mqtt.", "mqtt[]", "topic[]"].iter().any(|prefix| name.starts_with(prefix))
+        || [ENROUTE_PREFIX, MQTT_PREFIX, "mqtt[]", "topic[]"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn is_below(name: &str, object: &str) -> bool {

@@ -58,7 +58,7 @@ fn a_dead_letter_is_guarded_like_its_original() {
     for (text, may_read) in [(r#"{"n":"LONG"}"#, true), (r#"{"card":{"n":1}}"#, false), (r#"{"card":"LONG"}"#, false)] {
         let mut letter = Event::builder().attribute("enroute.failed", "jobs");
         for (name, value) in document(text).attributes() {
-            letter = letter.attribute([ORIGINAL, name].concat(), value.to_value());
+            letter = letter.attribute([ORIGINAL_PREFIX, name].concat(), value.to_value());
         }
         assert_eq!(readable.matches(&letter.build().unwrap()), may_read, "{text}");
     }

@@ -23,6 +23,7 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use batch::Batch;
 use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, Limit};
+use enroute_protocol::attribute::{MQTT_AT, MQTT_QOS, MQTT_RETAIN};
 use enroute_session::{Mode, chain_digest};
 use records::{Record, Records};
 use std::fmt::Display;
@@ -88,10 +89,10 @@ pub(crate) async fn publish_to_topic(
     };
     let mut attributes = topics::attributes(&topic)?;
     if qos > 0 {
-        attributes.push((mqtt::QOS.to_owned(), i64::from(qos).into()));
+        attributes.push((MQTT_QOS.to_owned(), i64::from(qos).into()));
     }
     if retain {
-        attributes.extend([(mqtt::RETAIN.to_owned(), true.into()), (mqtt::AT.to_owned(), mqtt::now().into())]);
+        attributes.extend([(MQTT_RETAIN.to_owned(), true.into()), (MQTT_AT.to_owned(), mqtt::now().into())]);
     }
     // Such a message is stored if the broker can store it, exactly as if an MQTT client had sent it.
     if (qos > 0 || retain) && app.has_log().await {

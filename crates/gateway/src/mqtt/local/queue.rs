@@ -1,11 +1,11 @@
 //! One queue for a session, from the separate subscriptions of its topic filters.
 
 use crate::mqtt::feed::{Arrival, Cause};
-use crate::mqtt::message;
 use crate::mqtt::shared::with_qos;
 use crate::mqtt::stored::digest;
 use enroute_filter::{Event, Filter};
 use enroute_protocol::EventId;
+use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{Client, ClientError, Delivery, DurableSubscription, Subscription};
 use futures::StreamExt;
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -232,7 +232,7 @@ impl Queue {
     fn accept(&mut self, Delivery { id, event, .. }: Delivery, is_queued: bool) -> Option<Arrival> {
         // If the live copy counted, the backlog's copy would be acknowledged before the client has the message.
         let queues = |(_, source): &(Arc<str>, Source)| source.backlog.is_some() && source.filter.matches(&event);
-        if !is_queued && event.get(message::QOS).is_some() && self.sources.iter().any(queues) {
+        if !is_queued && event.get(MQTT_QOS).is_some() && self.sources.iter().any(queues) {
             return None;
         }
         let is_new = self.recent_set.insert(id);

@@ -7,6 +7,7 @@ use crate::mqtt::retained::CATCH_UP_TIMEOUT;
 use crate::task::spawn_until;
 use crate::topics;
 use enroute_filter::{Event, Filter, ValueRef};
+use enroute_protocol::attribute::{MQTT_AT, MQTT_RETAIN};
 use enroute_session::{ClientError, RetainedQuery};
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -42,7 +43,7 @@ impl RetainedCopy {
     /// Starts to collect messages, and gives the logs some time to be read.
     pub(super) async fn start(app: &App) -> Result<Arc<RetainedCopy>, ClientError> {
         let client = app.client(Behalf::Gateway, NAME, DELIVERY_WINDOW).await?;
-        let filter = Filter::parse(&format!("{} = TRUE", message::RETAIN)).unwrap_or_else(|_| Filter::never());
+        let filter = Filter::parse(&format!("{MQTT_RETAIN} = TRUE")).unwrap_or_else(|_| Filter::never());
         let mut replay = match client.replay(NAME, filter.clone(), FOREVER, None).await {
             Err(ClientError::Refused(_)) => client.subscribe(NAME, filter).await.map(|_| None)?,
             replay => Some(replay?),
@@ -69,7 +70,7 @@ impl RetainedCopy {
     pub(super) fn put(&self, event: &Event) {
         let is_retained = message::is_retained(event) && topics::is_consistent(event);
         let Some(topic) = event.get("topic").and_then(ValueRef::as_str).filter(|_| is_retained) else { return };
-        let time = |event: &Event| event.get(message::AT).and_then(ValueRef::as_i64);
+        let time = |event: &Event| event.get(MQTT_AT).and_then(ValueRef::as_i64);
         let size = |event: &Event| event.as_bytes().len() + ENTRY_OVERHEAD;
         let mut messages = self.0.lock();
         let current = messages.by_topic.get(topic);

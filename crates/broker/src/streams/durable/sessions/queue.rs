@@ -13,7 +13,7 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
-use crate::envelope::reserved::attribute::QOS;
+use crate::envelope::reserved::attribute::MQTT_QOS;
 use crate::envelope::session::{Change, SessionDelivery};
 use crate::output::Output;
 use crate::streams::durable::acked::before;
@@ -201,7 +201,7 @@ impl Storage {
         }
         let mut matches = self.sessions.filters.matches(event);
         matches.sort_unstable();
-        let may_queue = is_durable || event.get(QOS).is_some();
+        let may_queue = is_durable || event.get(MQTT_QOS).is_some();
         for same in matches.chunk_by(|a, b| a.0 == b.0) {
             let name = &same[0].0;
             let Some(session) = self.session(name) else { continue };

@@ -1,0 +1,51 @@
+//! The attribute names that have a meaning to Enroute. This module is internal to Enroute's crates.
+//!
+//! These names are in stored events and on the wire, so they never change. The JSON reader's own markers are defined in
+//! `enroute-filter`, and the marks in announced filters, which no event has, in `enroute-broker`.
+
+/// Starts the attributes that instruct brokers, or that Enroute sets.
+pub const ENROUTE_PREFIX: &str = "enroute.";
+/// The event's time to live, in seconds.
+pub const TTL: &str = "enroute.ttl";
+/// The bridges that the event has crossed.
+pub const VIA: &str = "enroute.via";
+
+/// Marks a dead letter, and names the subscription in which it failed.
+pub const FAILED: &str = "enroute.failed";
+/// The reason that the last consumer of a dead letter gave.
+pub const REASON: &str = "enroute.reason";
+/// The id of a dead letter's original event.
+pub const EVENT: &str = "enroute.event";
+/// Prefixes the original attributes of a dead letter, so that the original subscribers do not match it.
+pub const ORIGINAL_PREFIX: &str = "failed.";
+
+/// The attribute of a live query's ask, whose value is the table's name.
+pub const ASK: &str = "enroute.ask";
+/// The attribute of a page whose value is the table's name.
+pub const TABLE: &str = "enroute.table";
+/// The attribute of a page whose value is the reader's id.
+pub const READER: &str = "enroute.reader";
+
+/// Carries a revocation.
+pub const REVOCATION: &str = "enroute.revocation";
+/// An event whose attributes all start with this is about revocations, and every broker may send and receive it.
+pub const REVOCATION_PREFIX: &str = REVOCATION;
+/// Marks a request for the whole list of revocations, and every reply.
+pub const REVOCATION_LIST: &str = "enroute.revocations";
+/// The peer id of the neighbour that such a request is for.
+pub const REVOCATION_RECIPIENT: &str = "enroute.revocations_for";
+/// The digest of the list of the broker that replies.
+pub const REVOCATION_DIGEST: &str = "enroute.revocations_digest";
+
+/// Starts the attributes that describe an MQTT message.
+pub const MQTT_PREFIX: &str = "mqtt.";
+/// The QoS, if it is above 0. A stored session queues such an event even if it is not durable.
+pub const MQTT_QOS: &str = "mqtt.qos";
+/// Marks a retained message.
+pub const MQTT_RETAIN: &str = "mqtt.retain";
+/// The time at which a retained or expiring message was published, in microseconds since 1970.
+pub const MQTT_AT: &str = "mqtt.at";
+/// Identifies the sender, if it has a No Local subscription.
+pub const MQTT_CLIENT: &str = "mqtt.client";
+/// The MQTT 5 properties, as JSON.
+pub const MQTT_PROPERTIES: &str = "mqtt.properties";
