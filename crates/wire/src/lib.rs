@@ -51,6 +51,8 @@ mod link;
 mod mac;
 mod names;
 mod replicas;
+#[doc(hidden)]
+pub mod session_name;
 mod signed;
 mod text;
 mod versions;

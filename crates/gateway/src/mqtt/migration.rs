@@ -17,6 +17,7 @@ use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
+use enroute_wire::session_name::SessionName;
 use futures::{StreamExt, stream};
 use std::collections::{BTreeMap, HashSet};
 
@@ -35,8 +36,8 @@ pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<
         return Err(error);
     }
     let (mut sessions, mut remaining) = (BTreeMap::<_, Vec<_>>::new(), HashSet::new());
-    for durable in listing.subscriptions.into_iter().filter(|durable| durable.name.starts_with("mqtt ")) {
-        match parse_name(&durable.name) {
+    for durable in listing.subscriptions.into_iter().filter(|durable| SessionName::is_reserved(&durable.name)) {
+        match SessionName::decode_subscription(&durable.name) {
             Some([user, id, pattern]) => sessions.entry((user, id)).or_default().push((pattern, durable)),
             None => drop(remaining.insert(durable.name)),
         }
@@ -113,50 +114,4 @@ fn subscription(pattern: &str, filter: &str, views: &[View]) -> Option<Subscript
     }
     let selection = Selection::of(pattern, &options.conditions, &anybody, views).ok()?;
     Some(Subscription::new(pattern.to_owned(), options, selection))
-}
-
-/// Splits `mqtt "USER" "CLIENT" "FILTER"`, whose parts are quoted as by `{:?}`.
-fn parse_name(name: &str) -> Option<[String; 3]> {
-    let mut rest = name.strip_prefix("mqtt")?;
-    let parts = [unquote(&mut rest)?, unquote(&mut rest)?, unquote(&mut rest)?];
-    rest.is_empty().then_some(parts)
-}
-
-/// Removes a space and a quoted string from the start of `rest`.
-fn unquote(rest: &mut &str) -> Option<String> {
-    let (mut characters, mut text) = (rest.strip_prefix(" \"")?.chars(), String::new());
-    loop {
-        text.push(match characters.next()? {
-            '"' => break,
-            '\\' => match characters.next()? {
-                'n' => '\n',
-                'r' => '\r',
-                't' => '\t',
-                '0' => '\0',
-                'u' => {
-                    let digits: String = characters.by_ref().skip(1).take_while(|digit| *digit != '}').collect();
-                    char::from_u32(u32::from_str_radix(&digits, 16).ok()?)?
-                }
-                escaped => escaped,
-            },
-            plain => plain,
-        });
-    }
-    *rest = characters.as_str();
-    Some(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_are_read_as_they_were_written() {
-        for text in ["", "plain", "a\" \"b", "back\\slash\\", "\n\r\t\0'", "Zürich \u{7f}\u{301}\u{200b}"] {
-            let owner = ClientEntry { user: Some(text.to_owned()), id: text.to_owned(), ..ClientEntry::default() };
-            assert_eq!(parse_name(&owner.legacy_name(text)), Some([text; 3].map(str::to_owned)), "{text:?}");
-            assert_eq!(parse_name(&owner.session_name()), None);
-        }
-        assert_eq!(parse_name(&ClientEntry::default().legacy_name(&"x".repeat(300))), None);
-    }
 }

@@ -92,12 +92,12 @@ impl Service {
     /// Returns whether there is an unconverted durable subscription for a topic filter.
     pub(super) fn has_legacy(&self, owner: &ClientEntry, pattern: &str) -> bool {
         let legacy = self.legacy.lock();
-        !legacy.is_empty() && legacy.contains(&owner.legacy_name(pattern))
+        !legacy.is_empty() && legacy.contains(&owner.name().encode_subscription(pattern))
     }
 
     /// Returns the name of the unconverted durable subscription for a topic filter, if there is one, only once.
     pub(super) fn take_legacy(&self, owner: &ClientEntry, pattern: &str) -> Option<String> {
         let mut legacy = self.legacy.lock();
-        if legacy.is_empty() { None } else { legacy.take(&owner.legacy_name(pattern)) }
+        if legacy.is_empty() { None } else { legacy.take(&owner.name().encode_subscription(pattern)) }
     }
 }

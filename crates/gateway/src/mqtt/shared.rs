@@ -20,6 +20,7 @@ use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{
     Client, ClientError, GroupOptions, OpenMode, OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession,
 };
+use enroute_wire::session_name::shared_queue_name;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +28,6 @@ use std::time::Duration;
 /// The key of the queue's filter, and the kind of the entries that hold each member's session expiry.
 const FILTER: &str = "shared filter";
 const MEMBER: &str = "member";
-/// The most bytes of a group's name that are repeated in the name of its queue.
-const MAX_NAME_BYTES: usize = 224;
 /// Delay before a queue is opened again after its home was lost.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -95,10 +94,7 @@ pub(super) async fn join(
     // The guards are not part of the name, because release 0.1.2 stored its queues without them.
     let permitted = if has_guards { member.narrowed(filter).await? } else { client.narrowed(group) };
     let permitted = permitted.map(|filter| filter.to_string());
-    let identity = format!("{:?}", (group, own, permitted, &selection.denials));
-    // The start of the name is that of the group, so that the same access rule owns both.
-    let start = (0..=MAX_NAME_BYTES).rev().find_map(|end| group.get(..end)).unwrap_or_default();
-    let name = format!("{start} $share {:016x}", stored::digest(&identity));
+    let name = shared_queue_name(group, own.as_deref(), permitted.as_deref(), &selection.denials);
 
     let mut change = SessionChange::default();
     let filter = with_qos(&selection.filter, "IS NOT NULL");

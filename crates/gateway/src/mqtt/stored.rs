@@ -19,9 +19,9 @@ use super::packet::{self, Publish, QoS};
 use super::will::Will;
 use crate::auth::FormerClient;
 use bytes::Bytes;
-use data_encoding::HEXLOWER;
 use enroute_filter::Filter;
 use enroute_session::{SessionEntry, SessionInfo};
+use enroute_wire::session_name::SessionName;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
@@ -29,9 +29,6 @@ use std::fmt::Display;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Maximum length of the name of a stored session or a durable subscription.
-const MAX_NAME_BYTES: usize = 256;
 
 const CLIENT: &str = "client";
 const LOST: &str = "lost";
@@ -195,24 +192,16 @@ pub(super) fn is_exactly_once(key: &str, value: &[u8]) -> bool {
 impl ClientEntry {
     /// Returns the name of the stored session. The broker reserves the names that start like this for the user.
     pub(super) fn session_name(&self) -> String {
-        shorten(self.full_name())
+        self.name().encode()
     }
 
-    /// Quoting keeps one client from forging the name of another. A stated user name proves nothing, so it must not
-    /// lead to the sessions of the authenticated user of that name.
-    fn full_name(&self) -> String {
-        let stated = self.stated_user.as_ref().map(|user| format!(" as {user:?}")).unwrap_or_default();
-        format!("mqtt {:?} {:?}{stated}", self.user.as_deref().unwrap_or_default(), self.id)
+    pub(super) fn name(&self) -> SessionName<'_> {
+        SessionName { user: self.user.as_deref(), client_id: &self.id, stated_user: self.stated_user.as_deref() }
     }
 
     pub(super) fn as_former_client(&self) -> FormerClient<'_> {
         let (user, stated_user) = (self.user.as_deref(), self.stated_user.as_deref());
         FormerClient { client_id: &self.id, user, stated_user, port: self.port }
-    }
-
-    /// Returns the name of the durable subscription in which release 0.1.1 stored the messages for a topic filter.
-    pub(super) fn legacy_name(&self, pattern: &str) -> String {
-        shorten(format!("{} {pattern:?}", self.full_name()))
     }
 
     /// Returns the number that marks the client's messages for No Local. It is the same for every connection of the
@@ -271,10 +260,6 @@ pub(super) fn digest(text: &str) -> u64 {
 
 pub(super) fn seconds(seconds: u32) -> Duration {
     Duration::from_secs(seconds.into())
-}
-
-fn shorten(name: String) -> String {
-    if name.len() > MAX_NAME_BYTES { format!("mqtt {}", HEXLOWER.encode(&Sha256::digest(name))) } else { name }
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {

@@ -272,7 +272,8 @@ impl Holder {
             if self.record.state.lock().queue.has(key, filter, entry.is_queued) {
                 continue;
             }
-            let (name, previous) = (self.owner.legacy_name(pattern), self.record.state.lock().queue.remove(key));
+            let (name, previous) =
+                (self.owner.name().encode_subscription(pattern), self.record.state.lock().queue.remove(key));
             let is_durable = entry.is_queued && self.sessions.has_log;
             match previous {
                 // The gateway may have restarted since it created a subscription of this name.

@@ -2,9 +2,6 @@
 
 use serde::{Deserialize, Deserializer, de::Error};
 
-/// The start of the name of every persistent MQTT session. The quoted user name follows.
-const SESSION_PREFIX: &str = "mqtt \"";
-
 /// A name that a rule claims, or a prefix of names followed by `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NamePattern(String);
@@ -28,20 +25,4 @@ impl<'de> Deserialize<'de> for NamePattern {
         }
         Ok(NamePattern(text))
     }
-}
-
-/// The prefix that the gateway gives to the names of a user's persistent MQTT sessions.
-pub(super) fn session_prefix(user: Option<&str>) -> String {
-    format!("mqtt {:?} ", user.unwrap_or_default())
-}
-
-/// Whether the name is that of any user's persistent MQTT session.
-pub(super) fn is_session(name: &str) -> bool {
-    name.starts_with(SESSION_PREFIX) || is_hashed_session(name)
-}
-
-/// Whether the name is the digest that the gateway uses for a session whose name is too long. It covers the user's
-/// name, and gateway users cannot choose names of this form.
-pub(super) fn is_hashed_session(name: &str) -> bool {
-    name.strip_prefix("mqtt ").is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

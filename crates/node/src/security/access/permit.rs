@@ -1,12 +1,12 @@
 //! The permissions of one client.
 
-use super::names;
 use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
 use enroute_broker::rights::may_publish;
 use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter, names_table};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
+use enroute_wire::session_name::SessionName;
 use std::sync::Arc;
 
 /// The permissions that the [`AccessRules`] give to one client.
@@ -175,12 +175,12 @@ impl Permit {
 
     /// Whether the name is that of one of this gateway user's persistent MQTT sessions.
     pub(crate) fn is_own_session(&self, name: &str) -> bool {
-        self.sessions.as_ref().is_some_and(|prefix| name.starts_with(&**prefix) || names::is_hashed_session(name))
+        self.sessions.as_ref().is_some_and(|prefix| name.starts_with(&**prefix) || SessionName::is_digest(name))
     }
 
     /// Whether the client owns the name of a durable subscription, group or producer.
     pub(crate) fn owns(&self, name: &str) -> bool {
-        match names::is_session(name) {
+        match SessionName::is_reserved(name) {
             true => self.is_own_session(name),
             false => self.rule.as_ref().is_some_and(|rule| rule.claims(name)),
         }
@@ -194,7 +194,7 @@ impl Permit {
         if self.owns(name) || self.admin().is_ok() {
             return Ok(());
         }
-        if names::is_session(name) {
+        if SessionName::is_reserved(name) {
             return Err(format!("the name {name:?} belongs to an MQTT session of another user: choose another name"));
         }
         match self.rules.owner(name) {
@@ -217,7 +217,7 @@ impl Permit {
     /// A holder can read the session's values, discard its queue and replace its will, and only the home knows which
     /// events those concern. A gateway user needs no check, because the gateway chooses the names for it.
     pub(crate) fn hold_session(&self, name: &str) -> Result<(), String> {
-        let is_unlimited = match names::is_session(name) {
+        let is_unlimited = match SessionName::is_reserved(name) {
             true => self.manages_sessions(),
             false => self.manages_sessions() || self.sessions.is_some() || self.readable().is_none(),
         };

@@ -1,13 +1,14 @@
 //! Access rules as the configuration states them.
 
 use super::Permit;
-use super::names::{self, NamePattern};
+use super::names::NamePattern;
 use crate::NodeError;
 use crate::config::units;
 use enroute_broker::rights::{guard_publish, guard_read, guard_unseen};
 use enroute_broker::{Bound, guard_arrays, guard_tables, names_table};
 use enroute_filter::{Filter, LimitExceeded, Limits};
 use enroute_transport::parse_peer_id;
+use enroute_wire::session_name::SessionName;
 use serde::{Deserialize, Deserializer, de::Error};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -222,7 +223,7 @@ impl AccessRules {
         let mut permit = self.permit(&principal.names());
         match principal {
             Principal::Own => permit.is_unrestricted = true,
-            Principal::User(user) => permit.sessions = Some(names::session_prefix(user.as_deref()).into()),
+            Principal::User(user) => permit.sessions = Some(SessionName::prefix_of(user.as_deref()).into()),
             Principal::Peer(..) => {}
         }
         permit
