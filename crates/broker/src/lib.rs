@@ -115,16 +115,14 @@ mod subscribers;
 mod trace;
 
 pub use broker::Broker;
-/// Old name of [`CleanupBudget`].
-pub use common::CleanupBudget as Room;
 pub use common::{Bound, CleanupBudget, is_revocation};
-pub use compat::{Output, OutputExt};
+pub use compat::{Output, OutputExt, Room, is_parcel};
 pub use config::{Config, Identity};
 pub use enroute_covering::{Budget, MergingConfig};
 pub use enroute_protocol::*;
 pub use envelope::{
-    Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, is_parcel,
-    restore_tests, without_event, without_retained,
+    Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, restore_tests,
+    without_event, without_retained,
 };
 pub use extension::{ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig};
 

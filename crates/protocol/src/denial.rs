@@ -48,12 +48,6 @@ impl Denial {
         (self.may, self.instead) = (may, instead);
         self
     }
-
-    /// Old name of [`Denial::with_permitted`].
-    #[must_use]
-    pub fn but(self, may: Filter, instead: Option<Filter>) -> Denial {
-        self.with_permitted(may, instead)
-    }
 }
 
 impl fmt::Display for Denial {

@@ -7,6 +7,7 @@ mod arrays;
 pub mod attribute;
 mod client;
 mod close_reason;
+mod compat;
 mod control_batch;
 mod dead_letter;
 mod denial;
@@ -26,6 +27,7 @@ mod types;
 pub use arrays::guard_arrays;
 pub use client::{Command, ConsumerLimits, Delivery, Gap, Home, MemberOptions, Mode, Purpose, Receipt, Refusal, Reply};
 pub use close_reason::CloseReason;
+pub use compat::*;
 pub use control_batch::{ControlBatch, MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 pub use dead_letter::{guard_dead_letters, is_dead_letter, may_match_dead_letter};
 pub use denial::{Denial, Right};
@@ -58,18 +60,3 @@ pub use status::{
 };
 pub use trace::{BrokerTrace, SubscriptionTrace, Trace, Verdict};
 pub use types::{BrokerId, ClientId, EventId, LinkId, Position, RequestId, Role, Time, Version};
-
-/// Old name of [`ConsumerLimits`].
-pub use client::ConsumerLimits as Portion;
-/// Old name of [`MemberOptions`].
-pub use client::MemberOptions as Sharing;
-/// Old name of [`ControlBatch`].
-pub use control_batch::ControlBatch as Letters;
-/// Old name of [`MAX_BATCH_BYTES`].
-pub use control_batch::MAX_BATCH_BYTES as MAX_LETTERS_BYTES;
-/// Old name of [`MAX_BATCH_MESSAGES`].
-pub use control_batch::MAX_BATCH_MESSAGES as MAX_LETTERS;
-/// Old name of [`BrokerIncarnation`].
-pub use message::BrokerIncarnation as Life;
-/// Old name of [`RecordVersions`].
-pub use message::RecordVersions as Held;

@@ -135,11 +135,6 @@ impl LinkState {
         bare(self) == bare(other)
     }
 
-    /// Old name of [`LinkState::has_same_content`].
-    pub fn says_the_same(&self, other: &LinkState) -> bool {
-        self.has_same_content(other)
-    }
-
     /// Whether the broker supports reliable delivery.
     pub fn is_reliable(&self) -> bool {
         is_reliable(self.start_nonce)

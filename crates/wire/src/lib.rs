@@ -38,6 +38,7 @@
 
 mod client;
 mod codec;
+mod compat;
 mod control;
 mod error;
 mod event;
@@ -61,6 +62,8 @@ pub use client::{
     ClientFrame, ClientHello, MAX_DELIVERY_NAMES, MAX_NAME_BYTES, MAX_STATUS, ServerFrame, ServerHello, SlowSubscriber,
     encode_delivery, encode_publish, encode_publish_as,
 };
+pub use compat::downgrade::{MAX_V1_ATTRIBUTES, can_encode, check_command, filter_for, refusal_for};
+pub use compat::names::*;
 pub use control::{ControlFrame, Goodbye, MAX_CONTROL, encode_message, encode_message_in, message_size};
 pub use error::WireError;
 pub use event::{
@@ -79,33 +82,9 @@ pub use replicas::ReplicaHello;
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
-    BROKER_VERSIONS, CLIENT_VERSIONS, MAX_V1_ATTRIBUTES, can_encode, check_command, filter_for, refusal_for,
-    supports_extensions, supports_handles, supports_keepalive, supports_loss_reports, supports_narrowing,
-    supports_reliable, supports_signatures, supports_traces,
+    BROKER_VERSIONS, CLIENT_VERSIONS, supports_extensions, supports_handles, supports_keepalive, supports_loss_reports,
+    supports_narrowing, supports_reliable, supports_signatures, supports_traces,
 };
-
-/// Old name of [`mac_input`].
-pub use mac::mac_input as letter_words;
-/// Old name of [`verify_mac`].
-pub use mac::verify_mac as is_letter_believed;
-/// Old name of [`VerifyError`].
-pub use signed::VerifyError as Doubt;
-/// Old name of [`MAX_V1_ATTRIBUTES`].
-pub use versions::MAX_V1_ATTRIBUTES as FEW_ATTRIBUTES;
-/// Old name of [`can_encode`].
-pub use versions::can_encode as carries;
-/// Old name of [`supports_keepalive`].
-pub use versions::supports_keepalive as keeps_alive;
-/// Old name of [`supports_loss_reports`].
-pub use versions::supports_loss_reports as tells_losses;
-/// Old name of [`supports_narrowing`].
-pub use versions::supports_narrowing as tells_judgements;
-/// Old name of [`supports_reliable`].
-pub use versions::supports_reliable as promises;
-/// Old name of [`supports_signatures`].
-pub use versions::supports_signatures as signs;
-/// Old name of [`supports_traces`].
-pub use versions::supports_traces as traces;
 
 /// The protocol name of control streams between brokers. Its number is the version of the framing; the hellos negotiate
 /// the version of the messages.

@@ -5,4 +5,5 @@ mod names;
 mod output;
 
 pub(crate) use handle::OutputAdapter;
+pub use names::{Room, is_parcel};
 pub use output::{Output, OutputExt};

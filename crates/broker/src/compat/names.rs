@@ -1,7 +1,15 @@
-//! The old names of renamed methods.
+//! The old names of renamed items.
 
-use crate::{Broker, ClientId, Input};
+use crate::{Broker, ClientId, Input, is_control};
 use enroute_filter::Filter;
+
+/// Old name of [`CleanupBudget`](crate::CleanupBudget).
+pub use crate::CleanupBudget as Room;
+
+/// Old name of [`is_control`].
+pub fn is_parcel(body: &[u8]) -> bool {
+    is_control(body)
+}
 
 /// Old names.
 impl Broker {

@@ -36,7 +36,7 @@ pub(crate) use stream::{
     Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_copy_for_leaf,
     is_durable_copy, is_packed, is_statement, max_event_bytes,
 };
-pub use stream::{invites_to, invites_to_durable, is_control, is_parcel};
+pub use stream::{invites_to, invites_to_durable, is_control};
 pub use test_marks::restore_tests;
 pub(crate) use test_marks::{
     and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, may_have_marks, plain_part,

@@ -91,11 +91,6 @@ pub(crate) fn is_statement(body: &Bytes) -> bool {
             .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Capabilities { .. })))
 }
 
-/// Old name of [`is_control`].
-pub fn is_parcel(body: &[u8]) -> bool {
-    is_control(body)
-}
-
 /// If a frame is an invitation to a reliable stream, returns the stream's source and its incarnation.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
     invitation_in(frame, Stream::Reliable)

@@ -13,13 +13,14 @@
 //! | `feed.rs`, `delivery.rs` | the sources of a client's events, and the packets that these become |
 //! | `message.rs` | conversion between messages and events |
 //! | `subscription.rs`, `shared.rs` | topic filters and views as filters; shared subscriptions |
-//! | `session.rs`, `local/` | access to a session; the substitute for a broker that stores none |
-//! | `stored.rs`, `migration.rs` | the stored format of a session, and its conversion from release 0.1.1 |
+//! | `session.rs`, `stored.rs` | access to a session, and its stored format |
+//! | `compat/` | the substitute for a broker that stores no sessions; the conversion from release 0.1.1 |
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
 //! | `retained.rs`, `system.rs` | retained messages; the `$SYS` topics |
 //! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
+mod compat;
 mod connection;
 mod delivery;
 mod expiry;
@@ -27,10 +28,8 @@ mod feed;
 mod incoming;
 mod layout;
 mod lifecycle;
-mod local;
 mod losses;
 mod message;
-mod migration;
 mod outgoing;
 mod packet;
 mod refusals;

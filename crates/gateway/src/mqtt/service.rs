@@ -1,14 +1,14 @@
 //! State shared by all MQTT connections.
 
-use super::local::LocalSessions;
+use super::compat::local::LocalSessions;
+use super::compat::migration::{self, Unconverted};
+use super::expiry;
 use super::losses::log_losses;
 use super::packet::{Publish, QoS};
 use super::refusals::Refusals;
 use super::retained::Retained;
 use super::session::Sessions;
-use super::stored::ClientEntry;
 use super::will::Will;
-use super::{expiry, migration};
 use crate::access::Caller;
 use crate::app::App;
 use crate::policy::SharedPolicy;
@@ -16,8 +16,6 @@ use crate::task::{spawn, spawn_until};
 use enroute_filter::Event;
 use enroute_protocol::{Refusal, RejectionKind};
 use enroute_session::{Client, ClientError, Mode};
-use parking_lot::Mutex;
-use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Events buffered in a client's session. The broker queues the rest, within its limits.
@@ -34,29 +32,28 @@ pub(super) struct Service {
     pub(super) refusals: Refusals,
     /// Whether the broker accepts durable events.
     has_log: bool,
-    /// The durable subscriptions of release 0.1.1 that have not been converted, because their clients are unknown.
-    legacy: Mutex<HashSet<String>>,
+    pub(super) unconverted: Unconverted,
 }
 
 impl Service {
     pub(super) async fn start(app: App, policy: SharedPolicy) -> Result<Arc<Service>, ClientError> {
         let mut has_log = app.has_log().await;
-        let (sessions, retained, legacy) = match app.own().list_sessions(Some(LAST_NAME)).await {
+        let (sessions, retained, unconverted) = match app.own().list_sessions(Some(LAST_NAME)).await {
             Ok(_) => {
-                let legacy = migration::migrate(app.own(), &policy.get()).await?;
-                (Sessions::Stored, Retained::start(&app).await?, legacy)
+                let unconverted = migration::migrate(app.own(), &policy.get()).await?;
+                (Sessions::Stored, Retained::start(&app).await?, unconverted)
             }
             Err(error @ (ClientError::Unsendable(_) | ClientError::Refused(Refusal::NotPermitted(_)))) => {
                 tracing::warn!(%error, "the broker cannot store MQTT sessions, so they end with this gateway");
                 let local = Arc::new(LocalSessions::start(&app, has_log).await?);
                 has_log = local.mode == Mode::Durable;
                 let retained = Retained::of_copy(&app, Arc::clone(&local.retained));
-                (Sessions::Local(local), retained, HashSet::new())
+                (Sessions::Local(local), retained, Unconverted::default())
             }
             Err(error) => return Err(error),
         };
-        let (stopping, refusals, legacy) = (app.stopping(), Refusals::default(), Mutex::new(legacy));
-        let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, legacy });
+        let (stopping, refusals) = (app.stopping(), Refusals::default());
+        let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, unconverted });
         spawn_until(stopping.clone(), expiry::apply_limit(Arc::clone(&service)));
         spawn_until(stopping, expiry::run(Arc::clone(&service)));
         Ok(service)
@@ -87,17 +84,5 @@ impl Service {
         if let Err(error) = result {
             tracing::warn!(topic = &*will.publish.topic, reason = %error, "cannot publish an MQTT will");
         }
-    }
-
-    /// Returns whether there is an unconverted durable subscription for a topic filter.
-    pub(super) fn has_legacy(&self, owner: &ClientEntry, pattern: &str) -> bool {
-        let legacy = self.legacy.lock();
-        !legacy.is_empty() && legacy.contains(&owner.name().encode_subscription(pattern))
-    }
-
-    /// Returns the name of the unconverted durable subscription for a topic filter, if there is one, only once.
-    pub(super) fn take_legacy(&self, owner: &ClientEntry, pattern: &str) -> Option<String> {
-        let mut legacy = self.legacy.lock();
-        if legacy.is_empty() { None } else { legacy.take(&owner.name().encode_subscription(pattern)) }
     }
 }

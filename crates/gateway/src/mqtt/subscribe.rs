@@ -1,8 +1,8 @@
 //! SUBSCRIBE and UNSUBSCRIBE. SUBACK is sent once the subscription has reached all brokers, or after a few seconds.
 //! If that takes long, other packets are processed meanwhile.
 
+use super::compat::migration;
 use super::connection::{CloseReason, Connection};
-use super::migration;
 use super::packet::{
     Malformed, Packet, QoS, Reason, RetainHandling, Subscribe, SubscribeAck, SubscribeAckReason, Unsubscribe,
     UnsubscribeAck, UnsubscribeAckReason,
@@ -133,7 +133,7 @@ impl Connection {
                 Subscription::new(pattern, options, selection.unwrap_or_else(|_| Selection::nothing()));
             subscription.is_pending = subscription.selection.group.is_some()
                 || subscription.options.digest != digest
-                || self.service.has_legacy(&self.owner, &subscription.pattern);
+                || self.service.unconverted.contains(&self.owner, &subscription.pattern);
             let (number, _) = self.add(subscription.clone());
             self.announce(number);
             if subscription.is_pending {
@@ -225,7 +225,7 @@ impl Connection {
                     async move { subscribe_live(&client, &number.to_string(), filter).await.map(|()| None) },
                 );
             };
-            match self.service.take_legacy(&self.owner, &subscription.pattern) {
+            match self.service.unconverted.take(&self.owner, &subscription.pattern) {
                 Some(name) if self.is_clean_start || subscription.qos() == QoS::AtMostOnce => {
                     spawn(async move { _ = client.delete_durable(&name).await });
                 }

@@ -7,11 +7,11 @@
 mod queue;
 mod retained;
 
-pub(super) use retained::RetainedCopy;
+pub(in crate::mqtt) use retained::RetainedCopy;
 
-use super::feed::Arrival;
-use super::stored::{ClientEntry, SUBSCRIPTION};
 use crate::app::App;
+use crate::mqtt::feed::Arrival;
+use crate::mqtt::stored::{ClientEntry, SUBSCRIPTION};
 use bytes::Bytes;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
@@ -33,13 +33,13 @@ const MAX_SESSIONS: usize = 100_000;
 const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// All sessions of a gateway.
-pub(super) struct LocalSessions {
+pub(in crate::mqtt) struct LocalSessions {
     records: Mutex<HashMap<Arc<str>, Arc<Record>>>,
     /// Whether the broker has durable subscriptions.
     has_log: bool,
     /// The guarantee with which the broker accepts a message that has to last.
-    pub(super) mode: Mode,
-    pub(super) retained: Arc<RetainedCopy>,
+    pub(in crate::mqtt) mode: Mode,
+    pub(in crate::mqtt) retained: Arc<RetainedCopy>,
     alarms: mpsc::UnboundedSender<Arc<str>>,
     due: tokio::sync::Mutex<mpsc::UnboundedReceiver<Arc<str>>>,
 }
@@ -68,10 +68,10 @@ struct State {
 }
 
 /// An open session.
-pub(super) struct LocalSession {
+pub(in crate::mqtt) struct LocalSession {
     holder: Arc<Holder>,
     /// The session as it was when it was opened.
-    pub(super) opened: SessionState,
+    pub(in crate::mqtt) opened: SessionState,
 }
 
 /// Dropping it releases the session.
@@ -88,14 +88,14 @@ struct Holder {
 
 /// The step that follows a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Then {
+pub(in crate::mqtt) enum Then {
     Keep,
     Release,
     Delete,
 }
 
 impl LocalSessions {
-    pub(super) async fn start(app: &App, has_log: bool) -> Result<LocalSessions, ClientError> {
+    pub(in crate::mqtt) async fn start(app: &App, has_log: bool) -> Result<LocalSessions, ClientError> {
         // A leaf of release 0.1.1 accepts no durable events.
         let is_leaf = app.own().status().await.is_ok_and(|status| status.broker.uplink.is_some());
         let mode = if has_log && !is_leaf { Mode::Durable } else { Mode::BestEffort };
@@ -104,14 +104,14 @@ impl LocalSessions {
     }
 
     /// Publishes a message that has to last. If it is retained, the next subscription here sees it.
-    pub(super) async fn publish(&self, client: &Client, event: Event) -> Result<(), ClientError> {
+    pub(in crate::mqtt) async fn publish(&self, client: &Client, event: Event) -> Result<(), ClientError> {
         client.publish_as(self.mode, event.clone()).await?;
         self.retained.put(&event);
         Ok(())
     }
 
     /// Takes a session from its holder, or creates it.
-    pub(super) async fn open(
+    pub(in crate::mqtt) async fn open(
         self: &Arc<Self>,
         client: &Client,
         owner: &ClientEntry,
@@ -156,7 +156,11 @@ impl LocalSessions {
     }
 
     /// Opens a session that has no holder. Its idle time keeps running.
-    pub(super) fn maintain(self: &Arc<Self>, client: &Client, name: &str) -> Result<LocalSession, ClientError> {
+    pub(in crate::mqtt) fn maintain(
+        self: &Arc<Self>,
+        client: &Client,
+        name: &str,
+    ) -> Result<LocalSession, ClientError> {
         let holder = self.holder(client, name, ClientEntry::default(), false)?;
         let turn = Arc::clone(&holder.record.turn).try_lock_owned().map_err(|_| holder.taken_over())?;
         *holder.turn.lock() = Some(turn);
@@ -164,7 +168,7 @@ impl LocalSessions {
     }
 
     /// Waits until a session has had no holder for the time of its alarm.
-    pub(super) async fn due(&self) -> Vec<Arc<str>> {
+    pub(in crate::mqtt) async fn due(&self) -> Vec<Arc<str>> {
         self.due.lock().await.recv().await.into_iter().collect()
     }
 
@@ -187,7 +191,11 @@ impl LocalSessions {
 
 impl LocalSession {
     /// Applies a change. Only one that publishes, deletes or concerns a subscription needs its future to be polled.
-    pub(super) fn change(&self, change: SessionChange, then: Then) -> BoxFuture<'static, Result<(), ClientError>> {
+    pub(in crate::mqtt) fn change(
+        &self,
+        change: SessionChange,
+        then: Then,
+    ) -> BoxFuture<'static, Result<(), ClientError>> {
         let holder = Arc::clone(&self.holder);
         let keys = change.put.iter().map(|(key, _)| key).chain(&change.remove);
         if then == Then::Keep && change.publish.is_none() && keys.into_iter().all(|key| pattern(key).is_none()) {
@@ -209,12 +217,12 @@ impl LocalSession {
     }
 
     /// Waits for the next event. Cancel safe.
-    pub(super) async fn next(&self) -> Arrival {
+    pub(in crate::mqtt) async fn next(&self) -> Arrival {
         poll_fn(|context| self.holder.record.state.lock().queue.poll_next(context)).await
     }
 
     /// Waits until another connection claims the session, or a backlog ends. Cancel safe.
-    pub(super) async fn interrupted(&self) -> SessionEvent {
+    pub(in crate::mqtt) async fn interrupted(&self) -> SessionEvent {
         let Record { claim, state, .. } = &*self.holder.record;
         let claimed = async { claim.subscribe().wait_for(Option::is_some).await.is_ok_and(|it| *it == Some(true)) };
         // The end of a backlog wakes the task through `next`.

@@ -7,11 +7,11 @@
 //!
 //! The release did not store QoS 0 and shared subscriptions, so a converted session is marked as incomplete.
 
-use super::shared::with_qos;
-use super::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, seconds};
-use super::subscription::{Selection, Subscription};
 use crate::access::Caller;
 use crate::config::View;
+use crate::mqtt::shared::with_qos;
+use crate::mqtt::stored::{ClientEntry, Entries, INCOMPLETE, SubscriptionEntry, seconds};
+use crate::mqtt::subscription::{Selection, Subscription};
 use crate::policy::Policy;
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
@@ -19,6 +19,7 @@ use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{Client, ClientError, DurableInfo, OpenMode, OpenSession, SessionChange, SessionEntry};
 use enroute_wire::session_name::SessionName;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
 
 /// Maximum sessions that are converted at a time. They share one scan of the log.
@@ -28,9 +29,27 @@ const MAX_PER_REQUEST: usize = 128;
 /// Maximum attempts to convert a session while its client claims it at another broker.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Converts the sessions at this broker. Returns the names of the subscriptions that remain because their names are
-/// digests. Each of those is converted when its client subscribes again.
-pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<String>, ClientError> {
+/// The durable subscriptions whose clients are unknown, because their names are digests. Each is converted when its
+/// client subscribes again.
+#[derive(Default)]
+pub(in crate::mqtt) struct Unconverted(Mutex<HashSet<String>>);
+
+impl Unconverted {
+    /// Returns whether there is an unconverted durable subscription for a topic filter.
+    pub(in crate::mqtt) fn contains(&self, owner: &ClientEntry, pattern: &str) -> bool {
+        let names = self.0.lock();
+        !names.is_empty() && names.contains(&owner.name().encode_subscription(pattern))
+    }
+
+    /// Returns the name of the unconverted durable subscription for a topic filter, if there is one, only once.
+    pub(in crate::mqtt) fn take(&self, owner: &ClientEntry, pattern: &str) -> Option<String> {
+        let mut names = self.0.lock();
+        if names.is_empty() { None } else { names.take(&owner.name().encode_subscription(pattern)) }
+    }
+}
+
+/// Converts the sessions at this broker.
+pub(in crate::mqtt) async fn migrate(client: &Client, policy: &Policy) -> Result<Unconverted, ClientError> {
     let listing = client.list_durable().await;
     if let Some(error) = listing.error {
         return Err(error);
@@ -59,11 +78,11 @@ pub(super) async fn migrate(client: &Client, policy: &Policy) -> Result<HashSet<
         import(client, &owner, &subscriptions.into_iter().filter_map(read).collect::<Vec<_>>()).await;
     });
     conversions.buffer_unordered(MAX_CONCURRENT).collect::<()>().await;
-    Ok(remaining)
+    Ok(Unconverted(Mutex::new(remaining)))
 }
 
 /// Adds subscriptions to the client's session at this broker, each with the backlog of the named durable subscription.
-pub(super) async fn import(client: &Client, owner: &ClientEntry, subscriptions: &[(Subscription, String)]) {
+pub(in crate::mqtt) async fn import(client: &Client, owner: &ClientEntry, subscriptions: &[(Subscription, String)]) {
     for attempt in 1..=MAX_ATTEMPTS {
         match try_import(client, owner, subscriptions).await {
             Ok(()) => return,

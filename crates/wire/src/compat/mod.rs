@@ -1,0 +1,4 @@
+//! Support for the peers and the API of earlier releases.
+
+pub(crate) mod downgrade;
+pub(crate) mod names;
