@@ -1,4 +1,4 @@
-# The broker, for all clients. A follower relays their connections to the leader.
+# The broker, for all clients. A follower proxies their connections to the leader.
 apiVersion: v1
 kind: Service
 metadata:

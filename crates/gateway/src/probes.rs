@@ -1,6 +1,6 @@
 //! The probes and metrics of one replica of a replicated broker.
 //!
-//! A follower relays the gateway's ports to the leader, so their `/healthz` and `/metrics` describe the broker. This
+//! A follower proxies the gateway's ports to the leader, so their `/healthz` and `/metrics` describe the broker. This
 //! server describes the process that it runs in. It needs no token and changes nothing.
 
 use crate::GatewayError;

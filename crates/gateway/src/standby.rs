@@ -22,7 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// A connection that a replica's relay has accepted for a gateway.
+/// A connection that a replica's proxy has accepted for a gateway.
 pub struct Accepted {
     /// The index of its address in [`StandbyGateway::endpoints`].
     pub endpoint: usize,

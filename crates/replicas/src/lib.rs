@@ -26,7 +26,7 @@
 //! | `lineage` | the comparison of two replicas' logs |
 //! | `net` | the connections between replicas |
 //! | `wire` | the encoding of Raft's values, which does not depend on the release of openraft |
-//! | `relay` | passes the connections of clients and brokers to the leader |
+//! | `proxy` | passes the connections of clients and brokers to the leader |
 //! | `set` | formation, membership, tenures and status |
 //!
 //! # Rules
@@ -63,19 +63,21 @@
 //!
 //! The core has rules of its own for a deposed leader and for failovers, which `netsim/mutations` breaks.
 
+mod compat;
 mod error;
 mod latency;
 mod lineage;
 mod machine;
 mod net;
-mod relay;
+mod proxy;
 mod set;
 mod store;
 mod types;
 mod wire;
 
+pub use compat::{Relay, RelayLink};
 pub use error::Error;
-pub use relay::{Bytestream, GatewayPort, Incoming, Relay, RelayLink, Serving};
+pub use proxy::{Bytestream, GatewayPort, Incoming, Proxy, ProxyLink, Serving};
 pub use set::{DEFAULT_PORT, Replica, ReplicaConfig, SetFile, Tenure, move_replica, query_status};
 pub use store::{Detached, backup, detach, is_replica};
 pub use types::ReplicaId;

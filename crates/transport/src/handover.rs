@@ -1,4 +1,4 @@
-//! TCP listeners that bind no port, and receive the connections that a relay has accepted.
+//! TCP listeners that bind no port, and receive the connections that a proxy has accepted.
 
 use crate::listen::ip_of;
 use futures::channel::mpsc;
@@ -42,7 +42,7 @@ impl Handover {
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         client: SocketAddr,
     ) {
-        self.pass(listener, Socket::Relayed(Box::new(stream)), client);
+        self.pass(listener, Socket::Proxied(Box::new(stream)), client);
     }
 
     fn pass(&self, listener: SocketAddr, socket: Socket, client: SocketAddr) {
@@ -134,7 +134,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
 /// A TCP connection, or a stream that stands for one.
 pub(crate) enum Socket {
     Tcp(tcp::tokio::TcpStream),
-    Relayed(Box<dyn Duplex>),
+    Proxied(Box<dyn Duplex>),
 }
 
 impl Socket {
@@ -150,7 +150,7 @@ impl Socket {
     fn stream(self: Pin<&mut Self>) -> Pin<&mut dyn Duplex> {
         Pin::new(match self.get_mut() {
             Socket::Tcp(socket) => socket,
-            Socket::Relayed(stream) => &mut **stream,
+            Socket::Proxied(stream) => &mut **stream,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP and MQTT clients of a set. They connect to followers, which relay them to the leader.
+//! HTTP and MQTT clients of a set. They connect to followers, which proxy them to the leader.
 
 use crate::set::{Set, eventually, request};
 use crate::support::{DEADLINE, lines};

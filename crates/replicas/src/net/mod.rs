@@ -8,7 +8,7 @@
 //!    votes another, so that a backlog of entries cannot cause an election.
 //! 2. A snapshot has a connection of its own ([`snapshot`]).
 //! 3. A call is one opaque request and its response. Calls also reach a replica that has no Raft state.
-//! 4. The relay's connections are handed to the relay.
+//! 4. The proxy's connections are handed to the proxy.
 //!
 //! The hello of a Raft or snapshot connection names its target's id. A replica with another id refuses it, and a
 //! replica closes these connections when its id ends. A machine that has lost its data therefore never answers for its
@@ -32,7 +32,7 @@ pub(crate) use dialer::Dialer;
 pub(crate) use memory::MemoryNetwork;
 pub(crate) use network::Network;
 pub(crate) use protocol::Purpose;
-pub(crate) use server::{RelaySlot, Server};
+pub(crate) use server::{ProxySlot, Server};
 pub(crate) use tcp::accept;
 
 use futures::stream::BoxStream;

@@ -34,10 +34,15 @@ pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Purpose {
-    Raft { target: ReplicaId },
-    Snapshot { target: ReplicaId },
+    Raft {
+        target: ReplicaId,
+    },
+    Snapshot {
+        target: ReplicaId,
+    },
     Calls,
-    Relay,
+    #[serde(rename = "relay")]
+    Proxy,
 }
 
 impl Purpose {
@@ -45,7 +50,7 @@ impl Purpose {
     pub(super) fn target(&self) -> Option<ReplicaId> {
         match self {
             Purpose::Raft { target } | Purpose::Snapshot { target } => Some(*target),
-            Purpose::Calls | Purpose::Relay => None,
+            Purpose::Calls | Purpose::Proxy => None,
         }
     }
 }

@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Where the relay's connections go, once a relay runs.
-pub(crate) type RelaySlot = Arc<Mutex<Option<mpsc::Sender<Stream>>>>;
+/// Where the proxy's connections go, once a proxy runs.
+pub(crate) type ProxySlot = Arc<Mutex<Option<mpsc::Sender<Stream>>>>;
 
 /// The replication port. Dropping it closes the port and its connections.
 pub(crate) struct Server {
@@ -35,7 +35,7 @@ pub(crate) struct Server {
 struct Shared {
     handler: Box<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
     attached: Mutex<Option<Attached>>,
-    relay: RelaySlot,
+    proxy: ProxySlot,
     lineage: Arc<Mutex<Lineage>>,
     required_log: Mutex<Option<LogEnd>>,
 }
@@ -54,7 +54,7 @@ enum Service {
     Raft(Attached),
     Snapshot(Attached),
     Calls,
-    Relay(mpsc::Sender<Stream>),
+    Proxy(mpsc::Sender<Stream>),
 }
 
 impl Server {
@@ -66,7 +66,7 @@ impl Server {
         let shared = Arc::new(Shared {
             handler: Box::new(handler),
             attached: Mutex::default(),
-            relay: Arc::default(),
+            proxy: Arc::default(),
             lineage: dialer.lineage.clone(),
             required_log: Mutex::default(),
         });
@@ -113,8 +113,8 @@ impl Server {
         self.dialer.clone()
     }
 
-    pub(crate) fn relay_slot(&self) -> RelaySlot {
-        Arc::clone(&self.shared.relay)
+    pub(crate) fn proxy_slot(&self) -> ProxySlot {
+        Arc::clone(&self.shared.proxy)
     }
 }
 
@@ -131,7 +131,7 @@ impl Shared {
                 let request = read_frame(&mut stream, IDLE_TIMEOUT).await?;
                 write_frame(&mut stream, &(self.handler)(request.into()).await).await?;
             },
-            Service::Relay(relay) => relay.send(stream).await.map_err(|_| io::Error::other("the relay has stopped")),
+            Service::Proxy(proxy) => proxy.send(stream).await.map_err(|_| io::Error::other("the proxy has stopped")),
         }
     }
 
@@ -147,7 +147,7 @@ impl Shared {
             Purpose::Raft { target } => attached(target).map(Service::Raft),
             Purpose::Snapshot { target } => attached(target).map(Service::Snapshot),
             Purpose::Calls => Ok(Service::Calls),
-            Purpose::Relay => self.relay.lock().clone().map(Service::Relay).ok_or_else(|| "no relay runs".to_owned()),
+            Purpose::Proxy => self.proxy.lock().clone().map(Service::Proxy).ok_or_else(|| "no proxy runs".to_owned()),
         }
     }
 }

@@ -7,7 +7,7 @@ use super::timers::{ELECTION_TIMEOUTS, Timers};
 use super::view::View;
 use crate::net::Endpoint;
 use crate::store::Disk;
-use crate::{Error, RelayLink};
+use crate::{Error, ProxyLink};
 use enroute_session::{ReplicaSetStatus, ReplicaStatus};
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ pub struct Replica {
 
 struct Started {
     local_addr: SocketAddr,
-    relay_link: RelayLink,
+    proxy_link: ProxyLink,
 }
 
 impl Replica {
@@ -126,9 +126,9 @@ impl Replica {
         self.started.local_addr
     }
 
-    /// Returns what a relay needs to reach the other replicas.
-    pub fn relay_link(&self) -> RelayLink {
-        self.started.relay_link.clone()
+    /// Returns what a proxy needs to reach the other replicas.
+    pub fn proxy_link(&self) -> ProxyLink {
+        self.started.proxy_link.clone()
     }
 
     /// The state of this replica.
@@ -186,8 +186,8 @@ async fn run(
         Err(error) if !matches!(error, Error::Damaged { .. }) => return Err(error),
         opened => opened,
     };
-    let relay_link = RelayLink::new(&supervisor.server, key.clone(), view.watch_addresses());
-    let _ = started.send(Started { local_addr, relay_link });
+    let proxy_link = ProxyLink::new(&supervisor.server, key.clone(), view.watch_addresses());
+    let _ = started.send(Started { local_addr, proxy_link });
     supervisor.run(opened).await
 }
 

@@ -53,7 +53,7 @@ pub struct ReplicaStatus {
 pub enum ReplicaRole {
     /// It runs the broker.
     Leader,
-    /// It votes, stores the leader's entries, and relays connections to the leader.
+    /// It votes, stores the leader's entries, and proxies connections to the leader.
     Follower,
     /// It is asking the others to elect it.
     Candidate,

@@ -1,10 +1,10 @@
-//! The gateway of a replica. The relay owns its ports for the whole process, and they lead to the leader's gateway.
+//! The gateway of a replica. The proxy owns its ports for the whole process, and they lead to the leader's gateway.
 
 use super::{Config, Running, connector};
 use crate::failure::{Context, Failure};
 use enroute_gateway::{Accepted, Endpoint, GatewayConfig, StandbyGateway};
 use enroute_node::{Multiaddr, Node};
-use enroute_replicas::{GatewayPort, Incoming, Relay, Replica};
+use enroute_replicas::{GatewayPort, Incoming, Proxy, Replica};
 use futures::{FutureExt, StreamExt, future, stream};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ impl Standby {
     }
 
     /// Opens the gateway's ports, and the broker's ports in `listen`.
-    pub(crate) fn start_relay(&self, replica: &Replica, listen: &[Multiaddr]) -> Result<Relay, Failure> {
+    pub(crate) fn start_proxy(&self, replica: &Replica, listen: &[Multiaddr]) -> Result<Proxy, Failure> {
         let port = |it: &Endpoint| GatewayPort { address: it.address, scheme: it.scheme, only_v6: it.is_one_family() };
         let gateway = self.gateway.clone();
         let refuse = move |incoming, reason| match &gateway {
@@ -38,7 +38,7 @@ impl Standby {
             None => future::ready(()).boxed(),
         };
         let ports = self.endpoints().map(port).collect();
-        Relay::start(replica.relay_link(), listen, ports, refuse).context("cannot start the replica")
+        Proxy::start(replica.proxy_link(), listen, ports, refuse).context("cannot start the replica")
     }
 
     pub(crate) fn announcements(&self) -> Vec<String> {

@@ -134,7 +134,7 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     addresses.extend(replicas.replica_listen.map(|address| ("replica_listen", address)));
     for address in &node.listen {
         let Some(socket) = socket_address(&address.to_string()) else {
-            let hint = "followers relay only TCP and WebSocket connections: listen on IP:PORT or ws://IP:PORT";
+            let hint = "followers proxy only TCP and WebSocket connections: listen on IP:PORT or ws://IP:PORT";
             return refuse(format!("a replica cannot listen on {address}"), hint);
         };
         addresses.push(("listen", socket));

@@ -10,7 +10,7 @@ use crate::output::tell;
 use crate::runtime::{Hangups, Interrupts};
 use enroute_gateway::ReplicaProbes;
 use enroute_node::{Invitation, Multiaddr, Node, Settings};
-use enroute_replicas::{Relay, Replica, ReplicaConfig, Tenure};
+use enroute_replicas::{Proxy, Replica, ReplicaConfig, Tenure};
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -40,7 +40,7 @@ pub(super) async fn run(
     let with_peer = |address: &Multiaddr| address.clone().with_p2p(peer).unwrap_or_else(|address| address);
     let mut lines = identity_lines(peer, &node.listen.iter().map(with_peer).collect::<Vec<_>>());
     let result = async {
-        let relay = gateway.start_relay(&replica, &node.listen)?;
+        let proxy = gateway.start_proxy(&replica, &node.listen)?;
         lines.extend(gateway.announcements());
         let source = Arc::clone(&replica);
         let probes = configuration.replicas.replica_http;
@@ -57,7 +57,7 @@ pub(super) async fn run(
         let mut process = Process {
             replica: &replica,
             configuration: &configuration,
-            relay,
+            proxy,
             gateway,
             reloader: Arc::new(reloader),
             announcer,
@@ -79,7 +79,7 @@ pub(super) async fn run(
 struct Process<'a> {
     replica: &'a Arc<Replica>,
     configuration: &'a Configuration,
-    relay: Relay,
+    proxy: Proxy,
     gateway: Standby,
     reloader: Arc<Reloader>,
     announcer: Announcer,
@@ -120,13 +120,13 @@ impl Process<'_> {
         let reloaded = self.reloader.reload_standby(&self.gateway);
         let Configuration { node, settings, tables, .. } = self.configuration;
         let builder = self.reloader.install(Node::builder().config(node.clone()).settings(settings.clone()));
-        let builder = self.relay.prepare(builder).await;
+        let builder = self.proxy.prepare(builder).await;
         let Some(node) = tenure.start(builder).await.context("cannot start the broker")? else {
             return Ok(ControlFlow::Continue(()));
         };
         let replica = Arc::clone(self.replica);
         node.report_replicas(move || replica.set_status());
-        let (serving, incoming) = self.relay.serve(&node);
+        let (serving, incoming) = self.proxy.serve(&node);
         // The end of a tenure stops the node, and with it the tables and the gateway. That is not a failure.
         let has_ended = || tenure.ended().now_or_never().is_some();
         let started = tokio::select! {

@@ -38,7 +38,7 @@ pub(super) const NO_SUCH_PORT: &str =
     "the leading replica has no such port for this client; give all replicas the same listeners";
 const LEADER_BUSY: &str = "the leading replica accepts no more clients, because it has reached its limit of open files";
 
-/// The first message on a connection between relays, in JSON.
+/// The first message on a connection between proxies, in JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Request {
@@ -74,20 +74,20 @@ enum Route {
 /// Accepts the clients of one port. Those beyond the budget of file descriptors wait in the listen backlog.
 pub(super) async fn accept_clients(shared: Arc<Shared>, port: usize, listener: TcpListener) {
     loop {
-        let ((socket, client), relay) = (accept(&listener).await, Arc::clone(&shared));
-        // A relayed client needs a second connection, to the leader.
+        let ((socket, client), proxy) = (accept(&listener).await, Arc::clone(&shared));
+        // A proxied client needs a second connection, to the leader.
         let permit = BUDGET.take(shared.ports[port].kind, 2).await;
-        shared.spawn(async move { relay.serve_client(port, socket, client, permit).await });
+        shared.spawn(async move { proxy.serve_client(port, socket, client, permit).await });
     }
 }
 
-/// Serves the connections of the other relays.
+/// Serves the connections of the other proxies.
 pub(super) async fn accept_replicas(shared: Arc<Shared>, mut streams: mpsc::Receiver<Stream>) {
     while let Some(stream) = streams.recv().await {
-        let relay = Arc::clone(&shared);
+        let proxy = Arc::clone(&shared);
         shared.spawn(async move {
-            if let Err(error) = relay.serve_replica(stream).await {
-                tracing::debug!(%error, "a connection from a relay ended");
+            if let Err(error) = proxy.serve_replica(stream).await {
+                tracing::debug!(%error, "a connection from a proxy ended");
             }
         });
     }
@@ -161,7 +161,7 @@ impl Shared {
         let Leader::Remote { address, incarnation } = leader? else { return self.enter(port).await.map(Route::Local) };
         let name = &self.ports[port].name;
         let ask = async {
-            let mut stream = self.link.dialer.open(&address, Purpose::Relay).await?;
+            let mut stream = self.link.dialer.open(&address, Purpose::Proxy).await?;
             write_json(&mut stream, &Request::Connect { port: name.clone(), client }).await?;
             Ok::<_, io::Error>((read_json(&mut stream, LEADER_TIMEOUT).await?, stream))
         };
@@ -171,7 +171,7 @@ impl Shared {
             Ok((Verdict::Busy, _)) => Some(Route::Refused(LEADER_BUSY)),
             Ok((Verdict::NotServing, _)) => None,
             Err(error) => {
-                tracing::debug!(%error, address, "cannot relay a client to the leader");
+                tracing::debug!(%error, address, "cannot proxy a client to the leader");
                 None
             }
         }

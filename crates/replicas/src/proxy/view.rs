@@ -1,4 +1,4 @@
-//! Which replica serves the broker, as the relays tell each other.
+//! Which replica serves the broker, as the proxies tell each other.
 
 use super::forward::Request;
 use super::{Incoming, Shared};
@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A relay sends a beacon at this interval, and whenever it begins or ceases to serve.
+/// A proxy sends a beacon at this interval, and whenever it begins or ceases to serve.
 const BEACON_INTERVAL: Duration = Duration::from_secs(1);
-/// A relay counts as gone after this much silence. A failover does not wait for that: the successor's beacon ends it.
+/// A proxy counts as gone after this much silence. A failover does not wait for that: the successor's beacon ends it.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Delay before a relay that is gone is dialled again.
+/// Delay before a proxy that is gone is dialled again.
 const REDIAL_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Serialize, Deserialize)]
@@ -33,7 +33,7 @@ struct Beacon {
 #[derive(Default)]
 pub(super) struct View {
     pub(super) local: Option<Local>,
-    /// The relays that are in contact, by their replica's address, and the incarnation that each serves.
+    /// The proxies that are in contact, by their replica's address, and the incarnation that each serves.
     pub(super) remote: BTreeMap<String, Option<u64>>,
     /// The last known listen addresses of each replica, which are announced while it is down too.
     pub(super) listen: BTreeMap<String, Vec<Multiaddr>>,
@@ -100,14 +100,14 @@ async fn watch(shared: Arc<Shared>, address: String) {
     loop {
         let Err(error) = read_beacons(&shared, &address).await;
         if shared.view.send_if_modified(|view| view.remote.remove(&address).is_some()) {
-            tracing::debug!(%error, address, "lost contact with the relay of a replica");
+            tracing::debug!(%error, address, "lost contact with the proxy of a replica");
         }
         tokio::time::sleep(REDIAL_DELAY).await; // sleep: before trying again
     }
 }
 
 async fn read_beacons(shared: &Shared, address: &str) -> io::Result<Infallible> {
-    let mut stream = shared.link.dialer.open(address, Purpose::Relay).await?;
+    let mut stream = shared.link.dialer.open(address, Purpose::Proxy).await?;
     write_json(&mut stream, &Request::Watch).await?;
     loop {
         let Beacon { serving, listen } = read_json(&mut stream, SILENCE_TIMEOUT).await?;

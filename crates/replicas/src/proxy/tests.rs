@@ -1,4 +1,4 @@
-//! Tests of relays with real public ports, which reach each other over a network in memory.
+//! Tests of proxies with real public ports, which reach each other over a network in memory.
 
 use super::forward::{NO_MAJORITY, NO_SUCH_PORT};
 use super::view::Leader;
@@ -13,23 +13,23 @@ use tokio::net::TcpStream;
 const REPLICAS: [&str; 3] = ["a:1", "b:1", "c:1"];
 
 struct Member {
-    relay: Relay,
+    proxy: Proxy,
     address: SocketAddr,
     _server: Server,
 }
 
 impl Member {
-    /// Starts a relay with one port, which refuses a client by writing the reason.
+    /// Starts a proxy with one port, which refuses a client by writing the reason.
     fn start(network: &MemoryNetwork, name: &str, scheme: &'static str) -> Member {
         let server = Server::start(network.endpoint(name), |request| std::future::ready(request).boxed());
         let addresses = watch::channel(REPLICAS.map(String::from).to_vec()).1;
-        let link = RelayLink::new(&server, Keypair::generate_ed25519(), addresses);
+        let link = ProxyLink::new(&server, Keypair::generate_ed25519(), addresses);
         let address = SocketAddr::from(([127, 0, 0, 1], reserve_port().unwrap()));
         let refuse = |mut it: Incoming, reason: &'static str| {
             async move { it.stream.write_all(reason.as_bytes()).await.unwrap() }.boxed()
         };
-        let relay = Relay::start(link, &[], vec![GatewayPort { address, scheme, only_v6: false }], refuse).unwrap();
-        Member { relay, address, _server: server }
+        let proxy = Proxy::start(link, &[], vec![GatewayPort { address, scheme, only_v6: false }], refuse).unwrap();
+        Member { proxy, address, _server: server }
     }
 
     async fn connect(&self) -> TcpStream {
@@ -38,7 +38,7 @@ impl Member {
 
     async fn wait_for_leader(&self, address: &str, incarnation: u64) {
         let leader = Some(Leader::Remote { address: address.to_owned(), incarnation });
-        self.relay.shared.view.subscribe().wait_for(|view| view.leader() == leader).await.unwrap();
+        self.proxy.shared.view.subscribe().wait_for(|view| view.leader() == leader).await.unwrap();
     }
 }
 
@@ -53,7 +53,7 @@ async fn a_client_waits_for_a_leader_and_reaches_it_with_its_own_address() {
     let network = MemoryNetwork::new(0);
     let [leader, follower, _] = REPLICAS.map(|name| Member::start(&network, name, "http"));
     let mut client = follower.connect().await;
-    let (_serving, mut incoming) = leader.relay.serve_incarnation(1);
+    let (_serving, mut incoming) = leader.proxy.serve_incarnation(1);
     let mut accepted = incoming.recv().await.unwrap();
     assert_eq!((accepted.port, accepted.client), (0, client.local_addr().unwrap()));
 
@@ -76,13 +76,13 @@ async fn a_client_waits_for_a_leader_and_reaches_it_with_its_own_address() {
 async fn a_successor_ends_the_connections_to_a_leader_that_still_claims_to_serve() {
     let network = MemoryNetwork::new(0);
     let [deposed, follower, successor] = REPLICAS.map(|name| Member::start(&network, name, "http"));
-    let (_stale, mut at_deposed) = deposed.relay.serve_incarnation(1);
+    let (_stale, mut at_deposed) = deposed.proxy.serve_incarnation(1);
     let mut client = follower.connect().await;
     let mut held = at_deposed.recv().await.unwrap();
     held.stream.write_u8(1).await.unwrap();
     assert_eq!(client.read_u8().await.unwrap(), 1);
 
-    let (_serving, mut at_successor) = successor.relay.serve_incarnation(2);
+    let (_serving, mut at_successor) = successor.proxy.serve_incarnation(2);
     assert_eq!(read_all(client).await, "");
     for member in [&follower, &deposed] {
         member.wait_for_leader("c:1", 2).await;
@@ -95,7 +95,7 @@ async fn a_successor_ends_the_connections_to_a_leader_that_still_claims_to_serve
 async fn a_client_is_told_why_it_is_refused() {
     let network = MemoryNetwork::new(0);
     let (leader, other) = (Member::start(&network, "a:1", "https"), Member::start(&network, "b:1", "http"));
-    let (serving, _incoming) = leader.relay.serve_incarnation(1);
+    let (serving, _incoming) = leader.proxy.serve_incarnation(1);
     other.wait_for_leader("a:1", 1).await;
     assert_eq!(read_all(other.connect().await).await, NO_SUCH_PORT);
     drop(serving);
@@ -106,9 +106,9 @@ async fn a_client_is_told_why_it_is_refused() {
 async fn a_port_on_loopback_takes_no_remote_client_from_a_follower() {
     let network = MemoryNetwork::new(0);
     let leader = Member::start(&network, "a:1", "http");
-    let (_serving, _incoming) = leader.relay.serve_incarnation(1);
+    let (_serving, _incoming) = leader.proxy.serve_incarnation(1);
     for (client, expected) in [("192.0.2.1:9", "no_such_port"), ("127.0.0.1:9", "accepted")] {
-        let mut stream = network.dialer("b:1").open("a:1", crate::net::Purpose::Relay).await.unwrap();
+        let mut stream = network.dialer("b:1").open("a:1", crate::net::Purpose::Proxy).await.unwrap();
         let request = forward::Request::Connect { port: "http 1".into(), client: client.parse().unwrap() };
         crate::net::protocol::write_json(&mut stream, &request).await.unwrap();
         let verdict: String = crate::net::protocol::read_json(&mut stream, Duration::from_secs(30)).await.unwrap();

@@ -1,8 +1,8 @@
 //! Holds a replica's public ports, and routes each connection to the broker, wherever that runs.
 //!
-//! 1. Each relay watches all relays of the set, which tell it whether they serve ([`view`]). The one that serves the
-//!    latest incarnation is the leader. Relaying does not depend on Raft, so a replica that is joining relays too.
-//! 2. The leader's relay hands its own sockets to the node and the gateway, which adds no copy.
+//! 1. Each proxy watches all proxies of the set, which tell it whether they serve ([`view`]). The one that serves the
+//!    latest incarnation is the leader. Proxying does not depend on Raft, so a replica that is joining proxies too.
+//! 2. The leader's proxy hands its own sockets to the node and the gateway, which adds no copy.
 //! 3. A follower opens a connection to the leader for each client, names the port and the client's address, and then
 //!    copies bytes ([`forward`]). TLS and WebSocket pass unread, and the leader sees the client's real address.
 //! 4. Without a leader, a connection waits for an election. Then it is refused in its own protocol ([`refusal`]).
@@ -17,7 +17,7 @@ mod view;
 pub use crate::net::Bytestream;
 pub use ports::GatewayPort;
 
-use crate::net::{Dialer, RelaySlot, Server};
+use crate::net::{Dialer, ProxySlot, Server};
 use enroute_node::{Node, NodeBuilder, NodeError};
 use enroute_transport::Handover;
 use futures::future::BoxFuture;
@@ -37,35 +37,35 @@ const QUEUE_LENGTH: usize = 64;
 /// How long a new leader waits to learn the ports of a replica that it has never heard.
 const PORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A relay's access to the other replicas.
+/// A proxy's access to the other replicas.
 #[derive(Clone)]
-pub struct RelayLink {
+pub struct ProxyLink {
     dialer: Dialer,
-    slot: RelaySlot,
+    slot: ProxySlot,
     keypair: Keypair,
     /// The `host:port` of each replica, including this one.
     addresses: watch::Receiver<Vec<String>>,
 }
 
-impl RelayLink {
-    pub(crate) fn new(server: &Server, keypair: Keypair, addresses: watch::Receiver<Vec<String>>) -> RelayLink {
-        RelayLink { dialer: server.dialer(), slot: server.relay_slot(), keypair, addresses }
+impl ProxyLink {
+    pub(crate) fn new(server: &Server, keypair: Keypair, addresses: watch::Receiver<Vec<String>>) -> ProxyLink {
+        ProxyLink { dialer: server.dialer(), slot: server.proxy_slot(), keypair, addresses }
     }
 }
 
 /// A client's connection to a port of the gateway.
 #[non_exhaustive]
 pub struct Incoming {
-    /// The index of the port among those that the relay was started with.
+    /// The index of the port among those that the proxy was started with.
     pub port: usize,
     /// The client's bytes, from the first one on.
     pub stream: Box<dyn Bytestream>,
-    /// The client's own address, also if a follower relays it.
+    /// The client's own address, also if a follower proxies it.
     pub client: SocketAddr,
 }
 
-/// The public ports of a replica. Dropping it closes them, and the connections that it relays.
-pub struct Relay {
+/// The public ports of a replica. Dropping it closes them, and the connections that it proxies.
+pub struct Proxy {
     shared: Arc<Shared>,
     _stop: DropGuard,
 }
@@ -73,7 +73,7 @@ pub struct Relay {
 type Refuse = dyn Fn(Incoming, &'static str) -> BoxFuture<'static, ()> + Send + Sync;
 
 struct Shared {
-    link: RelayLink,
+    link: ProxyLink,
     ports: Vec<Port>,
     /// The broker's listen addresses.
     listen: Vec<Multiaddr>,
@@ -86,7 +86,7 @@ struct Shared {
     stopped: CancellationToken,
 }
 
-impl Relay {
+impl Proxy {
     /// Binds the broker's addresses in `listen` and the ports of the gateway, and runs on the current runtime. Every
     /// replica must have the same kinds of ports in the same order.
     ///
@@ -95,15 +95,15 @@ impl Relay {
     /// # Errors
     /// If an address is in use, or is not a TCP or WebSocket address.
     pub fn start(
-        link: RelayLink,
+        link: ProxyLink,
         listen: &[Multiaddr],
         gateway: Vec<GatewayPort>,
         refuse: impl Fn(Incoming, &'static str) -> BoxFuture<'static, ()> + Send + Sync + 'static,
-    ) -> Result<Relay, NodeError> {
+    ) -> Result<Proxy, NodeError> {
         let (ports, listeners): (Vec<_>, Vec<_>) = ports::bind(listen, &gateway)?.into_iter().unzip();
         let (stand_in, refusing) = refusal::StandIn::new(&link.keypair, listen)?;
-        let (relayed, from_replicas) = mpsc::channel(QUEUE_LENGTH);
-        *link.slot.lock() = Some(relayed);
+        let (proxied, from_replicas) = mpsc::channel(QUEUE_LENGTH);
+        *link.slot.lock() = Some(proxied);
         let shared = Arc::new(Shared {
             link,
             ports,
@@ -121,10 +121,10 @@ impl Relay {
         shared.spawn(forward::accept_replicas(Arc::clone(&shared), from_replicas));
         shared.spawn(view::watch_replicas(Arc::clone(&shared)));
         shared.spawn(refusing);
-        Ok(Relay { _stop: shared.stopped.clone().drop_guard(), shared })
+        Ok(Proxy { _stop: shared.stopped.clone().drop_guard(), shared })
     }
 
-    /// Makes a node take its connections from this relay, and announce the addresses of all replicas.
+    /// Makes a node take its connections from this proxy, and announce the addresses of all replicas.
     pub async fn prepare(&self, builder: NodeBuilder) -> NodeBuilder {
         let replicas = self.shared.link.addresses.borrow().clone();
         let mut view = self.shared.view.subscribe();
@@ -135,7 +135,7 @@ impl Relay {
         builder.relayed(self.shared.node.clone(), addresses)
     }
 
-    /// Routes the connections of all replicas to a [prepared](Relay::prepare) node and to the returned receiver, until
+    /// Routes the connections of all replicas to a [prepared](Proxy::prepare) node and to the returned receiver, until
     /// the [`Serving`] is dropped.
     pub fn serve(&self, node: &Node) -> (Serving, mpsc::Receiver<Incoming>) {
         self.serve_incarnation(node.incarnation())
@@ -149,7 +149,7 @@ impl Relay {
 }
 
 impl Shared {
-    /// Runs a task until the relay is dropped.
+    /// Runs a task until the proxy is dropped.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         tokio::spawn(self.stopped.clone().run_until_cancelled_owned(task));
     }
@@ -168,9 +168,9 @@ impl Drop for Serving {
     }
 }
 
-impl fmt::Debug for RelayLink {
+impl fmt::Debug for ProxyLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RelayLink").field("addresses", &*self.addresses.borrow()).finish_non_exhaustive()
+        f.debug_struct("ProxyLink").field("addresses", &*self.addresses.borrow()).finish_non_exhaustive()
     }
 }
 
@@ -180,9 +180,9 @@ impl fmt::Debug for Incoming {
     }
 }
 
-impl fmt::Debug for Relay {
+impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Relay").field("ports", &self.shared.ports).finish_non_exhaustive()
+        f.debug_struct("Proxy").field("ports", &self.shared.ports).finish_non_exhaustive()
     }
 }
 
