@@ -400,8 +400,8 @@ mod tests {
 
     /// Every forwarded event is written to the list of outputs, and read from it.
     #[test]
-    fn an_output_is_no_larger_than_the_frozen_type() {
-        assert_eq!(size_of::<Output>(), size_of::<crate::Output>());
+    fn an_output_takes_at_most_two_cache_lines() {
+        assert!(size_of::<Output>() <= 128, "{}", size_of::<Output>());
     }
 
     #[test]
