@@ -1,6 +1,6 @@
 //! Advertisements: a publisher declares its events and learns whether they have subscribers.
 
-use crate::event_loop::ControlInput;
+use crate::channels::event_loop::ControlInput;
 use crate::{Client, ClientError, Interested, Node, Publication};
 use enroute_broker::Receipt;
 use enroute_filter::{Event, Filter};
@@ -71,7 +71,12 @@ impl Node {
         let client = self.client().await?;
         client.advertise(NAME, filter.clone()).await?;
         let (sender, mut interest) = watch::channel(Interested::Unknown);
-        self.context.control.send(ControlInput::Watch { filter, interest: sender }).await.map_err(|_| stopped())?;
+        self.handles
+            .core
+            .control
+            .send(ControlInput::Watch { filter, interest: sender })
+            .await
+            .map_err(|_| stopped())?;
         interest.changed().await.map_err(|_| stopped())?;
         Ok(Advertisement { client, interest })
     }
@@ -86,15 +91,15 @@ impl Node {
         let client = self.client().await?;
         let advertising = client.advertise_nowait(NAME, filter.clone()).await?;
         let (sender, interest) = watch::channel(Interested::Unknown);
-        let context = self.context.clone();
-        self.context.spawn(async move {
+        let core = self.handles.core.clone();
+        self.handles.tasks.spawn(async move {
             let answer = tokio::select! {
                 answer = advertising => answer,
                 () = sender.closed() => return,
             };
             match answer {
                 // If the node has stopped, dropping the sender closes the interest channel.
-                Ok(_) => drop(context.control.send(ControlInput::Watch { filter, interest: sender }).await),
+                Ok(_) => drop(core.control.send(ControlInput::Watch { filter, interest: sender }).await),
                 Err(error) => tracing::warn!(%error, "an advertisement failed"),
             }
         });
@@ -105,7 +110,7 @@ impl Node {
     /// only for advertised events, and not at a leaf broker without a parent. It costs as much as matching the event.
     pub async fn interested(&self, event: &Event) -> Interested {
         let query = |answer| ControlInput::Interested { event: event.clone(), answer };
-        self.context.query(query).await.unwrap_or(Interested::Unknown)
+        self.handles.core.query(query).await.unwrap_or(Interested::Unknown)
     }
 }
 

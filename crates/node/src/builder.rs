@@ -1,22 +1,28 @@
 //! Assembles and starts a node.
 
+use crate::channels::event_loop::{CONTROL_CAPACITY, CoreHandle, TRAFFIC_CAPACITY};
+use crate::channels::swarm::SWARM_COMMAND_CAPACITY;
 use crate::clock::{is_clock_behind, unix_milliseconds};
-use crate::context::{Context, ContextParts, Shared};
 use crate::event_loop::{self, EventLoop};
+use crate::handles::Handles;
 use crate::links::acceptors::Acceptors;
-use crate::links::swarm::{SwarmTask, add_address};
+use crate::links::swarm::SwarmTask;
 use crate::links::transport::{self, Behaviour};
-use crate::neighbours::peers;
+use crate::local::LocalBroker;
+use crate::membership::expiry;
+use crate::membership::file::Membership;
+use crate::neighbours::{self, peers};
 use crate::node::StopReason;
 use crate::security::access::{Access, RuleSource};
 use crate::security::admission::Admission;
-use crate::security::macs::public_key;
-use crate::security::membership::Membership;
-use crate::security::{expiry, revocations};
+use crate::security::macs::{MacKeys, public_key};
+use crate::security::signatures::Signer;
 use crate::storage::data_dir::{self, DataDir, stored_incarnation};
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
-use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, neighbours, storage};
+use crate::storage::{self};
+use crate::tasks::Tasks;
+use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, revocation_client};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
 use enroute_transport::{Handover, check_port_is_free, lacks_interface};
@@ -37,8 +43,6 @@ use tracing::Instrument;
 
 /// How long a node that shuts down waits for its other tasks, after its links have closed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The capacity of the command channel to the swarm task.
-const SWARM_COMMAND_CAPACITY: usize = 256;
 
 /// Configures and starts a node; see [`Node::builder`].
 #[derive(Clone, Debug, Default)]
@@ -269,73 +273,74 @@ impl NodeBuilder {
         let mut streams = swarm.behaviour().streams.new_control();
         let acceptors = Acceptors::register(&mut streams).map_err(|error| NodeError::Transport(error.to_string()))?;
 
-        let (mut control, mut control_inputs) = mpsc::channel(event_loop::CONTROL_CAPACITY);
+        let (mut control, mut control_inputs) = mpsc::channel(CONTROL_CAPACITY);
         if FULL_FEATURED && let Some(replicated) = &mut replicated {
             replicated.swap_channel(&mut control, &mut control_inputs);
         }
-        let (traffic, traffic_items) = mpsc::channel(event_loop::TRAFFIC_CAPACITY);
+        let (traffic, traffic_items) = mpsc::channel(TRAFFIC_CAPACITY);
         let (commands, swarm_commands) = mpsc::channel(SWARM_COMMAND_CAPACITY);
-        let mut context = Context::new(ContextParts {
-            config,
-            settings,
-            keypair,
-            access,
-            admission,
-            invitation,
-            start_nonce,
-            incarnation,
-            limits: core.limits.clone(),
-            max_clients: core.clients,
-            control,
-            traffic,
-            swarm: commands,
-        });
-        context.replicated_files = replicated_files;
-        let context = Arc::new(context);
+        let local = LocalBroker::new(config, settings, core.limits.clone(), own, invitation, incarnation, start_nonce);
+        let core_handle = CoreHandle { control, traffic };
+        let handles = Box::new(Handles::new(local, access, admission, core_handle, commands, replicated_files.clone()));
+        let Handles { local, tasks, .. } = &*handles;
+        let (links, clients) = (handles.for_links(), handles.for_clients(core.clients));
         if FULL_FEATURED {
-            if let Some(dir) = context.config.data_dir.as_ref().filter(|_| context.admission.network().is_some()) {
-                revocations::load(dir, &context)?;
+            if let Some(dir) = local.config.data_dir.as_ref().filter(|_| handles.admission.network().is_some()) {
+                handles.revocations.load(dir)?;
             }
-            listen(&mut swarm, &context, is_relayed).await?;
+            listen(&mut swarm, local, is_relayed).await?;
         }
 
         let started = replicated.as_ref().map_or_else(Instant::now, |storage| storage.started);
-        let broker = Broker::new(identity_of(&context, incarnation), core, Time(0));
+        let mac_secret = rand::random();
+        let broker = Broker::new(identity_of(local, incarnation, &mac_secret), core, Time(0));
         let (mut log, mut file_writer) = (None, None);
         if FULL_FEATURED && let Some(data_dir) = data_dir {
-            log = storage.map(|storage| storage.start(&context, started));
-            file_writer = Some(FileWriter::start(&context, data_dir, stored_incarnation(incarnation)));
+            log = storage.map(|storage| storage.start(&handles.for_storage(), started));
+            file_writer = Some(FileWriter::start(tasks, data_dir, stored_incarnation(incarnation)));
         } else if FULL_FEATURED && let Some(replicated) = replicated {
-            let (requests, recovered, files) = replicated.start(&context);
+            let (requests, recovered, files) = replicated.start(&handles.for_storage(), &local.settings);
             (log, file_writer) = (Some((requests, recovered)), Some(files));
         }
-        if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&context.config.data_dir, &file_writer) {
-            membership.store(dir, context.replicated_files.as_ref(), file_writer);
+        if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&local.config.data_dir, &file_writer) {
+            membership.store(dir, replicated_files.as_ref(), file_writer);
         }
-        let event_loop = EventLoop::new(context.clone(), broker, started, run, file_writer.clone(), log);
-        context.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
+        let keys = (Signer::new(keypair), MacKeys::new(local.clone(), mac_secret));
+        let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, started, run, file_writer.clone(), log);
+        tasks.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
+        tasks.spawn_until_stopped(event_loop::forward_rule_changes(handles.access.subscribe(), handles.core.clone()));
+        tasks.spawn_until_stopped(handles.status.clone().sample_periodically());
         if FULL_FEATURED {
-            acceptors.spawn(&context);
+            acceptors.spawn(&links, &clients);
         }
         let swarm_stop = CancellationToken::new();
-        let swarm_task = SwarmTask::<FULL_FEATURED>::new(context.clone(), swarm, streams);
-        if context.admission.network().is_some() {
-            context.spawn_until_stopped(revocations::follow(context.clone(), file_writer.clone()));
-            expiry::watch(&context);
+        let swarm_task = SwarmTask::<FULL_FEATURED>::new(
+            links,
+            handles.remote_addresses.clone(),
+            replicated_files.as_ref(),
+            swarm,
+            streams,
+        );
+        if handles.admission.network().is_some() {
+            tasks.spawn_until_stopped(revocation_client::follow(clients.clone(), file_writer.clone()));
+            let watch = expiry::watch(local, handles.admission.clone(), handles.problems.clone(), handles.core.clone());
+            tasks.spawn_until_stopped(watch);
         } else if FULL_FEATURED
-            && !context.access.is_open()
-            && let Some(warning) = context.settings.bypass_warning(&context.config)
+            && !handles.access.is_open()
+            && let Some(warning) = local.settings.bypass_warning(&local.config)
         {
             tracing::warn!("{warning}");
         }
-        if FULL_FEATURED && context.mesh().is_some() {
-            context.spawn_critical("the task that chooses neighbours", neighbours::watch(context.clone(), file_writer));
+        if FULL_FEATURED && neighbours::link_limits(local).is_some() {
+            let watch =
+                neighbours::watch(handles.core.clone(), handles.swarm.clone(), tasks.stopping.clone(), file_writer);
+            tasks.spawn_critical("the task that chooses neighbours", watch);
         }
         let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, swarm_stop.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);
-        tokio::spawn(supervise(context.clone(), swarm_task, swarm_stop, finished_sender).in_current_span());
-        tracing::info!(id = %context.broker, name = context.settings.display_name(), peer = %context.peer, incarnation, "broker node started");
-        Ok(Node { context, finished, pending: Default::default() })
+        tokio::spawn(supervise(tasks.clone(), swarm_task, swarm_stop, finished_sender).in_current_span());
+        tracing::info!(id = %local.broker, name = local.settings.display_name(), peer = %local.peer, incarnation, "broker node started");
+        Ok(Node { handles, clients, finished, pending: Default::default() })
     }
 }
 
@@ -407,23 +412,23 @@ fn choose_keypair(data_dir: Option<&DataDir>, given: Option<Keypair>) -> Result<
     }
 }
 
-fn identity_of(context: &Context, incarnation: u64) -> Identity {
+fn identity_of(local: &LocalBroker, incarnation: u64, mac_secret: &[u8; 32]) -> Identity {
     Identity {
-        id: context.broker,
-        peer_id: context.peer.to_string().into(),
+        id: local.broker,
+        peer_id: local.peer.to_string().into(),
         incarnation,
-        start_nonce: context.start_nonce,
-        addresses: context.announced_addresses(),
-        invitation: context.invitation.clone(),
-        letter_key: Some(public_key(&context.mac_secret)),
+        start_nonce: local.start_nonce,
+        addresses: local.announced_addresses(),
+        invitation: local.invitation.clone(),
+        letter_key: Some(public_key(mac_secret)),
     }
 }
 
 /// Listens on every configured address, and returns when all are bound.
-async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared, is_relayed: bool) -> Result<(), NodeError> {
+async fn listen(swarm: &mut Swarm<Behaviour>, local: &LocalBroker, is_relayed: bool) -> Result<(), NodeError> {
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
     let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
-    for address in &context.config.listen {
+    for address in &local.config.listen {
         if !is_relayed {
             check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
         }
@@ -438,7 +443,7 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared, is_relayed: bool
         let (listener_id, reason) = match swarm.select_next_some().await {
             SwarmEvent::NewListenAddr { listener_id, address } => {
                 tracing::info!(%address, "listening");
-                add_address(context, address);
+                local.add_address(address);
                 pending.retain(|(listener, _)| *listener != listener_id);
                 continue;
             }
@@ -458,35 +463,35 @@ async fn listen(swarm: &mut Swarm<Behaviour>, context: &Shared, is_relayed: bool
 
 /// Waits for the stop signal, and then for all tasks to end. The swarm task ends last.
 async fn supervise(
-    context: Shared,
+    tasks: Arc<Tasks>,
     mut swarm_task: tokio::task::JoinHandle<()>,
     swarm_stop: CancellationToken,
     finished: watch::Sender<Option<StopReason>>,
 ) {
     const SWARM: &str = "the swarm's task";
     let swarm_ended = tokio::select! {
-        () = context.stopping.cancelled() => false,
+        () = tasks.stopping.cancelled() => false,
         ended = &mut swarm_task => {
-            context.on_critical_task_ended(SWARM, ended);
+            tasks.on_critical_task_ended(SWARM, ended);
             true
         }
     };
     tracing::info!("broker node stopping");
-    context.tasks.close();
+    tasks.tracker.close();
     // Links limit their own time for draining.
-    context.open_links.close();
-    context.open_links.wait().await;
-    if tokio::time::timeout(SHUTDOWN_TIMEOUT, context.tasks.wait()).await.is_err() {
+    tasks.open_links.close();
+    tasks.open_links.wait().await;
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, tasks.tracker.wait()).await.is_err() {
         tracing::warn!("some links or clients could not be drained before the shutdown timeout");
-        context.halt.cancel();
-        context.tasks.wait().await;
+        tasks.halt.cancel();
+        tasks.tracker.wait().await;
     }
     swarm_stop.cancel();
     if !swarm_ended {
-        context.on_critical_task_ended(SWARM, swarm_task.await);
+        tasks.on_critical_task_ended(SWARM, swarm_task.await);
     }
     let reason = StopReason::Shutdown;
-    match context.failure.get() {
+    match tasks.failure.get() {
         Some(failure) => tracing::error!(failure, "broker node stopped"),
         None => tracing::info!(%reason, "broker node stopped"),
     }

@@ -37,34 +37,48 @@
 //! | event loop (`event_loop/`) | owns the core, with bounded channels for inputs and bounded queues for outputs |
 //! | neighbour selection (`neighbours/`) | periodically decides which links to open and to close |
 //! | log and file writers (`storage/`) | write durable events, and the small files of the data directory |
-//! | revocations and expiry (`security/`) | disconnect peers whose invitations are no longer valid |
+//! | revocations and expiry (`revocation_client.rs`, `membership/`) | disconnect peers whose invitations have ended |
+//!
+//! Each kind of task gets only the handles that it needs (`handles.rs`), and reaches the others through `channels/`.
 //!
 //! The event loop never waits for a link or a client. Output for a slow neighbour stays in two queues. An overflow of
-//! the control queue (`links/control_queue.rs`) closes the link. An overflow of the event queue
-//! (`links/event_queue.rs`) drops and counts events, or applies backpressure. Output for a slow client stays in its
-//! outbox (`clients/outbox/`), where the client's policy decides. Both share their limits and policies
-//! (`event_loop/backlog.rs`), and hold events already encoded (`event_loop/frame_queue.rs`).
+//! the control queue (`queues/control_queue.rs`) closes the link. An overflow of the event queue
+//! (`queues/event_queue.rs`) drops and counts events, or applies backpressure. Output for a slow client stays in its
+//! outbox (`queues/outbox/`), where the client's policy decides. Both share their limits and policies
+//! (`queues/backlog.rs`), and hold events already encoded (`queues/frame_queue.rs`).
 
 #![warn(missing_debug_implementations)]
 
 mod advertisement;
 mod builder;
+mod channels;
 mod clients;
 mod clock;
 mod config;
-mod context;
+mod endpoints;
 mod error;
 mod event_loop;
-mod health;
+mod frames;
+mod handles;
+mod invitation;
 mod links;
+mod local;
+mod log_throttle;
+mod membership;
 mod neighbours;
 mod node;
-mod resources;
+mod open_files;
+mod problems;
+mod queues;
+mod revocation_client;
 mod security;
+mod status;
 mod storage;
+mod tasks;
 
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
+pub use config::links::{Compression, Signatures};
 pub use config::settings::Settings;
 pub use config::{FullLink, LinkProfile, NodeConfig};
 pub use enroute_broker::RevocationInfo;
@@ -93,14 +107,11 @@ pub use enroute_session::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain
 pub use enroute_session::{KeyedReceipt, TraceContext};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
+pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, revoke};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
-pub use links::compression::Compression;
 pub use node::{Node, StopReason};
 pub use security::access::{AccessRules, Permit, parse_who};
-pub use security::invitation::{Invitation, Invited, read_invitation, revoke};
-pub use security::revocations::REVOCATION;
-pub use security::signatures::Signatures;
 pub use storage::data_dir::{DataDir, read_keypair};
 #[doc(hidden)]
 pub use storage::replication;

@@ -1,10 +1,11 @@
 //! The handle of a running node.
 
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
-use crate::links::swarm::SwarmCommand;
+use crate::channels::event_loop::ControlInput;
+use crate::channels::swarm::SwarmCommand;
+use crate::clients::{self, ClientContext};
+use crate::handles::Handles;
 use crate::security::access::Principal;
-use crate::{NodeBuilder, NodeError, clients};
+use crate::{NodeBuilder, NodeError};
 use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
 use enroute_session::{Client, ClientError, NodeStatus, Options, PendingPublications, StatusReport};
 use enroute_transport::check_address;
@@ -13,6 +14,7 @@ use libp2p::{Multiaddr, PeerId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -23,7 +25,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running broker. Dropping it starts a shutdown; [`Node::shutdown`] also waits for the shutdown to finish.
 pub struct Node {
-    pub(crate) context: Shared,
+    pub(crate) handles: Box<Handles>,
+    pub(crate) clients: Arc<ClientContext>,
     pub(crate) finished: watch::Receiver<Option<StopReason>>,
     /// The pending publications of in-process clients.
     pub(crate) pending: Mutex<Vec<PendingPublications>>,
@@ -48,23 +51,23 @@ impl Node {
 
     /// The broker's id.
     pub fn id(&self) -> BrokerId {
-        self.context.broker
+        self.handles.local.broker
     }
 
     /// The peer id, of which [`Node::id`] is a hash.
     pub fn peer_id(&self) -> PeerId {
-        self.context.peer
+        self.handles.local.peer
     }
 
     /// The number of this start of the broker. A later start has a higher one.
     #[doc(hidden)]
     pub fn incarnation(&self) -> u64 {
-        self.context.incarnation.load(std::sync::atomic::Ordering::Acquire)
+        self.handles.local.incarnation.load(std::sync::atomic::Ordering::Acquire)
     }
 
     /// The addresses on which the node listens, each ending in `/p2p/PEER_ID`.
     pub fn addresses(&self) -> Vec<Multiaddr> {
-        self.context.addresses()
+        self.handles.local.addresses()
     }
 
     /// The broker's status.
@@ -72,7 +75,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn status(&self) -> Result<NodeStatus, NodeError> {
-        self.context.status().await.ok_or(NodeError::Stopped)
+        self.handles.status.status().await.ok_or(NodeError::Stopped)
     }
 
     /// The status that [`NodeStatus`] has no fields for, including the problems that make the node degraded.
@@ -80,7 +83,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn status_ext(&self) -> Result<StatusExt, NodeError> {
-        self.context.status_ext().await.ok_or(NodeError::Stopped)
+        self.handles.status.status_ext().await.ok_or(NodeError::Stopped)
     }
 
     /// Returns the node's status and health, as `enroute status --json` prints them.
@@ -88,7 +91,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn status_report(&self) -> Result<StatusReport, NodeError> {
-        self.context.status_report().await.ok_or(NodeError::Stopped)
+        self.handles.status.status_report().await.ok_or(NodeError::Stopped)
     }
 
     /// Marks the node as degraded until [`Node::clear_problem`] is called with the same kind. Status, metrics and the
@@ -97,28 +100,28 @@ impl Node {
     /// `kind` is a stable identifier in snake case, such as `certificate_expiring`. `cause` describes the condition to
     /// an operator, and `remedy` the action that ends it.
     pub fn report_problem(&self, kind: &str, cause: impl Into<String>, remedy: impl Into<String>) {
-        self.context.problems.report(Problem::new(kind, cause, remedy));
+        self.handles.problems.report(Problem::new(kind, cause, remedy));
     }
 
     /// Adds a gateway's MQTT clients to the status, and lets admin clients list them.
-    pub fn report_devices(&self, directory: std::sync::Arc<dyn enroute_session::DeviceDirectory>) {
-        *self.context.devices.lock() = Some(directory);
+    pub fn report_devices(&self, directory: Arc<dyn enroute_session::DeviceDirectory>) {
+        *self.handles.status.devices.lock() = Some(directory);
     }
 
     /// Adds the roles and the lag of this broker's replicas to the status. Only the first call has an effect.
     pub fn report_replicas(&self, status: impl Fn() -> enroute_session::ReplicaSetStatus + Send + Sync + 'static) {
-        let _ = self.context.replicas.set(Box::new(status));
+        let _ = self.handles.status.replicas.set(Box::new(status));
     }
 
     /// Removes the problem of this kind, if there is one.
     pub fn clear_problem(&self, kind: &str) {
-        self.context.problems.clear(kind);
+        self.handles.problems.clear(kind);
     }
 
     /// The number of filters, from clients and other brokers, that an event is matched against. `None` if the node has
     /// stopped. This is much cheaper than [`Node::status`].
     pub async fn filter_count(&self) -> Option<u64> {
-        self.context.query(ControlInput::FilterCount).await
+        self.handles.core.query(ControlInput::FilterCount).await
     }
 
     /// The broker's counters and gauges by name; see [`NodeStatus::metrics`].
@@ -161,12 +164,12 @@ impl Node {
     /// # Errors
     /// [`NodeError::Config`] if the rules are invalid or none is left. The old rules then stay in effect.
     pub fn reload_access(&self) -> Result<usize, NodeError> {
-        self.context.access.reload().map_err(NodeError::Config)
+        self.handles.access.reload().map_err(NodeError::Config)
     }
 
     /// The revocations that this broker enforces, with the latest one for each peer.
     pub fn revocations(&self) -> Vec<RevocationInfo> {
-        self.context.admission.list_revocations(None, usize::MAX)
+        self.handles.admission.list_revocations(None, usize::MAX)
     }
 
     /// Boxed, so that the code is compiled once with this crate and not again in each program.
@@ -175,7 +178,7 @@ impl Node {
     }
 
     async fn connect_in_process(&self, principal: Principal, options: Options) -> Result<Client, ClientError> {
-        let client = clients::connect(self.context.clone(), principal, PIPE_BYTES, options).await?;
+        let client = clients::connect(self.clients.clone(), principal, PIPE_BYTES, options).await?;
         let mut pending = self.pending.lock();
         pending.retain(|pending| !pending.is_over());
         pending.push(client.pending_publications());
@@ -191,7 +194,7 @@ impl Node {
     pub async fn connect(&self, address: Multiaddr) -> Result<(), NodeError> {
         check_address(&address).map_err(|error| NodeError::Config(error.to_string()))?;
         let command = SwarmCommand::Connect(address);
-        self.context.swarm.send(command).await.map_err(|_| NodeError::Stopped)
+        self.handles.swarm.send(command).await.map_err(|_| NodeError::Stopped)
     }
 
     /// Waits until this many other brokers are reachable, so that later subscriptions and events reach them. A leaf
@@ -212,7 +215,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn joined(&self, others: usize) -> Result<(), NodeError> {
-        self.context.query(|joined| ControlInput::Joined { others, joined }).await.ok_or(NodeError::Stopped)
+        self.handles.core.query(|joined| ControlInput::Joined { others, joined }).await.ok_or(NodeError::Stopped)
     }
 
     /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links
@@ -222,7 +225,7 @@ impl Node {
         let pending = std::mem::take(&mut *self.pending.lock());
         // A client that keeps publishing is cut off after the timeout.
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, join_all(pending.iter().map(PendingPublications::answered))).await;
-        self.context.stopping.cancel();
+        self.handles.tasks.stopping.cancel();
         self.stopped().await;
     }
 
@@ -230,7 +233,7 @@ impl Node {
     /// reliable events in the queues of links, and the unsent reliable events of a leaf broker. Events in transit and
     /// the best-effort events that an offline leaf buffers are not counted.
     pub fn lost_at_shutdown(&self) -> u64 {
-        self.context.lost_at_shutdown.load(std::sync::atomic::Ordering::Relaxed)
+        self.handles.lost_at_shutdown.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Waits until the node has stopped, and returns the reason. [`Node::failure`] describes a failure.
@@ -242,7 +245,7 @@ impl Node {
 
     /// The internal error that stopped the node, if one did. It is a bug, and the text is meant for a bug report.
     pub fn failure(&self) -> Option<&str> {
-        self.context.failure.get().map(String::as_str)
+        self.handles.tasks.failure.get().map(String::as_str)
     }
 }
 
@@ -254,6 +257,6 @@ impl fmt::Debug for Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.context.stopping.cancel();
+        self.handles.tasks.stopping.cancel();
     }
 }

@@ -1,7 +1,7 @@
 //! Answers the requests with which a gateway's MQTT clients are listed.
 
-use crate::clients::ClientEntry;
-use crate::context::Shared;
+use crate::endpoints::client::ClientEntry;
+use crate::status::StatusReporter;
 use enroute_broker::{CommandExt, RejectionKind, Reply, ReplyExt, RequestId};
 use enroute_wire::ServerFrameExt;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use tokio::sync::OwnedSemaphorePermit;
 /// Replies to [`CommandExt::ListDevices`] or [`CommandExt::Status`]. `permit` is held until the reply leaves the
 /// outbox.
 pub(crate) async fn answer(
-    context: Shared,
+    status: Arc<StatusReporter>,
     entry: Arc<ClientEntry>,
     request: RequestId,
     command: CommandExt,
     permit: OwnedSemaphorePermit,
 ) {
-    let directory = context.devices.lock().clone();
+    let directory = status.devices.lock().clone();
     let reply = match (command, directory) {
         (CommandExt::ListDevices { search, after }, Some(directory)) => {
             let page = directory.page(search, after).await;
@@ -25,7 +25,7 @@ pub(crate) async fn answer(
         (CommandExt::ListDevices { .. }, None) => {
             Err(RejectionKind::Unsupported.refusal("MQTT is not enabled, or is still starting"))
         }
-        _ => Ok(ReplyExt::Status(Box::new(context.status_ext().await.unwrap_or_default()))),
+        _ => Ok(ReplyExt::Status(Box::new(status.status_ext().await.unwrap_or_default()))),
     };
     match reply {
         Ok(reply) => entry.outbox.push_with_permit(ServerFrameExt::Reply { request, reply }.into(), permit),

@@ -1,8 +1,8 @@
 //! Answers status and trace requests, throttled in favour of events.
 
-use crate::clients::ClientEntry;
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
+use crate::channels::event_loop::ControlInput;
+use crate::clients::ClientContext;
+use crate::endpoints::client::ClientEntry;
 use enroute_broker::RequestId;
 use enroute_filter::Event;
 use enroute_session::StatusReport;
@@ -26,7 +26,7 @@ const BYTES_PER_CLIENT: usize = 256;
 /// Replies with the status, or with the trace of `event` if there is one. `permit` is held until the reply leaves the
 /// outbox.
 pub(crate) async fn answer(
-    context: Shared,
+    context: Arc<ClientContext>,
     entry: Arc<ClientEntry>,
     request: RequestId,
     event: Option<Event>,
@@ -36,11 +36,11 @@ pub(crate) async fn answer(
     let begun = Instant::now();
     let json = match event {
         Some(event) => {
-            let trace = context.query(|answer| ControlInput::Trace { event, answer }).await;
+            let trace = context.core.query(|answer| ControlInput::Trace { event, answer }).await;
             serde_json::to_string(&trace.unwrap_or_default()).unwrap_or_default()
         }
         None => {
-            let status = context.status_report().await.unwrap_or_default();
+            let status = context.status.status_report().await.unwrap_or_default();
             // With thousands of clients this takes about 10 ms, which must not block the runtime.
             let writing = tokio::task::spawn_blocking(move || status_json(status, MAX_STATUS_BYTES));
             writing.await.unwrap_or_default()

@@ -1,6 +1,6 @@
 //! Detects remote clients that have vanished. A connection that carries bytes is alive.
 
-use crate::links::ping::Pinger;
+use crate::endpoints::ping::Pinger;
 use enroute_session::{IdleTimeout, ProgressCounter};
 use enroute_transport::ConnectionMeter;
 use std::time::Duration;

@@ -1,28 +1,33 @@
 //! A client's connection: the handshake, a reader for requests, and a writer for replies and deliveries.
 
+mod authorizer;
 mod devices;
 mod diagnostics;
 pub(crate) mod liveness;
-pub(crate) mod long_filters;
-pub(crate) mod outbox;
-pub(crate) mod remote_addresses;
 mod requests;
 
+use crate::channels::event_loop::{ControlInput, CoreHandle, Traffic};
+use crate::clients::authorizer::ClientAuthorizer;
 use crate::clients::liveness::ClientConnection;
-use crate::clients::outbox::{Outbox, WriteBatch};
 use crate::clock::unix_seconds;
-use crate::context::Shared;
-use crate::event_loop::batches::{BatchSizer, MAX_PENDING_BATCHES};
-use crate::event_loop::{ControlInput, Traffic};
-use crate::links::frames::{FramedReader, ReadError, write};
-use crate::links::handshake::send_and_close;
-use crate::security::access::{ClientAuthorizer, Principal};
-use crate::security::expiry;
-use crate::security::invitation::Invitation;
+use crate::endpoints::client::ClientEntry;
+use crate::frames::{FramedReader, ReadError, send_and_close, write};
+use crate::invitation::Invitation;
+use crate::local::LocalBroker;
+use crate::membership::expiry;
+use crate::membership::revocations::Revocations;
+use crate::queues::batches::MAX_PENDING_BATCHES;
+use crate::queues::long_filters::LongFilters;
+use crate::queues::outbox::{Outbox, WriteBatch};
+use crate::security::access::{Access, Principal};
+use crate::security::admission::Admission;
+use crate::security::refusals::Refusals;
+use crate::status::StatusReporter;
+use crate::status::health::HealthTracker;
+use crate::tasks::Tasks;
 use bytes::BytesMut;
-use enroute_broker::ClientId;
 use enroute_session::descriptors::{self, BUDGET};
-use enroute_session::{Client, ClientError, ClientStatus, IdleTimeout, Keepalive, Options, SlowSubscriber};
+use enroute_session::{Client, ClientError, IdleTimeout, Keepalive, Options, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ReplicaHello, ServerFrame,
@@ -31,7 +36,7 @@ use enroute_wire::{
 use futures::future::OptionFuture;
 use requests::{RequestReader, SessionEnd};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
 use tokio::sync::{Semaphore, watch};
@@ -46,54 +51,37 @@ const FAILOVER_KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// The most unanswered requests of one client.
 const MAX_REQUESTS: usize = 8_192;
 
-/// The state of a client that its task shares with the event loop.
-pub(crate) struct ClientEntry {
-    pub(crate) id: ClientId,
-    pub(crate) outbox: Outbox,
-    pub(crate) peer_id: String,
-    pub(crate) batch_sizer: BatchSizer,
-    software: String,
-    /// Allows one status reply at a time, because the reply is far larger than the request.
-    status: Arc<Semaphore>,
-}
-
-impl ClientEntry {
-    pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
-        let status = Arc::new(Semaphore::new(1));
-        ClientEntry { id, outbox, peer_id, batch_sizer: BatchSizer::default(), software, status }
-    }
-
-    pub(crate) fn status(&self) -> ClientStatus {
-        let counts = self.outbox.counts();
-        let slow_subscriber = match self.outbox.backlog().policy {
-            SlowSubscriber::DropOldest => "drop_oldest",
-            SlowSubscriber::DropNewest => "drop_newest",
-            SlowSubscriber::Disconnect => "disconnect",
-            SlowSubscriber::PushBack => "push_back",
-        };
-        ClientStatus {
-            client: self.id.0,
-            peer_id: self.peer_id.clone(),
-            software: self.software.clone(),
-            slow_subscriber: slow_subscriber.into(),
-            delivered: counts.delivered,
-            dropped: counts.dropped,
-            waiting: counts.waiting as u64,
-            waiting_bytes: counts.waiting_bytes as u64,
-        }
-    }
+/// The handles and the state that the tasks of all clients share.
+pub(crate) struct ClientContext {
+    pub(crate) local: Arc<LocalBroker>,
+    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) core: CoreHandle,
+    pub(crate) access: Arc<Access>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) revocations: Arc<Revocations>,
+    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) health: Arc<HealthTracker>,
+    pub(crate) status: Arc<StatusReporter>,
+    pub(crate) long_filters: Arc<LongFilters>,
+    pub(crate) max_clients: usize,
+    /// The number of admitted clients.
+    pub(crate) clients: AtomicUsize,
+    /// The approximate total size of all clients' queues.
+    pub(crate) queued_bytes: Arc<AtomicUsize>,
+    /// Held while a status or trace request is being answered.
+    pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
 }
 
 /// Starts a session in the same process, through a pipe that buffers this many bytes in each direction.
 pub(crate) async fn connect(
-    context: Shared,
+    context: Arc<ClientContext>,
     principal: Principal,
     pipe_bytes: usize,
     options: Options,
 ) -> Result<Client, ClientError> {
     let connect = move || {
         let (near, far) = tokio::io::duplex(pipe_bytes);
-        context.spawn(serve(context.clone(), principal.clone(), far, None));
+        context.tasks.spawn(serve(context.clone(), principal.clone(), far, None));
         std::future::ready(Ok(near))
     };
     Client::start(connect, options).await
@@ -101,7 +89,7 @@ pub(crate) async fn connect(
 
 /// Serves one client, from the handshake until its stream closes.
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
-    context: Shared,
+    context: Arc<ClientContext>,
     mut principal: Principal,
     stream: S,
     connection: Option<ClientConnection>,
@@ -113,10 +101,10 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             Ok(Ok(hello)) => hello,
             Ok(Err(Some(refused))) => {
                 // An overloaded broker refuses many clients, so this warning is throttled.
-                if refused.code != RefusalCode::Busy || context.overload_log.is_due() {
+                if refused.code != RefusalCode::Busy || context.refusals.overload_log.is_due() {
                     tracing::warn!(%peer_id, reason = %refused.text, "client refused");
                 }
-                context.record_refusal(peer_id, refused.text.to_string());
+                context.refusals.record(peer_id, refused.text.to_string());
                 let mut bytes = BytesMut::new();
                 if ServerFrame::HelloRefused(refused).encode(&mut bytes).is_ok() {
                     send_and_close(frames.get_mut(), &bytes).await;
@@ -129,11 +117,11 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     // Decoding the hello has verified that a common version exists.
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
     // `read_hello` has taken a client slot, which is released at the end.
-    let config = &context.config;
+    let config = &context.local.config;
     let rules = context.access.subscribe();
     let limits = rules.borrow().permit_for(&principal).limits();
     let policy = match hello.slow_subscriber.unwrap_or(config.slow_subscriber) {
-        SlowSubscriber::PushBack if !limits.push_back.unwrap_or(context.settings.allow_push_back) => {
+        SlowSubscriber::PushBack if !limits.push_back.unwrap_or(context.local.settings.allow_push_back) => {
             SlowSubscriber::DropOldest
         }
         policy => policy,
@@ -141,7 +129,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let bytes = limits.bytes.unwrap_or(config.client_queue_bytes);
     let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
     let outbox = outbox.with_shared_total(&context.queued_bytes);
-    let entry = Arc::new(ClientEntry::new(context.next_client(), outbox, peer_id, hello.software.to_string()));
+    let entry = Arc::new(ClientEntry::new(context.local.next_client(), outbox, peer_id, hello.software.to_string()));
     let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
     let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
@@ -154,7 +142,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Reads and validates the hello. An admitted client holds a client slot. `Err(None)` means that the client is gone.
 async fn read_hello<S: AsyncRead + Unpin>(
-    context: &Shared,
+    context: &Arc<ClientContext>,
     principal: &mut Principal,
     frames: &mut FramedReader<S>,
 ) -> Result<(ClientHello, Option<Invitation>), Option<HelloRefused>> {
@@ -172,12 +160,12 @@ async fn read_hello<S: AsyncRead + Unpin>(
         }
         Err(error) => return Err(Some((&error).into())),
     };
-    if context.stopping.is_cancelled() {
+    if context.tasks.stopping.is_cancelled() {
         return Err(Some(HelloRefused::new(RefusalCode::ShuttingDown, "the broker is shutting down")));
     }
     let mut invitation = None;
     if let Principal::Peer(peer_id, team) = &mut *principal {
-        let is_required = context.settings.require_client_invitation == Some(true);
+        let is_required = context.local.settings.require_client_invitation == Some(true);
         invitation = context
             .admission
             .admit_client(peer_id, hello.invitation.as_ref(), is_required, unix_seconds())
@@ -199,7 +187,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
 
 /// Serves an admitted client in the negotiated protocol version.
 async fn run<S: AsyncRead + AsyncWrite + Unpin>(
-    context: &Shared,
+    context: &Arc<ClientContext>,
     entry: &Arc<ClientEntry>,
     authorizer: ClientAuthorizer,
     frames: FramedReader<S>,
@@ -210,21 +198,21 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let (frames, mut writer) = frames.split();
     let hello = ServerHello {
         version,
-        broker: context.broker,
+        broker: context.local.broker,
         max_requests: MAX_REQUESTS as u32,
-        limits: context.limits.clone(),
-        software: context.software.clone(),
+        limits: context.local.limits.clone(),
+        software: context.local.software.clone(),
     };
     let mut bytes = BytesMut::new();
-    let encoded = if connection.is_some() && enroute_broker::is_replicated(context.start_nonce) {
-        ReplicaHello::new(FAILOVER_KEEP_ALIVE, context.announced_addresses()).encode(&hello, &mut bytes)
+    let encoded = if connection.is_some() && enroute_broker::is_replicated(context.local.start_nonce) {
+        ReplicaHello::new(FAILOVER_KEEP_ALIVE, context.local.announced_addresses()).encode(&hello, &mut bytes)
     } else {
         ServerFrame::Hello(hello).encode(&mut bytes)
     };
     if encoded.is_err() || write(&mut writer, &bytes).await.is_err() {
         return;
     }
-    if context.control.send(ControlInput::ClientConnected(Arc::clone(entry))).await.is_err() {
+    if context.core.control.send(ControlInput::ClientConnected(Arc::clone(entry))).await.is_err() {
         return;
     }
     tracing::info!(peer_id = %entry.peer_id, software = %entry.software, "client connected");
@@ -262,14 +250,14 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
         SessionEnd::Gone(reason) => tracing::info!(reason, "client disconnected"),
         SessionEnd::Unreadable(reason) => {
             tracing::warn!(reason, "the client sent an invalid frame");
-            context.record_refusal(entry.peer_id.clone(), reason.clone());
+            context.refusals.record(entry.peer_id.clone(), reason.clone());
             entry.outbox.finish(Goodbye::Unreadable(ShortText::clip(reason)));
             // It no longer matters whether the client receives the goodbye.
             let _ = tokio::time::timeout(STEP_TIMEOUT, output).await;
         }
     }
     entry.outbox.close();
-    let _ = context.traffic.send(Traffic::ClientEnded(entry.id)).await;
+    let _ = context.core.traffic.send(Traffic::ClientEnded(entry.id)).await;
     // The client keeps its slot until the core has handled all of its requests.
     let _ = permits.acquire_many(MAX_PENDING_BATCHES as u32).await;
 }

@@ -1,13 +1,12 @@
 //! Reads a client's frames, authorizes its requests, and passes them to the event loop in batches.
 
-use super::ClientEntry;
-use crate::clients::diagnostics;
-use crate::clients::long_filters::LONG_COMMAND_BYTES;
-use crate::context::Shared;
-use crate::event_loop::batches::new_batch;
-use crate::event_loop::{ClientRequest, Traffic};
-use crate::links::frames::{FramedReader, ReadError};
-use crate::security::access::{Authorized, ClientAuthorizer};
+use crate::channels::event_loop::{ClientRequest, Traffic};
+use crate::clients::authorizer::{Authorized, ClientAuthorizer};
+use crate::clients::{ClientContext, diagnostics};
+use crate::endpoints::client::ClientEntry;
+use crate::frames::{FramedReader, ReadError};
+use crate::queues::batches::new_batch;
+use crate::queues::long_filters::LONG_COMMAND_BYTES;
 use bytes::Bytes;
 use enroute_broker::{ClientId, Command, CommandExt, Purpose, Refusal, RejectionKind, RequestId};
 use enroute_filter::Event;
@@ -82,7 +81,7 @@ fn stopped<E>(_: E) -> SessionEnd {
 
 /// The inbound half of a client's connection.
 pub(super) struct RequestReader<'a> {
-    context: &'a Shared,
+    context: &'a Arc<ClientContext>,
     entry: &'a Arc<ClientEntry>,
     authorizer: ClientAuthorizer,
     window: Window<'a>,
@@ -97,7 +96,7 @@ pub(super) struct RequestReader<'a> {
 
 impl<'a> RequestReader<'a> {
     pub(super) fn new(
-        context: &'a Shared,
+        context: &'a Arc<ClientContext>,
         entry: &'a Arc<ClientEntry>,
         authorizer: ClientAuthorizer,
         window: &'a Semaphore,
@@ -125,7 +124,7 @@ impl<'a> RequestReader<'a> {
         let (reads, mut intervals) = (frames.reads(), self.interval.subscribe());
         loop {
             if intervals.has_changed().unwrap_or(false) {
-                let is_replicated = enroute_broker::is_replicated(self.context.start_nonce);
+                let is_replicated = enroute_broker::is_replicated(self.context.local.start_nonce);
                 let least = if is_replicated { MIN_REPLICATED_INTERVAL } else { Duration::ZERO };
                 idle_timeout.set_interval(least.max(*intervals.borrow_and_update()));
             }
@@ -152,7 +151,7 @@ impl<'a> RequestReader<'a> {
         mut frame: Frame,
         frames: &mut FramedReader<R>,
     ) -> Result<(), SessionEnd> {
-        let (limit, max_bytes) = self.entry.batch_sizer.get(&self.context.config);
+        let (limit, max_bytes) = self.entry.batch_sizer.get(&self.context.local.config);
         let limit = self.authorizer.rate_limiter.batch(limit);
         *batch = new_batch(frames.buffered(), limit);
         let mut bytes = 0;
@@ -210,12 +209,12 @@ impl<'a> RequestReader<'a> {
         if !self.authorizer.unreplicated.is_empty() {
             let events = std::mem::take(&mut self.authorizer.unreplicated);
             // Boxed, so that the rare wait does not enlarge every client's task.
-            if !Box::pin(crate::security::revocations::replicate(self.context, events)).await {
+            if !Box::pin(self.context.revocations.replicate(events)).await {
                 return Err(stopped(()));
             }
         }
         let permit = Arc::clone(self.permits).acquire_owned().await.map_err(stopped)?;
-        self.context.traffic.send(traffic(self.entry.id, permit)).await.map_err(stopped)
+        self.context.core.traffic.send(traffic(self.entry.id, permit)).await.map_err(stopped)
     }
 
     /// The fast path for a run of plain publications in the read buffer. Returns the number of bytes consumed.
@@ -241,7 +240,7 @@ impl<'a> RequestReader<'a> {
 
     #[inline(always)]
     fn decode_event(&self, event: Bytes) -> Result<Event, SessionEnd> {
-        Event::from_bytes(event, &self.context.limits).map_err(unreadable)
+        Event::from_bytes(event, &self.context.local.limits).map_err(unreadable)
     }
 
     /// Handles one frame, and returns the request for the core if there is one.
@@ -305,8 +304,8 @@ impl<'a> RequestReader<'a> {
             } => {
                 if self.authorizer.status(request) {
                     let permit = Arc::clone(&self.entry.status).acquire_owned().await.map_err(stopped)?;
-                    let (context, entry) = (self.context.clone(), self.entry.clone());
-                    self.context.spawn(super::devices::answer(context, entry, request, command, permit));
+                    let (status, entry) = (self.context.status.clone(), self.entry.clone());
+                    self.context.tasks.spawn(super::devices::answer(status, entry, request, command, permit));
                 }
                 Ok(None)
             }
@@ -347,7 +346,13 @@ impl<'a> RequestReader<'a> {
             let event = event.map(|event| self.decode_event(event)).transpose()?;
             // A client that sends such requests and never reads gets one queued reply, not one per request.
             let permit = Arc::clone(&self.entry.status).acquire_owned().await.map_err(stopped)?;
-            self.context.spawn(diagnostics::answer(self.context.clone(), self.entry.clone(), request, event, permit));
+            self.context.tasks.spawn(diagnostics::answer(
+                self.context.clone(),
+                self.entry.clone(),
+                request,
+                event,
+                permit,
+            ));
         }
         Ok(())
     }

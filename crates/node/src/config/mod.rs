@@ -1,11 +1,12 @@
 //! The configuration of a node.
 
+pub(crate) mod links;
 mod parse;
 pub(crate) mod settings;
 
 pub(crate) use enroute_session::units;
 
-use crate::links::liveness::{KeepAlive, LONG_KEEP_ALIVE};
+use crate::config::links::{KeepAlive, LONG_KEEP_ALIVE};
 use crate::{NodeError, Settings};
 use enroute_broker::{Budget, MergingConfig, Role};
 use enroute_session::SlowSubscriber;

@@ -1,8 +1,9 @@
 //! The settings that [`NodeConfig`] has no field for.
 
+use crate::config::links::{Compression, Signatures};
 use crate::config::{LinkProfile, parse, units};
-use crate::security::invitation::{Invitation, read_invitation};
-use crate::{Compression, NodeConfig, NodeError, RetentionPolicy, Signatures};
+use crate::invitation::{Invitation, read_invitation};
+use crate::{NodeConfig, NodeError, RetentionPolicy};
 use bytes::Bytes;
 use enroute_broker::RetainedConfig;
 use enroute_transport::{TransportOptions, parse_peer_id};

@@ -1,24 +1,23 @@
 //! The task that owns the core. It feeds inputs in and queues outputs, and never waits for a client, a link or the
 //! disk.
 
-pub(crate) mod backlog;
-pub(crate) mod batches;
-pub(crate) mod frame_queue;
-mod inputs;
 mod inserter;
 mod outputs;
 mod traffic;
 
-pub(crate) use inputs::{ClientRequest, ControlInput, ExtensionRequest, Traffic};
-
-use crate::clients::ClientEntry;
+use crate::AccessRules;
+use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, KnownBroker, Traffic};
 use crate::clock::{latest_incarnation, unix_time};
-use crate::context::Shared;
-use crate::event_loop::backlog::Backlog;
-use crate::links::{Link, PastNeighbours};
-use crate::neighbours::KnownBroker;
+use crate::endpoints::client::ClientEntry;
+use crate::endpoints::link::{Link, PastNeighbours};
+use crate::local::LocalBroker;
+use crate::problems::Problems;
+use crate::queues::backlog::Backlog;
+use crate::queues::long_filters::LongFilters;
 use crate::security::macs::MacKeys;
+use crate::security::refusals::Refusals;
 use crate::security::signatures::Signer;
+use crate::status::health::HealthTracker;
 use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
 use enroute_broker::output::Output;
@@ -36,19 +35,16 @@ use std::future::poll_fn;
 use std::num::NonZero;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use traffic::{InterruptedSource, poll_turn};
 
-/// The capacity of the control channel, and the most control inputs handled between two batches of traffic.
-pub(crate) const CONTROL_CAPACITY: usize = 256;
-/// The capacity of the traffic channel, in batches.
-pub(crate) const TRAFFIC_CAPACITY: usize = 32;
 /// Writers are woken at the end of a batch, or at this interval during a long one. A writer whose queue could overflow
-/// before that is woken [immediately](backlog::WakeUp::Immediately).
+/// before that is woken [immediately](crate::queues::backlog::WakeUp::Immediately).
 const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 /// The broker counts as carrying events for this long after the last one.
 const RECENT_EVENT_WINDOW: Duration = Duration::from_secs(60);
@@ -58,9 +54,20 @@ const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The handles that the event loop needs.
+pub(crate) struct LoopContext {
+    pub(crate) local: Arc<LocalBroker>,
+    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) health: Arc<HealthTracker>,
+    pub(crate) problems: Arc<Problems>,
+    pub(crate) long_filters: Arc<LongFilters>,
+    pub(crate) lost_at_shutdown: Arc<AtomicU64>,
+    pub(crate) stopping: CancellationToken,
+}
+
 /// The core, and the queues that receive its outputs.
 pub(crate) struct EventLoop {
-    context: Shared,
+    context: LoopContext,
     broker: Broker,
     file_writer: Option<FileWriter>,
     log: Option<UnboundedSender<LogRequest>>,
@@ -106,7 +113,8 @@ enum Endpoint {
 impl EventLoop {
     /// Creates the event loop. If there is a log, the core first receives the state recovered from it.
     pub(crate) fn new(
-        context: Shared,
+        context: LoopContext,
+        (signer, mac_keys): (Signer, MacKeys),
         mut broker: Broker,
         started: Instant,
         run: RunConfig,
@@ -115,17 +123,17 @@ impl EventLoop {
     ) -> EventLoop {
         let (log, recovered) = log.unzip();
         let mut config = ConfigExt::default();
-        config.retention = context.settings.retention_policy;
-        config.keep_unwanted_local = context.settings.keep_unwanted_local;
-        config.keep_alive = context.config.keep_alive();
-        config.retained.max_messages = context.settings.max_retained_messages;
-        config.retained.max_bytes = context.settings.max_retained_size;
-        config.retained.is_kept_from_start = context.settings.expects_mqtt;
+        config.retention = context.local.settings.retention_policy;
+        config.keep_unwanted_local = context.local.settings.keep_unwanted_local;
+        config.keep_alive = context.local.config.keep_alive();
+        config.retained.max_messages = context.local.settings.max_retained_messages;
+        config.retained.max_bytes = context.local.settings.max_retained_size;
+        config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
         config.run = Some(run);
         broker.configure(config);
         let mut event_loop = EventLoop {
-            signer: Signer::new(context.clone()),
-            mac_keys: MacKeys::new(context.clone()),
+            signer,
+            mac_keys,
             context,
             broker,
             file_writer,
@@ -159,7 +167,6 @@ impl EventLoop {
     /// Runs until the node is stopped and all links and clients have ended.
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();
-        crate::security::access::LeafAuthorizer::watch_rules(&self.context);
         let mut last_yield = Instant::now();
         loop {
             let wake = self.wake_at();
@@ -199,6 +206,8 @@ impl EventLoop {
             tokio::select! {
                 Some(input) = control.recv() => self.on_control_while_stopping(input),
                 Some(item) = traffic.recv() => self.on_traffic_while_stopping(item),
+                // All other tasks have been halted.
+                else => break,
             }
         }
     }
@@ -305,7 +314,7 @@ impl EventLoop {
 
     fn on_message(&mut self, link: LinkId, mut message: Message) {
         if let Message::Routed(batch) = &mut message {
-            self.context.count_refused(self.mac_keys.remove_forged(batch, &self.broker));
+            self.context.refusals.count_records(self.mac_keys.remove_forged(batch, &self.broker));
         }
         let path = match &message {
             Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),
@@ -467,7 +476,7 @@ impl EventLoop {
             }
             listened_to
         });
-        let watch = self.context.next_watch();
+        let watch = self.context.local.next_watch();
         self.broker.watch(watch, filter);
         self.watches.insert(watch, interest);
         self.notify_watchers();
@@ -488,7 +497,7 @@ impl EventLoop {
         let neighbour = closed.neighbour_name();
         if matches!(reason, CloseReason::Duplicate) {
             tracing::debug!(link = link.0, neighbour, %reason, "closing a link");
-        } else if self.context.record_refusal(closed.neighbour.peer_id.to_string(), reason.to_string()) {
+        } else if self.context.refusals.record(closed.neighbour.peer_id.to_string(), reason.to_string()) {
             tracing::warn!(link = link.0, neighbour, %reason, "closing a link");
         }
         closed.close(Goodbye::Closed(reason));
@@ -525,12 +534,12 @@ impl EventLoop {
             file_writer.write_incarnation(incarnation);
         }
         // A replicated core has not moved to the incarnation yet, and no hello may name it before it is committed.
-        self.context.incarnation.store(self.broker.incarnation(), Ordering::Release);
+        self.context.local.incarnation.store(self.broker.incarnation(), Ordering::Release);
     }
 
     fn status(&mut self) -> NodeStatus {
         let mut broker = self.broker.status();
-        broker.durable.is_disk_full |= self.context.is_disk_full.load(Ordering::Relaxed);
+        broker.durable.is_disk_full |= self.context.problems.is_disk_full.load(Ordering::Relaxed);
         let link_queues = self.links.values().map(|link| link.status()).collect();
         let past_neighbours = self.past_neighbours.status();
         NodeStatus { broker, link_queues, past_neighbours, ..NodeStatus::default() }
@@ -573,6 +582,11 @@ impl EventLoop {
             Traffic::Events { .. } | Traffic::Requests { .. } | Traffic::Extension { .. } => {}
         }
     }
+}
+
+/// Notifies the event loop of each reload of the access rules.
+pub(crate) async fn forward_rule_changes(mut rules: watch::Receiver<AccessRules>, core: CoreHandle) {
+    while rules.changed().await.is_ok() && core.control.send(ControlInput::RulesChanged).await.is_ok() {}
 }
 
 /// Lets other tasks run. While events flow, they get this thread, and the event loop resumes after the sockets are

@@ -1,8 +1,8 @@
 //! Dispatches the core's outputs to the queues of clients and links, and to the log.
 
 use super::{Endpoint, EventLoop};
-use crate::clients::outbox::{Outbox, Receipts};
-use crate::event_loop::backlog::{PushOutcome, Queued, WakeUp};
+use crate::queues::backlog::{PushOutcome, Queued, WakeUp};
+use crate::queues::outbox::{Outbox, Receipts};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
 use enroute_broker::{ClientId, Delivery, EventFrame, EventId, Handles, LinkId, Message, Reply};
@@ -123,7 +123,7 @@ impl EventLoop {
             }
             Output::CloseLink { link, reason } => self.close_link(link, reason),
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
-            Output::IdentityInUse => self.context.on_identity_in_use(),
+            Output::IdentityInUse => self.context.health.on_identity_in_use(),
             Output::Notice(notice) => tracing::warn!("{notice}"),
             Output::ReplyExt { client, request, reply } => {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());

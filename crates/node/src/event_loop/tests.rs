@@ -1,9 +1,9 @@
 use super::traffic::EVENTS_PER_CLOCK_CHECK;
 use super::*;
 use crate::Settings;
-use crate::clients::outbox::Outbox;
+use crate::channels::event_loop::ClientRequest;
 use crate::config::NodeConfig;
-use crate::context::{Context, ContextParts};
+use crate::queues::outbox::Outbox;
 use enroute_broker::{Command, Config, Identity, RequestId};
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
@@ -32,24 +32,22 @@ fn event_loop(bound: usize) -> (EventLoop, Arc<ClientEntry>) {
 
 fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (EventLoop, Arc<ClientEntry>) {
     let core = Config::default();
-    let context = Arc::new(Context::new(ContextParts {
-        config: NodeConfig::default(),
-        settings: Settings::default(),
-        keypair: libp2p::identity::Keypair::generate_ed25519(),
-        access: crate::security::access::Access::default(),
-        admission: crate::security::admission::Admission::default(),
-        invitation: None,
-        start_nonce: 1,
-        incarnation: 1,
-        limits: core.limits.clone(),
-        max_clients: core.clients,
-        control: mpsc::channel(1).0,
-        traffic: mpsc::channel(1).0,
-        swarm: mpsc::channel(1).0,
-    }));
+    let keypair = libp2p::identity::Keypair::generate_ed25519();
+    let (peer, limits) = (keypair.public().to_peer_id(), core.limits.clone());
+    let local = Arc::new(LocalBroker::new(NodeConfig::default(), Settings::default(), limits, peer, None, 1, 1));
+    let keys = (Signer::new(keypair), MacKeys::new(local.clone(), [1; 32]));
+    let context = LoopContext {
+        local,
+        refusals: Arc::default(),
+        health: Arc::new(HealthTracker::new()),
+        problems: Arc::default(),
+        long_filters: Arc::default(),
+        lost_at_shutdown: Arc::default(),
+        stopping: CancellationToken::new(),
+    };
     let identity = Identity {
-        id: context.broker,
-        peer_id: context.peer.to_string().into(),
+        id: context.local.broker,
+        peer_id: context.local.peer.to_string().into(),
         incarnation: 1,
         start_nonce: 1,
         addresses: vec![],
@@ -57,7 +55,7 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         letter_key: None,
     };
     let broker = Broker::new(identity, core, Time(0));
-    let mut event_loop = EventLoop::new(context, broker, Instant::now(), Default::default(), None, None);
+    let mut event_loop = EventLoop::new(context, keys, broker, Instant::now(), Default::default(), None, None);
     event_loop.handle(Input::PeersTried);
     let outbox = Outbox::new(1, policy, bound, usize::MAX);
     let subscriber = Arc::new(ClientEntry::new(SUBSCRIBER, outbox, String::new(), String::new()));

@@ -4,7 +4,8 @@
 //! A batch that fills a queue almost to the point of dropping events is interrupted too, and pauses until the queue has
 //! room. Many sources together have more events in flight than any queue can hold.
 
-use super::{ClientRequest, Endpoint, EventLoop, ExtensionRequest, Traffic, WAKE_INTERVAL, has_several_workers};
+use super::{Endpoint, EventLoop, WAKE_INTERVAL, has_several_workers};
+use crate::channels::event_loop::{ClientRequest, ExtensionRequest, Traffic};
 use enroute_broker::{Broker, ClientId, Command, Input, InputExt};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;

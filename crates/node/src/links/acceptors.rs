@@ -1,12 +1,13 @@
 //! Accepts inbound streams, and spawns a task for each.
 
 use crate::clients::liveness::ClientConnection;
-use crate::context::Shared;
+use crate::clients::{self, ClientContext};
+use crate::endpoints::ping::Pinger;
 use crate::links::handshake::{self, PendingDataStreams};
-use crate::links::ping::Pinger;
 use crate::links::swarm::report_handshake_error;
+use crate::links::{self, LinkContext};
 use crate::security::access::Principal;
-use crate::{clients, links};
+use crate::tasks::Tasks;
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{BROKER_PROTOCOL, CLIENT_PROTOCOL, EVENT_PROTOCOL};
 use futures::StreamExt;
@@ -39,12 +40,12 @@ impl Acceptors {
 
     /// Spawns one task per protocol. It does nothing but accept, because libp2p drops streams that arrive while it is
     /// busy.
-    pub(crate) fn spawn(self, context: &Shared) {
+    pub(crate) fn spawn(self, context: &Arc<LinkContext>, clients: &Arc<ClientContext>) {
         let awaited = Arc::new(PendingDataStreams::default());
         let slots = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
         let (control_awaited, control_slots) = (awaited.clone(), slots.clone());
         let (streams, link_streams) = (self.streams.clone(), self.streams);
-        accept(context, self.control, move |context, peer, stream| {
+        accept(&context.tasks, context, self.control, move |context, peer, stream| {
             let (slot, awaited) = (control_slots.clone().try_acquire_owned().ok()?, control_awaited.clone());
             let streams = link_streams.clone();
             Some(async move {
@@ -56,7 +57,7 @@ impl Acceptors {
                 }
             })
         });
-        accept(context, self.data, move |context, peer, stream| {
+        accept(&context.tasks, context, self.data, move |context, peer, stream| {
             let (slot, awaited) = (slots.clone().try_acquire_owned().ok()?, awaited.clone());
             Some(async move {
                 let _slot = slot;
@@ -65,7 +66,7 @@ impl Acceptors {
                 }
             })
         });
-        accept(context, self.clients, move |context, peer, mut stream| {
+        accept(&context.tasks, clients, self.clients, move |context, peer, mut stream| {
             let principal = Principal::Peer(peer.to_string(), None);
             let (meter, pinger) = (ConnectionMeter::of(&mut stream), Pinger::new(streams.clone(), peer));
             Some(clients::serve(context, principal, stream.compat(), Some(ClientConnection { meter, pinger })))
@@ -74,16 +75,17 @@ impl Acceptors {
 }
 
 /// Spawns the task that `serve` returns for each incoming stream. If it returns `None`, the stream is dropped.
-fn accept<F: Future<Output = ()> + Send + 'static>(
-    context: &Shared,
+fn accept<C: Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
+    tasks: &Arc<Tasks>,
+    context: &Arc<C>,
     mut streams: IncomingStreams,
-    serve: impl Fn(Shared, PeerId, Stream) -> Option<F> + Send + 'static,
+    serve: impl Fn(Arc<C>, PeerId, Stream) -> Option<F> + Send + 'static,
 ) {
-    let shared = context.clone();
-    context.spawn_until_stopped(async move {
+    let (spawner, context) = (tasks.clone(), context.clone());
+    tasks.spawn_until_stopped(async move {
         while let Some((peer, stream)) = streams.next().await {
-            if let Some(task) = serve(shared.clone(), peer, stream) {
-                shared.spawn(task);
+            if let Some(task) = serve(context.clone(), peer, stream) {
+                spawner.spawn(task);
             }
         }
     });

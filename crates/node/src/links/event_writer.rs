@@ -1,9 +1,11 @@
-//! The task that writes a link's events. It follows the link's [window](super::window), and compresses when that pays.
+//! The task that writes a link's events. It follows the link's [window](crate::endpoints::window), and compresses when that pays.
 
-use super::compression::{Compression, Compressor};
-use super::event_queue::Fill;
-use super::window::Allowance;
-use super::{Link, TaskEnd, add, finish};
+use crate::config::links::Compression;
+use crate::endpoints::compression::Compressor;
+use crate::endpoints::link::{Link, add};
+use crate::endpoints::window::Allowance;
+use crate::links::{TaskEnd, finish};
+use crate::queues::event_queue::Fill;
 use bytes::BytesMut;
 use enroute_wire::LinkFrame;
 use std::io;

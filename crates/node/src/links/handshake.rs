@@ -5,9 +5,9 @@
 //! exists only when both streams are acknowledged, because an acceptor that is not polled in time drops streams
 //! silently, and only the missing reply reveals that. With the link's id, each side announces its [`LinkFeatures`].
 
-use crate::context::Shared;
-use crate::links::frames::{FramedReader, ReadError, write};
-use crate::security::signatures::Signatures;
+use crate::config::links::Signatures;
+use crate::frames::{FramedReader, ReadError, send_and_close, write};
+use crate::links::LinkContext;
 use bytes::BytesMut;
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_wire::{
@@ -19,7 +19,7 @@ use libp2p_stream::{Control, OpenStreamError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWrite;
 use tokio::sync::oneshot;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
@@ -131,13 +131,13 @@ impl PendingDataStreams {
 
 /// Performs the dialler's side of the handshake. `spare` says whether another path to the peer exists.
 pub(crate) async fn dial(
-    context: &Shared,
+    context: &LinkContext,
     streams: &mut Control,
     peer: PeerId,
     spare: bool,
 ) -> Result<Established, HandshakeError> {
-    let (role, expected) = if context.is_leaf() { (Role::Leaf, Role::Parent) } else { (Role::Core, Role::Core) };
-    let hello = context.hello(context.broker, context.next_dial(), role, spare);
+    let (role, expected) = if context.local.is_leaf() { (Role::Leaf, Role::Parent) } else { (Role::Core, Role::Core) };
+    let hello = context.local.hello(context.local.broker, context.local.next_dial(), role, spare);
     let (dialled_by, dial, own_incarnation) = (hello.dialled_by, hello.dial, hello.incarnation);
     let first = encode(&ControlFrame::Hello(hello))?;
     let (control, frame, round_trip) = open(streams, peer, BROKER_PROTOCOL, Traffic::Control, &first).await?;
@@ -156,7 +156,10 @@ pub(crate) async fn dial(
         return Err(HandshakeError::Protocol("its reply belongs to another handshake".into()));
     }
     check_id(peer, &answer)?;
-    context.admit(&peer, answer.invitation.as_ref(), answer.role).map_err(HandshakeError::RefusedLocally)?;
+    context
+        .admission
+        .admit_now(&peer, answer.invitation.as_ref(), answer.role)
+        .map_err(HandshakeError::RefusedLocally)?;
     check_signature_support(context, &answer)?;
     if answer.role != expected {
         return Err(HandshakeError::Protocol(format!(
@@ -165,7 +168,7 @@ pub(crate) async fn dial(
         )));
     }
     let hello = DataHello { dialled_by, dial };
-    let first = encode_data_hello(hello, Some(context.settings.compression().features()))?;
+    let first = encode_data_hello(hello, Some(context.local.settings.compression().features()))?;
     let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
@@ -213,7 +216,7 @@ async fn open(
 /// Performs the acceptor's side of the handshake. `stream` is the control stream, and the data stream arrives through
 /// `awaited`.
 pub(crate) async fn accept(
-    context: &Shared,
+    context: &LinkContext,
     awaited: &PendingDataStreams,
     peer: PeerId,
     stream: Stream,
@@ -230,11 +233,12 @@ pub(crate) async fn accept(
         }
     };
     let role = if hello.role == Role::Leaf { Role::Parent } else { Role::Core };
-    let keep_alive_ms = context.config.keep_alive_with(hello.role, hello.keep_alive_ms).expected.as_millis() as u32;
-    let own = Hello { keep_alive_ms, ..context.hello(hello.dialled_by, hello.dial, role, false) };
+    let keep_alive_ms =
+        context.local.config.keep_alive_with(hello.role, hello.keep_alive_ms).expected.as_millis() as u32;
+    let own = Hello { keep_alive_ms, ..context.local.hello(hello.dialled_by, hello.dial, role, false) };
     let own_incarnation = own.incarnation;
     let version = or_protocol_error(BROKER_VERSIONS.highest_common(hello.versions))?;
-    let data = awaited.expect(peer, &hello, context.settings.compression().features());
+    let data = awaited.expect(peer, &hello, context.local.settings.compression().features());
     send(control.get_mut(), &encode(&ControlFrame::HelloAck(HelloAck { version, hello: own }))?).await?;
     let acknowledged_at = Instant::now();
     let data = tokio::time::timeout(STEP_TIMEOUT * 2, data).await.map_err(|_| HandshakeError::Timeout)?;
@@ -267,7 +271,7 @@ pub(crate) async fn accept_data(
 }
 
 /// Reads and validates the dialler's hello.
-async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) -> Result<Hello, HandshakeError> {
+async fn read_hello(context: &LinkContext, peer: PeerId, control: &mut FramedStream) -> Result<Hello, HandshakeError> {
     let refuse = |code, text: String| Err(HandshakeError::RefusedLocally(HelloRefused::new(code, text)));
     let frame = tokio::time::timeout(STEP_TIMEOUT, control.hello()).await.map_err(|_| HandshakeError::Timeout)?;
     let frame = match frame {
@@ -280,10 +284,13 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) 
         Ok(_) => return refuse(RefusalCode::Unreadable, format!("a {} frame before the hello", frame.kind)),
         Err(error) => return Err(HandshakeError::RefusedLocally((&error).into())),
     };
-    if hello.broker == context.broker && peer == context.peer {
+    if hello.broker == context.local.broker && peer == context.local.peer {
         return refuse(RefusalCode::Oneself, "the broker has dialled itself".into());
     }
-    context.admit(&peer, hello.invitation.as_ref(), hello.role).map_err(HandshakeError::RefusedLocally)?;
+    context
+        .admission
+        .admit_now(&peer, hello.invitation.as_ref(), hello.role)
+        .map_err(HandshakeError::RefusedLocally)?;
     if hello.dialled_by != hello.broker {
         return refuse(RefusalCode::Unreadable, "the handshake names another broker as the dialler".into());
     }
@@ -292,7 +299,7 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) 
     }
     check_signature_support(context, &hello)?;
     match hello.role {
-        Role::Core if context.is_leaf() => {
+        Role::Core if context.local.is_leaf() => {
             let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` \
                         instead of `peers`";
             return refuse(RefusalCode::NotAllowed, text.into());
@@ -303,11 +310,11 @@ async fn read_hello(context: &Shared, peer: PeerId, control: &mut FramedStream) 
         Role::Core | Role::Leaf => {}
     }
     if hello.role == Role::Core && hello.spare && context.is_full() {
-        let limit = context.config.max_links;
+        let limit = context.local.config.max_links;
         let text = format!("the broker has reached its limit of {limit} links, and other paths exist");
         return refuse(RefusalCode::Busy, text);
     }
-    if context.stopping.is_cancelled() {
+    if context.tasks.stopping.is_cancelled() {
         return refuse(RefusalCode::ShuttingDown, "the broker is shutting down".into());
     }
     Ok(hello)
@@ -326,10 +333,10 @@ fn check_id(peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
 }
 
 /// Refuses a core broker that cannot forward signatures if this broker requires them.
-fn check_signature_support(context: &Shared, hello: &Hello) -> Result<(), HandshakeError> {
+fn check_signature_support(context: &LinkContext, hello: &Hello) -> Result<(), HandshakeError> {
     let supports_signatures =
         BROKER_VERSIONS.highest_common(hello.versions).is_ok_and(enroute_wire::supports_signatures);
-    if supports_signatures || hello.role != Role::Core || context.settings.signatures == Signatures::Check {
+    if supports_signatures || hello.role != Role::Core || context.local.settings.signatures == Signatures::Check {
         return Ok(());
     }
     let text = "this network requires signatures, but the broker's release signs nothing: upgrade it";
@@ -358,12 +365,5 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> Result<()
     match tokio::time::timeout(STEP_TIMEOUT, write(stream, bytes)).await {
         Ok(result) => result.map_err(|error| HandshakeError::Read(error.into())),
         Err(_) => Err(HandshakeError::Timeout),
-    }
-}
-
-/// Sends a final frame and closes the stream. Failures are ignored.
-pub(crate) async fn send_and_close(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
-    if send(stream, bytes).await.is_ok() {
-        let _ = tokio::time::timeout(STEP_TIMEOUT, stream.shutdown()).await;
     }
 }

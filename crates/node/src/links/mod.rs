@@ -4,51 +4,43 @@
 //! and handles the end of the link.
 
 pub(crate) mod acceptors;
-pub(crate) mod compression;
 pub(crate) mod connection_limit;
-mod control_queue;
-pub(crate) mod event_queue;
 mod event_writer;
-pub(crate) mod frames;
 pub(crate) mod handshake;
-mod link_frames;
-pub(crate) mod liveness;
-pub(crate) mod ping;
 pub(crate) mod swarm;
 pub(crate) mod transport;
-mod window;
 
-use crate::context::{Shared, broker_label};
-use crate::event_loop::backlog::Queued;
-use crate::event_loop::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
-use crate::event_loop::{ControlInput, Traffic};
-use crate::links::compression::CompressionState;
-use crate::links::control_queue::ControlQueue;
-use crate::links::event_queue::EventQueue;
+use crate::channels::event_loop::{ControlInput, CoreHandle, Traffic};
+use crate::channels::swarm::{DialTarget, LinkLoss, SwarmCommand};
+use crate::endpoints::compression::CompressionState;
+use crate::endpoints::link::{Counts, Link, add};
+use crate::endpoints::liveness::Liveness;
+use crate::endpoints::ping::Pinger;
+use crate::endpoints::window::Window;
+use crate::frames::{FramedReader, ReadError, write};
 use crate::links::event_writer::write_events;
-use crate::links::frames::{FramedReader, ReadError, write};
 use crate::links::handshake::{Established, FramedStream};
-use crate::links::liveness::Liveness;
-use crate::links::ping::Pinger;
-use crate::links::swarm::{DialTarget, SwarmCommand};
-use crate::links::window::Window;
-use crate::neighbours::peers::LinkLoss;
-use crate::security::access::LeafAuthorizer;
-use crate::security::signatures::RecordCheck;
+use crate::local::LocalBroker;
+use crate::neighbours::link_limits;
+use crate::queues::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
+use crate::queues::control_queue::ControlQueue;
+use crate::queues::event_queue::EventQueue;
+use crate::security::access::{Access, LeafAuthorizer};
+use crate::security::admission::Admission;
+use crate::security::refusals::Refusals;
+use crate::security::signatures::{RecordCheck, RecordVerifier};
+use crate::status::health::HealthTracker;
+use crate::tasks::Tasks;
 use bytes::BytesMut;
-use enroute_broker::{
-    BrokerId, CloseReason, ControlBatch, EventFrame, Lane, LinkId, Message, Neighbour, Role, event_of,
-};
-use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
+use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
 use libp2p_stream::Control;
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -60,55 +52,27 @@ const MIN_STABLE_TIME: Duration = Duration::from_secs(5);
 /// A batch of control messages above this size is split, because the core may take long for it.
 const SPLIT_THRESHOLD_BYTES: usize = 8 << 10;
 
-/// The state of a link that its tasks share with the event loop.
-pub(crate) struct Link {
-    pub(crate) id: LinkId,
-    pub(crate) neighbour: Neighbour,
-    software: String,
-    dialled: bool,
-    liveness: Liveness,
-    control: ControlQueue,
-    pub(crate) events: EventQueue,
-    /// Present if the neighbour acknowledges probes.
-    window: Option<parking_lot::Mutex<Window>>,
-    compression: CompressionState,
-    pub(crate) batch_sizer: BatchSizer,
-    /// Present on a link to a leaf broker.
-    authorizer: Option<LeafAuthorizer>,
-    counts: Counts,
-    /// The first goodbye of either side.
-    goodbye: OnceLock<Goodbye>,
+/// The handles and the state that the tasks of all links share.
+pub(crate) struct LinkContext {
+    pub(crate) local: Arc<LocalBroker>,
+    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) core: CoreHandle,
+    pub(crate) swarm: mpsc::Sender<SwarmCommand>,
+    pub(crate) access: Arc<Access>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) records: RecordVerifier,
+    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) health: Arc<HealthTracker>,
+    pub(crate) lost_at_shutdown: Arc<AtomicU64>,
+    /// The number of links to core brokers.
+    pub(crate) core_links: AtomicUsize,
 }
 
-/// The software and names of current and past neighbours.
-#[derive(Default)]
-pub(crate) struct PastNeighbours(BTreeMap<BrokerId, String>);
-
-impl PastNeighbours {
-    const MAX_ENTRIES: usize = 256;
-
-    pub(crate) fn record(&mut self, link: &Link) {
-        if self.0.len() >= Self::MAX_ENTRIES {
-            self.0.pop_first();
-        }
-        self.0.insert(link.neighbour.broker, link.software.clone());
+impl LinkContext {
+    /// Whether the broker has reached `max_links`.
+    fn is_full(&self) -> bool {
+        link_limits(&self.local).is_some_and(|limits| self.core_links.load(Ordering::Relaxed) >= limits.max)
     }
-
-    pub(crate) fn status(&self) -> BTreeMap<String, String> {
-        self.0.iter().map(|(broker, software)| (broker.to_string(), software.clone())).collect()
-    }
-}
-
-#[derive(Default)]
-struct Counts {
-    control_sent: AtomicU64,
-    control_bytes_sent: AtomicU64,
-    control_received: AtomicU64,
-    control_bytes_received: AtomicU64,
-    events_sent: AtomicU64,
-    event_bytes_sent: AtomicU64,
-    events_received: AtomicU64,
-    event_bytes_received: AtomicU64,
 }
 
 /// The reason why one of a link's tasks has ended.
@@ -129,113 +93,36 @@ enum TaskEnd {
     Silent,
 }
 
-impl Link {
-    /// The neighbour's label for logs and the status.
-    pub(crate) fn neighbour_name(&self) -> String {
-        broker_label(self.neighbour.broker, &self.software)
-    }
-
-    /// Queues a control message. If that fails, it closes the link and returns false.
-    pub(crate) fn send(&self, message: &Message) -> bool {
-        match self.control.push(message) {
-            Ok(()) => {
-                add(&self.counts.control_sent, 1);
-                true
-            }
-            Err(error) => {
-                tracing::warn!(link = self.id.0, neighbour = self.neighbour_name(), %error, "closing the link");
-                self.close(Goodbye::TooSlow);
-                false
-            }
-        }
-    }
-
-    /// Queues an event, unless the neighbour is a leaf broker that may not receive it.
-    pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
-        let Some(authorizer) = &self.authorizer else { return self.events.push(frame) };
-        authorizer.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
-    }
-
-    /// The rights of the neighbour for the core, if it is a leaf broker.
-    pub(crate) fn leaf_rights(&self) -> Vec<enroute_broker::InputExt> {
-        let Some(authorizer) = &self.authorizer else { return Vec::new() };
-        vec![
-            enroute_broker::InputExt::LeafTrust { link: self.id, is_restricted: authorizer.is_restricted() },
-            enroute_broker::InputExt::LeafRights { link: self.id, readable: authorizer.readable() },
-        ]
-    }
-
-    /// Closes the link after its queues have been written.
-    pub(crate) fn close(&self, goodbye: Goodbye) {
-        self.goodbye.get_or_init(|| goodbye.clone());
-        match goodbye {
-            // The goodbye follows the backlog, because the neighbour stops reading soon after it.
-            Goodbye::ShuttingDown => self.events.finish(),
-            goodbye => self.send_goodbye(goodbye),
-        }
-    }
-
-    fn send_goodbye(&self, goodbye: Goodbye) {
-        let mut goodbye_frame = BytesMut::new();
-        if let Err(error) = ControlFrame::Goodbye(goodbye).encode(&mut goodbye_frame) {
-            tracing::warn!(%error, "cannot encode the goodbye frame");
-        }
-        self.control.finish(&goodbye_frame);
-        self.events.finish();
-    }
-
-    pub(crate) fn compression_status(&self) -> LinkCompression {
-        self.compression.status(self.window.as_ref().is_some_and(|window| window.lock().allowance().is_slow))
-    }
-
-    pub(crate) fn status(&self) -> LinkQueueStatus {
-        let get = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        LinkQueueStatus {
-            link: self.id.0,
-            neighbour: self.neighbour.broker.to_string(),
-            peer_id: self.neighbour.peer_id.to_string(),
-            software: self.software.clone(),
-            dialled: self.dialled,
-            reason: LinkReason::default(),
-            control_sent: get(&self.counts.control_sent),
-            control_bytes_sent: get(&self.counts.control_bytes_sent),
-            control_received: get(&self.counts.control_received),
-            control_bytes_received: get(&self.counts.control_bytes_received),
-            control_bytes_waiting: self.control.waiting_bytes() as u64,
-            events_sent: get(&self.counts.events_sent),
-            event_bytes_sent: get(&self.counts.event_bytes_sent),
-            events_received: get(&self.counts.events_received),
-            event_bytes_received: get(&self.counts.event_bytes_received),
-            events_waiting: self.events.waiting() as u64,
-            events_dropped: self.events.dropped(),
-        }
-    }
-}
-
 /// Runs a link from the end of its handshake until it closes. `target` is present if this broker dialled.
-pub(crate) async fn run(context: Shared, mut established: Established, target: Option<DialTarget>, streams: Control) {
+pub(crate) async fn run(
+    context: Arc<LinkContext>,
+    mut established: Established,
+    target: Option<DialTarget>,
+    streams: Control,
+) {
     let meter = ConnectionMeter::of(established.control.get_mut().get_mut());
     let neighbour = established.neighbour();
     let Established { peer, version, hello, round_trip, features, control, data, .. } = established;
     let (invitation, dialled) = (hello.invitation, target.is_some());
     context.admission.queue_revocation_exchange(peer);
-    let config = &context.config;
+    let config = &context.local.config;
     let authorizer = (neighbour.role == Role::Leaf).then(|| {
-        LeafAuthorizer::new(&context, &neighbour.peer_id, context.admission.bound(&peer, invitation.as_ref()))
+        let bound = context.admission.bound(&peer, invitation.as_ref());
+        LeafAuthorizer::new(context.access.clone(), context.local.limits.clone(), &neighbour.peer_id, bound)
     });
     let keep_alive = config.keep_alive_with(neighbour.role, hello.keep_alive_ms);
     let is_core = neighbour.role == Role::Core;
     let bound = context.admission.bound_update(&peer, invitation.as_ref()).filter(|_| is_core);
     let link = Arc::new(Link {
-        id: context.next_link(),
+        id: context.local.next_link(),
         neighbour,
         software: hello.software.to_string(),
         dialled,
-        liveness: Liveness::new(keep_alive, round_trip, &control, &data, meter),
+        liveness: Liveness::new(keep_alive, round_trip, [control.reads(), data.reads()], meter),
         control: ControlQueue::new(version, config.link_control_bytes),
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
-        compression: CompressionState::new(context.settings.compression().negotiate(features)),
+        compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
         authorizer,
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
@@ -245,13 +132,14 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
     let span = tracing::info_span!("link", id = link.id.0, neighbour = link.neighbour_name());
     async {
         if let Some(bound) = bound {
-            let _ = context.control.send(ControlInput::Bound(bound)).await;
+            let _ = context.core.control.send(ControlInput::Bound(bound)).await;
         }
-        if context.control.send(ControlInput::LinkUp(Arc::clone(&link))).await.is_err() {
+        if context.core.control.send(ControlInput::LinkUp(Arc::clone(&link))).await.is_err() {
             return;
         }
         let (role, neighbour) = (link.neighbour.role, link.neighbour.broker);
-        let _ = context.control.send(ControlInput::RoundTrip { neighbour, took: round_trip }).await;
+        let report_round_trip = |took| context.core.control.send(ControlInput::RoundTrip { neighbour, took });
+        let _ = report_round_trip(round_trip).await;
         let core_links = usize::from(role == Role::Core);
         context.core_links.fetch_add(core_links, Ordering::Relaxed);
         if role != Role::Leaf {
@@ -260,10 +148,10 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
         }
         tracing::info!(%peer, dialled, "{} up", link_kind(role));
         let up = Instant::now();
-        let is_open = context.open_links.token();
+        let is_open = context.tasks.open_links.token();
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
-            never = link.measure_round_trips(&context, Pinger::new(streams, peer)) => match never {},
+            never = link.measure_round_trips(Pinger::new(streams, peer), report_round_trip) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };
         report_backlog(&context, &link, &reason);
@@ -272,14 +160,14 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
             loss = LinkLoss::Brief;
         }
         if loss == LinkLoss::IdentityConflict {
-            context.on_identity_in_use();
+            context.health.on_identity_in_use();
         }
         if is_failure(link.goodbye.get(), role) {
             context.health.record_link_failure(&link, &reason);
         }
         context.core_links.fetch_sub(core_links, Ordering::Relaxed);
         tracing::info!(%peer, reason, "{} down", link_kind(role));
-        let _ = context.traffic.send(Traffic::LinkEnded(link.id)).await;
+        let _ = context.core.traffic.send(Traffic::LinkEnded(link.id)).await;
         // A leaf broker is never dialled. It reconnects by itself.
         if role != Role::Leaf {
             let _ = context.swarm.send(SwarmCommand::LinkDown { peer, reason, loss }).await;
@@ -289,21 +177,21 @@ pub(crate) async fn run(context: Shared, mut established: Established, target: O
     .await;
 }
 
-async fn shutdown_deadline(context: &Shared) {
-    context.stopping.cancelled().await;
-    tokio::time::sleep(context.settings.shutdown_timeout()).await; // sleep: the deadline for draining
+async fn shutdown_deadline(context: &Arc<LinkContext>) {
+    context.tasks.stopping.cancelled().await;
+    tokio::time::sleep(context.local.settings.shutdown_timeout()).await; // sleep: the deadline for draining
 }
 
 /// Reports the events that a link which has ended may have lost. Queued ones are rerouted, except at a shutdown.
-fn report_backlog(context: &Shared, link: &Link, reason: &str) {
-    if !context.stopping.is_cancelled() {
+fn report_backlog(context: &Arc<LinkContext>, link: &Link, reason: &str) {
+    if !context.tasks.stopping.is_cancelled() {
         if link.has_events_in_transit() {
             context.health.record_lost_link(link, reason);
         }
     } else if link.has_backlog() {
         let unsent = link.events.take_unsent();
         let volatile = unsent.iter().filter(|frame| Lane::of(frame) != Lane::Durable);
-        let lost = volatile.filter(|frame| event_of(&frame.event, &context.limits).is_some()).count() as u64;
+        let lost = volatile.filter(|frame| event_of(&frame.event, &context.local.limits).is_some()).count() as u64;
         context.lost_at_shutdown.fetch_add(lost, Ordering::Relaxed);
         tracing::warn!(
             unsent_events = lost,
@@ -336,7 +224,12 @@ fn link_kind(neighbour: Role) -> &'static str {
 }
 
 /// Runs the four tasks of a link, and returns how and why it ended.
-async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: FramedStream) -> (LinkLoss, String) {
+async fn serve(
+    context: &Arc<LinkContext>,
+    link: &Arc<Link>,
+    control: FramedStream,
+    data: FramedStream,
+) -> (LinkLoss, String) {
     let (control, control_writer) = control.for_link(link).split();
     let (data, data_writer) = data.for_link(link).split();
     let mut readers = JoinSet::new();
@@ -394,22 +287,22 @@ async fn serve(context: &Shared, link: &Arc<Link>, control: FramedStream, data: 
 }
 
 /// Closes a link because the neighbour has sent an invalid message.
-fn close_for_violation(context: &Shared, link: &Link, goodbye: Goodbye, reason: String) {
+fn close_for_violation(context: &Arc<LinkContext>, link: &Link, goodbye: Goodbye, reason: String) {
     let peer_id = link.neighbour.peer_id.to_string();
     tracing::warn!(%peer_id, reason, "closing the link: the neighbour sent an invalid message");
-    context.record_refusal(peer_id, reason);
+    context.refusals.record(peer_id, reason);
     link.close(goodbye);
 }
 
 /// Waits until both directions end, so that queued frames are written and the neighbour's last ones are read. It gives
 /// up after [`DRAIN_TIMEOUT`], unless the broker is stopping and a backlog remains. Returns the neighbour's goodbye.
 async fn drain(
-    context: &Shared,
+    context: &Arc<LinkContext>,
     first: &mut JoinSet<TaskEnd>,
     second: &mut JoinSet<TaskEnd>,
     link: &Link,
 ) -> Option<Goodbye> {
-    let is_stopping = context.stopping.is_cancelled();
+    let is_stopping = context.tasks.stopping.is_cancelled();
     link.send_goodbye(match is_stopping {
         true => Goodbye::ShuttingDown,
         false => Goodbye::Other(ShortText::clip("closed by the other side")),
@@ -456,7 +349,11 @@ fn split_large_batch(message: Message, size: usize) -> Vec<Message> {
     }
 }
 
-async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: FramedReader<R>) -> TaskEnd {
+async fn read_control<R: AsyncRead + Unpin>(
+    context: Arc<LinkContext>,
+    link: Arc<Link>,
+    mut frames: FramedReader<R>,
+) -> TaskEnd {
     loop {
         let frame = match frames.next().await {
             Ok(Some(frame)) => frame,
@@ -469,26 +366,26 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
             Ok(ControlFrame::Message(message)) => {
                 add(&link.counts.control_received, 1);
                 tracing::trace!(?message, "control");
-                let verdict = context.verify_record(&message);
+                let verdict = context.records.verify_record(&message);
                 if verdict != RecordCheck::Accepted {
-                    context.count_refused(1);
+                    context.refusals.count_records(1);
                 }
                 let inputs: Vec<ControlInput> = match verdict {
                     RecordCheck::Accepted => {
-                        let bound = context.bound_update(&message).map(ControlInput::Bound);
+                        let bound = context.records.bound_update(&message).map(ControlInput::Bound);
                         let messages = split_large_batch(message, frame.size()).into_iter();
                         let messages = messages.map(|message| ControlInput::Message { link: link.id, message });
                         bound.into_iter().chain(messages).collect()
                     }
                     RecordCheck::Outsider(broker) => vec![ControlInput::Outsider(broker)],
                     RecordCheck::Unverified(reason) => {
-                        context.record_refusal(link.neighbour.peer_id.to_string(), reason.into());
+                        context.refusals.record(link.neighbour.peer_id.to_string(), reason.into());
                         continue;
                     }
                     RecordCheck::Forged(reason) => return TaskEnd::Forged(reason),
                 };
                 for input in inputs {
-                    if context.control.send(input).await.is_err() {
+                    if context.core.control.send(input).await.is_err() {
                         return TaskEnd::Drained;
                     }
                 }
@@ -507,7 +404,11 @@ async fn read_control<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mu
     }
 }
 
-async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut frames: FramedReader<R>) -> TaskEnd {
+async fn read_events<R: AsyncRead + Unpin>(
+    context: Arc<LinkContext>,
+    link: Arc<Link>,
+    mut frames: FramedReader<R>,
+) -> TaskEnd {
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     loop {
         let mut next = match frames.next().await {
@@ -516,7 +417,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             Ok(None) => return TaskEnd::EventsEnded,
             Err(error) => return failed(error),
         };
-        let (limit, max_bytes) = link.batch_sizer.get(&context.config);
+        let (limit, max_bytes) = link.batch_sizer.get(&context.local.config);
         let mut batch = new_batch(frames.buffered(), limit);
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
@@ -547,7 +448,7 @@ async fn read_events<R: AsyncRead + Unpin>(context: Shared, link: Arc<Link>, mut
             batch.retain_mut(|frame| authorizer.filter_inbound(frame, link.id.0));
         }
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return TaskEnd::Drained };
-        if context.traffic.send(Traffic::Events { link: link.id, frames: batch, permit }).await.is_err() {
+        if context.core.traffic.send(Traffic::Events { link: link.id, frames: batch, permit }).await.is_err() {
             return TaskEnd::Drained;
         }
         if let Some(end) = end {
@@ -591,8 +492,4 @@ fn failed(error: ReadError) -> TaskEnd {
         ReadError::Wire(error) => TaskEnd::Unreadable(error),
         ReadError::Io(_) | ReadError::Truncated => TaskEnd::Broken(error.to_string()),
     }
-}
-
-fn add(count: &AtomicU64, more: u64) {
-    count.fetch_add(more, Ordering::Relaxed);
 }

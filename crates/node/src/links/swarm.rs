@@ -1,77 +1,44 @@
 //! The swarm task: it listens, dials, and starts the handshake on each connection that it has dialled.
 
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
+use crate::channels::event_loop::{ControlInput, KnownBroker};
+use crate::channels::swarm::{DialStatus, DialTarget, LinkLoss, SwarmCommand};
 use crate::links::handshake::{self, HandshakeError};
 use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
-use crate::neighbours::peers::{LinkLoss, Peers, peer_id_in};
-use crate::neighbours::{Action, KnownBroker, NeighbourSelector, Purpose};
-use crate::{health, links};
+use crate::links::{self, LinkContext};
+use crate::neighbours::peers::{Peers, peer_id_in};
+use crate::neighbours::{Action, NeighbourSelector, Purpose, link_limits};
+use crate::status::remote_addresses::RemoteAddresses;
+use crate::storage::replication::ReplicatedFiles;
 use enroute_broker::BrokerId;
-use enroute_session::{LinkReason, MemberStatus, PeerStatus};
+use enroute_session::LinkReason;
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
 use libp2p_stream::Control;
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A command to the swarm task.
-pub(crate) enum SwarmCommand {
-    /// Keep a link to this address.
-    Connect(Multiaddr),
-    /// A link is up. `target` is present if this broker dialled.
-    LinkUp { peer: PeerId, target: Option<DialTarget> },
-    /// A link is down.
-    LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
-    /// A handshake has failed. `full` means that the peer has enough links and is reachable by another path.
-    DialFailed { target: DialTarget, reason: String, full: bool },
-    /// A snapshot from which to choose neighbours. The reply is the text of the address book if that has changed.
-    Topology { known: Vec<KnownBroker>, remember: oneshot::Sender<Option<String>> },
-    /// Asks for this task's part of the status.
-    Status(oneshot::Sender<DialStatus>),
-}
-
-/// The broker that a dial is for.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum DialTarget {
-    /// An entry of [`Peers`].
-    Peer(usize),
-    /// A member that this broker has chosen.
-    Member(BrokerId),
-}
-
-/// The swarm task's part of the status.
-pub(crate) struct DialStatus {
-    pub(crate) peers: Vec<PeerStatus>,
-    /// The addresses of the peers that have declined a link because they have enough.
-    pub(crate) full_peers: Vec<String>,
-    pub(crate) members: Vec<MemberStatus>,
-    /// The origin of each link, by peer id.
-    pub(crate) reasons: BTreeMap<String, LinkReason>,
-}
-
 /// Logs a failed handshake, and records a refusal for the status.
-pub(crate) fn report_handshake_error(context: &Shared, peer: PeerId, error: &HandshakeError) {
+pub(crate) fn report_handshake_error(context: &LinkContext, peer: PeerId, error: &HandshakeError) {
     match error {
         HandshakeError::RefusedLocally(_) | HandshakeError::Protocol(_) => {
-            if context.record_refusal(peer.to_string(), error.to_string()) {
+            if context.refusals.record(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "broker refused");
             }
         }
 
         HandshakeError::RefusedByPeer(_) | HandshakeError::NotABroker(_) => {
-            if context.record_remote_refusal(peer.to_string(), error.to_string()) {
+            if context.refusals.record_remote(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "no link");
             }
         }
-        HandshakeError::Read(crate::links::frames::ReadError::Wire(_)) => {
-            if context.record_refusal(peer.to_string(), error.to_string()) {
+        HandshakeError::Read(crate::frames::ReadError::Wire(_)) => {
+            if context.refusals.record(peer.to_string(), error.to_string()) {
                 tracing::warn!(%peer, %error, "peer sent a malformed frame");
             }
         }
@@ -81,7 +48,8 @@ pub(crate) fn report_handshake_error(context: &Shared, peer: PeerId, error: &Han
 
 /// The state of the swarm task. Only a `FULL_FEATURED` node includes the code that chooses neighbours.
 pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
-    context: Shared,
+    context: Arc<LinkContext>,
+    remote_addresses: Arc<RemoteAddresses>,
     swarm: Swarm<Behaviour>,
     streams: Control,
     peers: Peers,
@@ -91,30 +59,35 @@ pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
 }
 
 impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
-    pub(crate) fn new(context: Shared, swarm: Swarm<Behaviour>, streams: Control) -> Self {
-        let mut peers = if context.is_leaf() { Peers::uplinks() } else { Peers::default() };
+    pub(crate) fn new(
+        context: Arc<LinkContext>,
+        remote_addresses: Arc<RemoteAddresses>,
+        replicated: Option<&ReplicatedFiles>,
+        swarm: Swarm<Behaviour>,
+        streams: Control,
+    ) -> Self {
+        let mut peers = if context.local.is_leaf() { Peers::uplinks() } else { Peers::default() };
         let now = Instant::now();
-        for address in context.config.peers.iter().chain(&context.config.leaf) {
+        for address in context.local.config.peers.iter().chain(&context.local.config.leaf) {
             peers.add(address.clone(), now);
         }
         let mesh = if FULL_FEATURED {
-            context.mesh().map(|limits| NeighbourSelector::open(&context, limits, now))
+            link_limits(&context.local).map(|limits| NeighbourSelector::open(&context.local, replicated, limits, now))
         } else {
             None
         };
-        SwarmTask { context, swarm, streams, peers, mesh, has_reported_tried: false }
+        SwarmTask { context, remote_addresses, swarm, streams, peers, mesh, has_reported_tried: false }
     }
 
     /// Runs until `stop` is cancelled. That happens after all other tasks have ended, because their streams need the
     /// swarm.
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, stop: CancellationToken) {
-        self.context.spawn_until_stopped(health::sample_periodically(self.context.clone()));
         loop {
-            if !self.context.stopping.is_cancelled() {
+            if !self.context.tasks.stopping.is_cancelled() {
                 self.dial_due();
             }
             self.report_when_tried();
-            let due = self.peers.next_due().filter(|_| !self.context.stopping.is_cancelled());
+            let due = self.peers.next_due().filter(|_| !self.context.tasks.stopping.is_cancelled());
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = commands.recv() => self.on_command(command),
@@ -130,7 +103,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         for (entry, address) in self.peers.take_due(Instant::now()) {
             tracing::debug!(%address, "dialling");
             let peer = peer_id_in(&address);
-            if peer == Some(self.context.peer) {
+            if peer == Some(self.context.local.peer) {
                 self.on_self_dial(entry);
                 continue;
             }
@@ -164,12 +137,12 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 match endpoint {
                     ConnectedPoint::Dialer { .. } => self.on_dialled(connection_id, peer_id),
                     ConnectedPoint::Listener { send_back_addr, .. } => {
-                        self.context.remote_addresses.insert(peer_id, connection_id, &send_back_addr);
+                        self.remote_addresses.insert(peer_id, connection_id, &send_back_addr);
                     }
                 }
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, .. } => {
-                self.context.remote_addresses.remove(peer_id, connection_id);
+                self.remote_addresses.remove(peer_id, connection_id);
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, peer_id } => {
                 if let (DialError::WrongPeerId { .. }, Some(peer)) = (&error, peer_id) {
@@ -180,13 +153,13 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             }
             SwarmEvent::NewListenAddr { address, .. } => {
                 tracing::info!(%address, "listening");
-                add_address(&self.context, address);
+                self.context.local.add_address(address);
                 self.announce_addresses();
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
-                let address = self.context.with_own_id(address);
+                let address = self.context.local.with_own_id(address);
                 tracing::warn!(%address, "no longer listening");
-                self.context.addresses.lock().retain(|other| *other != address);
+                self.context.local.remove_address(&address);
                 self.announce_addresses();
             }
             // When the process is out of file descriptors, this occurs ten times a second.
@@ -205,7 +178,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             }
             #[cfg(feature = "mdns")]
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(libp2p::mdns::Event::Discovered(found)))
-                if !self.context.is_leaf() =>
+                if !self.context.local.is_leaf() =>
             {
                 for (peer, address) in found {
                     if let Ok(address) = address.with_p2p(peer) {
@@ -219,7 +192,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
 
     /// Logs an inbound connection that was rejected before any handshake.
     fn on_accept_error(&self, reason: &str) {
-        if self.context.overload_log.is_due() {
+        if self.context.refusals.overload_log.is_due() {
             let established = self.swarm.network_info().connection_counters().num_established_incoming();
             tracing::warn!(reason, connections = established, "cannot accept a connection");
         }
@@ -264,10 +237,10 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         }
         let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.reaches(&peer));
         let (context, mut streams) = (self.context.clone(), self.streams.clone());
-        self.context.spawn(async move {
+        self.context.tasks.spawn(async move {
             let established = tokio::select! {
                 established = handshake::dial(&context, &mut streams, peer, spare) => established,
-                () = context.stopping.cancelled() => return,
+                () = context.tasks.stopping.cancelled() => return,
             };
             match established {
                 Ok(established) => links::run(context, established, Some(target), streams).await,
@@ -293,13 +266,13 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     /// Sends an input to the event loop from a new task, because the swarm task must never wait.
     fn send_to_core(&self, input: ControlInput) {
         let context = self.context.clone();
-        self.context.spawn(async move {
-            let _ = context.control.send(input).await;
+        self.context.tasks.spawn(async move {
+            let _ = context.core.control.send(input).await;
         });
     }
 
     fn announce_addresses(&self) {
-        self.send_to_core(ControlInput::Addresses(self.context.announced_addresses()));
+        self.send_to_core(ControlInput::Addresses(self.context.local.announced_addresses()));
     }
 
     /// Opens and closes links as the selector decides. Returns the text of the address book if that has changed.
@@ -349,7 +322,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     }
 
     fn on_self_dial(&mut self, entry: usize) {
-        self.peers.reached_self(entry, self.context.peer, Instant::now(), rand::random());
+        self.peers.reached_self(entry, self.context.local.peer, Instant::now(), rand::random());
     }
 
     fn on_command(&mut self, command: SwarmCommand) {
@@ -400,15 +373,6 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             members: self.mesh.as_ref().map(NeighbourSelector::status).unwrap_or_default(),
             reasons: self.peers.linked().into_iter().map(reason).collect(),
         }
-    }
-}
-
-/// Records a listen address, with the peer id appended.
-pub(crate) fn add_address(context: &Shared, address: Multiaddr) {
-    let address = context.with_own_id(address);
-    let mut addresses = context.addresses.lock();
-    if !addresses.contains(&address) {
-        addresses.push(address);
     }
 }
 

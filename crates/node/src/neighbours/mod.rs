@@ -9,11 +9,12 @@ mod address_book;
 pub(crate) mod peers;
 mod policy;
 
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
-use crate::links::swarm::SwarmCommand;
-use crate::neighbours::peers::{LinkLoss, backoff};
+use crate::channels::event_loop::{ControlInput, CoreHandle, KnownBroker};
+use crate::channels::swarm::{LinkLoss, SwarmCommand};
+use crate::local::LocalBroker;
+use crate::neighbours::peers::backoff;
 use crate::storage::file_writer::FileWriter;
+use crate::storage::replication::ReplicatedFiles;
 use address_book::{AddressBook, AddressScope, usable_addresses};
 use enroute_broker::{BrokerId, LinkState, cost_of};
 use enroute_session::{LinkReason, MemberStatus};
@@ -25,8 +26,9 @@ use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use policy::{Action, LinkLimits, Purpose};
 
@@ -44,12 +46,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const MAX_FAILED_DIALS_PER_HOST: usize = 32;
 /// A member leaves the address book after it has been unreachable for this long.
 const FORGET_AFTER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-
-/// A broker in the core's topology, which includes this one.
-pub(crate) struct KnownBroker {
-    pub(crate) record: Arc<LinkState>,
-    pub(crate) reachable: bool,
-}
 
 /// The state that a broker keeps between two decisions.
 pub(crate) struct NeighbourSelector {
@@ -107,19 +103,21 @@ struct Dial {
 
 impl NeighbourSelector {
     /// Creates the selector with the address book from the data directory.
-    pub(crate) fn open(context: &Shared, limits: LinkLimits, now: Instant) -> NeighbourSelector {
-        let mut remembered = match &context.replicated_files {
+    pub(crate) fn open(
+        local: &LocalBroker,
+        replicated: Option<&ReplicatedFiles>,
+        limits: LinkLimits,
+        now: Instant,
+    ) -> NeighbourSelector {
+        let mut remembered = match replicated {
             Some(files) => {
                 AddressBook::parse(&String::from_utf8_lossy(&files.get(address_book::FILE).unwrap_or_default())).0
             }
-            None => context.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default(),
+            None => local.config.data_dir.as_deref().map(AddressBook::load).unwrap_or_default(),
         };
-        remembered.retain(|peer| *peer != context.peer);
-        let measures = !context.config.has_long_keep_alive();
-        NeighbourSelector {
-            measures,
-            ..NeighbourSelector::new(context.broker, limits, remembered, now, rand::random())
-        }
+        remembered.retain(|peer| *peer != local.peer);
+        let measures = !local.config.has_long_keep_alive();
+        NeighbourSelector { measures, ..NeighbourSelector::new(local.broker, limits, remembered, now, rand::random()) }
     }
 
     fn new(me: BrokerId, limits: LinkLimits, remembered: AddressBook, now: Instant, seed: u64) -> NeighbourSelector {
@@ -422,11 +420,22 @@ fn id_of(peer: &PeerId) -> BrokerId {
     BrokerId::of_peer(&peer.to_string())
 }
 
+/// The range in which the broker keeps its number of links. `None` if it does not choose neighbours itself.
+pub(crate) fn link_limits(local: &LocalBroker) -> Option<LinkLimits> {
+    let chooses = local.config.mesh && !local.is_leaf();
+    chooses.then_some(LinkLimits { min: local.config.min_links, max: local.config.max_links })
+}
+
 /// Triggers periodic decisions in the swarm task, and stores the address book, until the node stops.
-pub(crate) async fn watch(context: Shared, file_writer: Option<FileWriter>) {
-    while let Some(known) = context.query(ControlInput::KnownBrokers).await {
+pub(crate) async fn watch(
+    core: CoreHandle,
+    swarm: mpsc::Sender<SwarmCommand>,
+    stopping: CancellationToken,
+    file_writer: Option<FileWriter>,
+) {
+    while let Some(known) = core.query(ControlInput::KnownBrokers).await {
         let (remember, text) = oneshot::channel();
-        if context.swarm.send(SwarmCommand::Topology { known, remember }).await.is_err() {
+        if swarm.send(SwarmCommand::Topology { known, remember }).await.is_err() {
             return;
         }
         if let (Ok(Some(text)), Some(file_writer)) = (text.await, &file_writer) {
@@ -434,7 +443,7 @@ pub(crate) async fn watch(context: Shared, file_writer: Option<FileWriter>) {
         }
         tokio::select! {
             () = tokio::time::sleep(DECISION_INTERVAL.mul_f64(rand::random_range(0.5..1.5))) => {} // sleep: until the next decision
-            () = context.stopping.cancelled() => return,
+            () = stopping.cancelled() => return,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The dial schedule for configured peers and uplinks. It does no I/O.
 
+use crate::channels::swarm::LinkLoss;
 use enroute_session::PeerStatus;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
@@ -21,19 +22,6 @@ const MAX_SELF_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The most addresses of a replicated peer that are remembered.
 const MAX_REPLICA_ADDRESSES: usize = 12;
-
-/// The way in which a link ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LinkLoss {
-    /// It had been up for a while.
-    Stable,
-    /// It ended soon after the handshake, so the neighbour may have refused it.
-    Brief,
-    /// The heartbeat timed out, although the connection may look alive.
-    Silent,
-    /// The neighbour knows a later incarnation of this broker.
-    IdentityConflict,
-}
 
 /// The configured peers, and the current links.
 #[derive(Default)]

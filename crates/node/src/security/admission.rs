@@ -2,9 +2,11 @@
 //!
 //! A revocation is checked first, so it also applies to peers that the configuration lists.
 
-use crate::security::invitation::{Invitation, Invited, Revocation, read_invitation};
+use crate::clock::unix_seconds;
+use crate::invitation::{Invitation, Invited, Revocation, read_invitation};
 use bytes::Bytes;
 use enroute_broker::{Bound, BrokerId, RevocationInfo, Role};
+use enroute_wire::{HelloRefused, RefusalCode};
 use libp2p::PeerId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,6 +111,12 @@ impl Admission {
             }
             (Invited::Client, _) => Err(format!("peer {peer} is invited as a client, not as a broker")),
         }
+    }
+
+    /// As [`Admission::admit`] at the current time, with the refusal for a hello.
+    pub(crate) fn admit_now(&self, peer: &PeerId, invitation: Option<&Bytes>, role: Role) -> Result<(), HelloRefused> {
+        let admitted = self.admit(peer, invitation, role, unix_seconds());
+        admitted.map_err(|reason| HelloRefused::new(RefusalCode::NotAllowed, reason))
     }
 
     /// Checks whether a client may connect, and returns its invitation. `presented` is the invitation's text form.
@@ -367,7 +375,7 @@ mod tests {
         for days in [1, 3, 1] {
             admission.admit(&peer, Some(&invite(&key, peer, Invited::Core, days)), Role::Core, NOW).unwrap();
         }
-        let end = NOW + 3 * crate::security::invitation::DAY;
+        let end = NOW + 3 * crate::invitation::DAY;
         assert_eq!([end, end + 1, end + 2].map(|now| admission.take_expired(now)), [vec![], vec![peer], vec![]]);
     }
 

@@ -2,8 +2,8 @@
 //! verifies inbound ones before the core sees them. A MAC costs about 1 µs, and the key exchange about 50 µs for each
 //! incarnation of another broker.
 
-use crate::context::Shared;
-use crate::security::signatures::Signatures;
+use crate::config::links::Signatures;
+use crate::local::LocalBroker;
 use enroute_broker::{Broker, ControlBatch, InterestPart, Routed};
 use enroute_wire::{hash_of_part, mac_input, verify_mac};
 use hmac::{Hmac, KeyInit, Mac};
@@ -24,21 +24,23 @@ pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
 
 /// Computes and verifies MACs.
 pub(crate) struct MacKeys {
-    context: Shared,
+    local: Arc<LocalBroker>,
+    /// This run's X25519 secret.
+    secret: [u8; 32],
     /// The secrets shared with other brokers, by their public keys.
     secrets: BTreeMap<[u8; 32], [u8; 32]>,
     hashes: VecDeque<(Weak<InterestPart>, [u8; 32])>,
 }
 
 impl MacKeys {
-    pub(crate) fn new(context: Shared) -> MacKeys {
-        MacKeys { context, secrets: BTreeMap::new(), hashes: VecDeque::new() }
+    pub(crate) fn new(local: Arc<LocalBroker>, secret: [u8; 32]) -> MacKeys {
+        MacKeys { local, secret, secrets: BTreeMap::new(), hashes: VecDeque::new() }
     }
 
     /// Adds a MAC to each of this broker's messages whose destination has published a key.
     pub(crate) fn authenticate(&mut self, batch: &mut ControlBatch, broker: &Broker) {
         for message in &mut batch.0 {
-            if message.is_written_by(self.context.broker) {
+            if message.is_written_by(self.local.broker) {
                 let key = broker.link_state(message.destination.broker).and_then(|record| record.letter_key);
                 message.mac = key
                     .map(|key| self.mac(message, &key).finalize().into_bytes()[..16].try_into().expect("it is longer"));
@@ -48,7 +50,7 @@ impl MacKeys {
 
     /// Removes the messages for this broker that fail authentication, and returns their number.
     pub(crate) fn remove_forged(&mut self, batch: &mut ControlBatch, broker: &Broker) -> usize {
-        let (me, all_signed) = (self.context.broker, self.context.settings.signatures == Signatures::Require);
+        let (me, all_signed) = (self.local.broker, self.local.settings.signatures == Signatures::Require);
         let count = batch.0.len();
         batch.0.retain(|message| {
             if message.destination.broker != me {
@@ -65,7 +67,7 @@ impl MacKeys {
         if self.secrets.len() >= MAX_CACHED_SECRETS {
             self.secrets.clear();
         }
-        let own = &self.context.mac_secret;
+        let own = &self.secret;
         let secret = *self.secrets.entry(*key).or_insert_with(|| x25519(*own, *key));
         let mut mac = Hmac::<Sha256>::new_from_slice(&secret).expect("a key may have any length");
         mac.update(&mac_input(message, |part| self.hash(part)));

@@ -1,34 +1,25 @@
 //! Signs this broker's routing records, and verifies those of other brokers before the core sees them.
 
-use crate::context::{Context, Shared};
-use crate::security::admission::BoundUpdate;
+use crate::config::links::Signatures;
+use crate::local::LocalBroker;
+use crate::security::admission::{Admission, BoundUpdate};
+use crate::security::refusals::Refusals;
 use bytes::Bytes;
 use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
 use enroute_wire::{Claim, SIGNATURE, VerifyError, WireError, check_record, seal_link_state, seal_scope};
 use libp2p::PeerId;
-use libp2p::identity::PublicKey;
+use libp2p::identity::{Keypair, PublicKey};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The size of the cache of verified signatures, which is cleared when it is full.
 const MAX_VERIFIED_RECORDS: usize = 1 << 17;
 
-/// The policy for signatures on the routing records that other brokers forward.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Signatures {
-    /// Reject invalid signatures, but accept unsigned records, which brokers of release 0.1.0 send.
-    #[default]
-    Check,
-    /// Reject unsigned records too.
-    Require,
-}
-
 /// Signs this broker's routing records.
 pub(crate) struct Signer {
-    context: Shared,
+    keypair: Keypair,
+    broker: BrokerId,
     peer_id: Arc<str>,
     /// The last signed records, cached because many links carry the same one.
     link_state: Option<Arc<LinkState>>,
@@ -36,30 +27,35 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    pub(crate) fn new(context: Shared) -> Signer {
-        let peer_id = context.peer.to_string().into();
-        Signer { context, peer_id, link_state: None, scope: None }
+    pub(crate) fn new(keypair: Keypair) -> Signer {
+        let peer_id: Arc<str> = keypair.public().to_peer_id().to_string().into();
+        Signer { keypair, broker: BrokerId::of_peer(&peer_id), peer_id, link_state: None, scope: None }
     }
 
     /// Signs an outbound message if it is one of this broker's records. Each version is signed once.
     pub(crate) fn sign_if_own(&mut self, message: Message) -> Message {
-        let Signer { context, peer_id, link_state, scope } = self;
+        let Signer { keypair, broker, peer_id, link_state, scope } = self;
         match message {
-            Message::LinkState(record) if record.origin == context.broker => {
+            Message::LinkState(record) if record.origin == *broker => {
                 if link_state.as_ref().is_none_or(|last| last.version != record.version) {
-                    *link_state = unless_failed(seal_link_state(&record, |payload| context.sign(payload)));
+                    *link_state = unless_failed(seal_link_state(&record, |payload| sign(keypair, payload)));
                 }
                 Message::LinkState(link_state.clone().unwrap_or(record))
             }
-            Message::Scope(record) if record.origin == context.broker => {
+            Message::Scope(record) if record.origin == *broker => {
                 if scope.as_ref().is_none_or(|last| last.version != record.version) {
-                    *scope = unless_failed(seal_scope(&record, peer_id, |payload| context.sign(payload)));
+                    *scope = unless_failed(seal_scope(&record, peer_id, |payload| sign(keypair, payload)));
                 }
                 Message::Scope(scope.clone().unwrap_or(record))
             }
             other => other,
         }
     }
+}
+
+fn sign(keypair: &Keypair, payload: &[u8]) -> [u8; SIGNATURE] {
+    let signature = keypair.sign(payload).ok().and_then(|signature| signature.try_into().ok());
+    signature.expect("a broker's key is an ed25519 key, which can sign anything")
 }
 
 fn unless_failed<T>(sealed: Result<T, WireError>) -> Option<Arc<T>> {
@@ -81,7 +77,7 @@ pub(crate) enum RecordCheck {
 
 /// The last valid signature for each broker and kind of record. Most records arrive over several links.
 #[derive(Default)]
-pub(crate) struct VerifiedRecords(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
+struct VerifiedRecords(Mutex<BTreeMap<(BrokerId, bool), Bytes>>);
 
 impl VerifiedRecords {
     fn contains(&self, key: (BrokerId, bool), seal: &Bytes) -> bool {
@@ -97,7 +93,19 @@ impl VerifiedRecords {
     }
 }
 
-impl Context {
+/// Verifies the routing records that arrive on all links.
+pub(crate) struct RecordVerifier {
+    local: Arc<LocalBroker>,
+    admission: Arc<Admission>,
+    refusals: Arc<Refusals>,
+    verified_records: VerifiedRecords,
+}
+
+impl RecordVerifier {
+    pub(crate) fn new(local: Arc<LocalBroker>, admission: Arc<Admission>, refusals: Arc<Refusals>) -> RecordVerifier {
+        RecordVerifier { local, admission, refusals, verified_records: VerifiedRecords::default() }
+    }
+
     /// Verifies a message from a neighbour. A signature takes about 50 µs, so this runs on the link's own task.
     pub(crate) fn verify_record(&self, message: &Message) -> RecordCheck {
         let (key, seal) = match message {
@@ -107,7 +115,7 @@ impl Context {
                 return RecordCheck::Accepted;
             }
         };
-        let all_signed = self.settings.signatures == Signatures::Require;
+        let all_signed = self.local.settings.signatures == Signatures::Require;
         let is_known = seal.as_ref().is_some_and(|seal| self.verified_records.contains(key, seal));
         match check_record(message, all_signed, |claim| is_known || is_signed(claim)) {
             Ok(()) => {}
@@ -129,10 +137,10 @@ impl Context {
         let Ok(peer) = record.peer_id.parse::<PeerId>() else {
             return RecordCheck::Unverified("forwards records of brokers without a valid peer id");
         };
-        if peer == self.peer || self.admit(&peer, record.invitation.as_ref(), Role::Core).is_ok() {
+        if peer == self.local.peer || self.admission.admit_now(&peer, record.invitation.as_ref(), Role::Core).is_ok() {
             return RecordCheck::Accepted;
         }
-        self.record_refusal(peer.to_string(), "the broker is not admitted to this network".into());
+        self.refusals.record(peer.to_string(), "the broker is not admitted to this network".into());
         RecordCheck::Outsider(BrokerId::of_peer(&record.peer_id))
     }
 
@@ -140,14 +148,9 @@ impl Context {
     /// invitation of that broker, so it cannot lift the restriction.
     pub(crate) fn bound_update(&self, message: &Message) -> Option<BoundUpdate> {
         let Message::LinkState(record) = message else { return None };
-        let presented = record.invitation.as_ref().filter(|_| record.origin != self.broker)?;
+        let presented = record.invitation.as_ref().filter(|_| record.origin != self.local.broker)?;
         let (broker, bound) = self.admission.bound_update(&record.peer_id.parse().ok()?, Some(presented))?;
         (bound.is_some() || record.seal.is_some()).then_some((broker, bound))
-    }
-
-    fn sign(&self, payload: &[u8]) -> [u8; SIGNATURE] {
-        let signature = self.keypair.sign(payload).ok().and_then(|signature| signature.try_into().ok());
-        signature.expect("a broker's key is an ed25519 key, which can sign anything")
     }
 }
 

@@ -1,8 +1,8 @@
 //! Writes the small files of the data directory in the background, and retries until it succeeds.
 
-use crate::context::Context;
 use crate::storage::LogRequest;
 use crate::storage::data_dir::{DataDir, replace, stored_incarnation};
+use crate::tasks::Tasks;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -23,10 +23,10 @@ pub(crate) enum FileWriter {
 impl FileWriter {
     /// Tries to write the first file, and starts the task. The task keeps the directory locked until all handles are
     /// dropped.
-    pub(crate) fn start(context: &Context, data_dir: DataDir, first: FileUpdate) -> FileWriter {
+    pub(crate) fn start(tasks: &Tasks, data_dir: DataDir, first: FileUpdate) -> FileWriter {
         let (sender, updates) = mpsc::unbounded_channel();
         let files = Files { data_dir, unwritten: BTreeMap::from([first]), is_failing: false };
-        context.spawn(write(files.write(), updates));
+        tasks.spawn(write(files.write(), updates));
         FileWriter::Local(sender)
     }
 

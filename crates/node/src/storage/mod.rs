@@ -16,16 +16,17 @@ mod gaps;
 mod repair;
 pub mod replication;
 mod retention;
-mod space;
+pub(crate) mod space;
 mod summaries;
 mod writer;
 
 pub use backup::{BackupReport, backup};
 pub use repair::{LogDamage, LogReport, LostRange, check_log, repair_log};
 
+use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::clock::downtime_since;
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
+use crate::problems::Problems;
+use crate::tasks::Tasks;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
 use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem, Recovered};
@@ -34,6 +35,7 @@ use fetch::Fetch;
 use gaps::{Cause, PendingGap};
 use retention::Limits;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -85,6 +87,14 @@ pub enum LogRequest {
     },
 }
 
+/// The handles that the storage needs.
+#[derive(Clone)]
+pub(crate) struct StorageContext {
+    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) core: CoreHandle,
+    pub(crate) problems: Arc<Problems>,
+}
+
 /// An opened log whose thread has not started yet.
 pub(crate) struct Storage {
     data_dir: PathBuf,
@@ -130,16 +140,16 @@ impl Storage {
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
-    pub(crate) fn start(self, context: &Shared, started: Instant) -> (UnboundedSender<LogRequest>, Recovered) {
+    pub(crate) fn start(self, context: &StorageContext, started: Instant) -> (UnboundedSender<LogRequest>, Recovered) {
         let format = InputExt::LogFormat(self.log.as_ref().map_or(LOG_FORMAT, Log::format));
         // The channel is still empty.
-        let _ = context.control.try_send(ControlInput::StorageExt(format));
+        let _ = context.core.control.try_send(ControlInput::StorageExt(format));
         let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
         let Storage { data_dir, log, limits, recovered, .. } = self;
         let writer = Writer::new(context.clone(), data_dir, log, limits, recovered.ran, started);
         let (sender, work) = unbounded_channel();
         let ticks = send_ticks(sender.downgrade(), gaps_handled);
-        context.spawn(async move {
+        context.tasks.spawn(async move {
             let mut thread = tokio::task::spawn_blocking(move || writer.run(work));
             let ended = tokio::select! {
                 ended = &mut thread => ended,
@@ -154,7 +164,7 @@ impl Storage {
 }
 
 /// Queues the pending gaps for the core. The receiver is answered when the core has handled them.
-fn report_gaps(gaps: &[PendingGap], incarnation: u64, context: &Shared) -> Option<oneshot::Receiver<u64>> {
+fn report_gaps(gaps: &[PendingGap], incarnation: u64, context: &StorageContext) -> Option<oneshot::Receiver<u64>> {
     let cause = match gaps.last()?.cause {
         Cause::Repair => "the log was repaired, and the durable events in its damaged parts are lost",
         Cause::Restore => "the data directory was restored, and durable events stored after the backup are lost",
@@ -166,11 +176,11 @@ fn report_gaps(gaps: &[PendingGap], incarnation: u64, context: &Shared) -> Optio
     let now = Position { incarnation, number: 0 };
     for gap in gaps {
         let input = InputExt::LogGap { after: gap.after, until: gap.until.unwrap_or(now) };
-        context.control.try_send(ControlInput::StorageExt(input)).ok()?;
+        context.core.control.try_send(ControlInput::StorageExt(input)).ok()?;
     }
     // The core handles inputs in order, so any question serves as a barrier.
     let (question, answer) = oneshot::channel();
-    context.control.try_send(ControlInput::FilterCount(question)).ok()?;
+    context.core.control.try_send(ControlInput::FilterCount(question)).ok()?;
     Some(answer)
 }
 

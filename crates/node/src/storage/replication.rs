@@ -11,17 +11,17 @@
 pub use super::fetch::Fetch;
 pub use super::gaps::{FILE as GAPS_FILE, note_detached_tail};
 pub use super::retention::{Due, Limits};
-pub use super::space::AMPLE_BYTES;
+pub use super::space::{AMPLE_BYTES, file_system};
 pub use super::summaries::settings as summary_settings;
 pub use super::{LogRequest, entry_of, from_log, to_log};
 pub use crate::clock::downtime_between;
-pub use crate::resources::file_system;
+pub use crate::open_files::raise_open_file_limit;
 
 use super::file_writer::FileWriter;
 use super::gaps::{self, PendingGap};
-use crate::context::Shared;
-use crate::event_loop::{CONTROL_CAPACITY, ControlInput};
-pub use crate::links::connection_limit::raise_open_file_limit;
+use crate::Settings;
+use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput};
+use crate::storage::StorageContext;
 use bytes::Bytes;
 use enroute_broker::{Input, InputExt, LOG_FORMAT, Position, Recovered};
 use std::collections::BTreeMap;
@@ -156,7 +156,7 @@ impl ReplicatedStorage {
         self.pending_gaps().iter().any(|gap| gap.until.is_none())
     }
 
-    fn report_gaps(&self, context: &Shared) {
+    fn report_gaps(&self, context: &StorageContext) {
         let (mut pending, files) = (self.pending_gaps(), self.files());
         let Some(handled) = super::report_gaps(&pending, self.incarnation, context) else { return };
         // A successor may have to report the gaps again, and must not extend them over the entries of this run.
@@ -172,11 +172,15 @@ impl ReplicatedStorage {
     }
 
     /// Connects the storage to a node that is about to run.
-    pub(crate) fn start(self, context: &Shared) -> (UnboundedSender<LogRequest>, Recovered, FileWriter) {
-        self.send(LogRequest::Limits(Limits::new(&context.settings)));
+    pub(crate) fn start(
+        self,
+        context: &StorageContext,
+        settings: &Settings,
+    ) -> (UnboundedSender<LogRequest>, Recovered, FileWriter) {
+        self.send(LogRequest::Limits(Limits::new(settings)));
         self.report_gaps(context);
-        let (halt, halt_tasks, stopping) = (self.halt, context.halt.clone(), context.stopping.clone());
-        context.spawn(async move {
+        let (halt, halt_tasks, stopping) = (self.halt, context.tasks.halt.clone(), context.tasks.stopping.clone());
+        context.tasks.spawn(async move {
             halt.cancelled().await;
             halt_tasks.cancel();
             stopping.cancel();
@@ -213,7 +217,7 @@ impl Losses {
 }
 
 /// The small files of a replicated node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ReplicatedFiles {
     at_start: BTreeMap<String, Bytes>,
     /// Weak, because the storage waits for the channel to close, and a stopped node's handle may live on.

@@ -2,9 +2,10 @@
 //!
 //! The reserve is for acknowledgements, the records of retention, the next checkpoint and the small files.
 
+use super::LOG_DIRECTORY;
 use super::retention::Limits;
-use crate::resources::file_system;
 use enroute_log::Log;
+use enroute_session::DiskUsage;
 use std::path::Path;
 
 /// The reserve is half a segment, which is at most 32 MiB, but no more than this fraction of the disk.
@@ -40,4 +41,22 @@ impl Space {
         let in_log = log.map_or(0, |log| log.unused_bytes() + self.limits.excess(log));
         self.available.saturating_add(in_log).saturating_sub(self.reserve).min(AMPLE_BYTES)
     }
+}
+
+/// The size and the free space of the log's file system.
+#[cfg(unix)]
+pub fn file_system(data_dir: &Path) -> Option<DiskUsage> {
+    use rustix::fs::statvfs;
+    // The log's directory can be on another file system. It does not exist until the broker stores something.
+    let file_system = statvfs(data_dir.join(LOG_DIRECTORY)).or_else(|_| statvfs(data_dir)).ok()?;
+    let mut usage = DiskUsage::default();
+    usage.available_bytes = file_system.f_bavail.saturating_mul(file_system.f_frsize);
+    usage.size_bytes = file_system.f_blocks.saturating_mul(file_system.f_frsize);
+    Some(usage)
+}
+
+/// This system does not tell.
+#[cfg(not(unix))]
+pub fn file_system(_: &Path) -> Option<DiskUsage> {
+    None
 }

@@ -4,9 +4,9 @@ use super::fetch::Fetch;
 use super::retention::{Due, Limits};
 use super::space::{AMPLE_BYTES, Space};
 use super::{LOG_DAMAGED, LogRequest, from_log, gaps, log_files, summaries, to_log};
+use crate::channels::event_loop::ControlInput;
 use crate::clock::unix_milliseconds;
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
+use crate::storage::StorageContext;
 use bytes::Bytes;
 use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, Position, Problem, ReadFilter};
 use enroute_log::{Error, Log};
@@ -32,7 +32,7 @@ fn is_out_of_descriptors(error: &Error) -> bool {
 }
 
 pub(super) struct Writer {
-    context: Shared,
+    context: StorageContext,
     data_dir: PathBuf,
     log: Option<Log>,
     limits: Limits,
@@ -63,7 +63,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(
-        context: Shared,
+        context: StorageContext,
         data_dir: PathBuf,
         log: Option<Log>,
         limits: Limits,
@@ -216,7 +216,7 @@ impl Writer {
             return false;
         }
         if std::mem::take(&mut self.is_disk_full) {
-            self.context.is_disk_full.store(false, Ordering::Relaxed);
+            self.context.problems.is_disk_full.store(false, Ordering::Relaxed);
             tracing::info!("the disk has free space again; storing durable events resumes");
         }
         true
@@ -344,7 +344,7 @@ impl Writer {
         if !matches!(error, Error::Full { .. }) {
             self.fail(error);
         } else if !std::mem::replace(&mut self.is_disk_full, true) {
-            self.context.is_disk_full.store(true, Ordering::Relaxed);
+            self.context.problems.is_disk_full.store(true, Ordering::Relaxed);
             tracing::warn!(%error, "durable events are waiting for free disk space");
         }
     }
@@ -395,6 +395,6 @@ impl Writer {
 
     fn send_control(&self, input: ControlInput) {
         // The core may have ended already.
-        let _ = self.context.control.blocking_send(input);
+        let _ = self.context.core.control.blocking_send(input);
     }
 }

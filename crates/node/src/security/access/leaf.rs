@@ -1,13 +1,12 @@
 //! Enforces the rule and the invitation of a leaf broker, and with that of all clients below it.
 
-use super::{AccessRules, INVITATION_RULE, Permit, Principal};
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
+use super::rules::INVITATION_RULE;
+use super::{Access, AccessRules, Permit, Principal};
 use enroute_broker::{
     Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, without_event,
     without_retained,
 };
-use enroute_filter::{Event, Filter};
+use enroute_filter::{Event, Filter, Limits};
 use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -20,7 +19,8 @@ const MAX_RETURNABLE: usize = 16_384;
 
 /// Filters the events on a link to a leaf broker.
 pub(crate) struct LeafAuthorizer {
-    context: Shared,
+    access: Arc<Access>,
+    limits: Limits,
     leaf: Principal,
     /// The filters of the leaf's invitation.
     bound: Option<Arc<Bound>>,
@@ -57,20 +57,12 @@ impl ReturnableEvents {
 }
 
 impl LeafAuthorizer {
-    pub(crate) fn new(context: &Shared, peer_id: &str, bound: Option<Arc<Bound>>) -> LeafAuthorizer {
+    pub(crate) fn new(access: Arc<Access>, limits: Limits, peer_id: &str, bound: Option<Arc<Bound>>) -> LeafAuthorizer {
         let leaf = Principal::Peer(peer_id.to_owned(), None);
-        let mut rules = context.access.subscribe();
+        let mut rules = access.subscribe();
         let permit = rules.borrow_and_update().permit_for(&leaf);
         let state = LeafState { rules, permit, has_warned: false, returnable: ReturnableEvents::default() };
-        LeafAuthorizer { context: context.clone(), leaf, bound, state: Mutex::new(state) }
-    }
-
-    /// Tells the event loop about each reload of the rules, until the node stops.
-    pub(crate) fn watch_rules(context: &Shared) {
-        let (mut rules, control) = (context.access.subscribe(), context.control.clone());
-        context.spawn_until_stopped(async move {
-            while rules.changed().await.is_ok() && control.send(ControlInput::RulesChanged).await.is_ok() {}
-        });
+        LeafAuthorizer { access, limits, leaf, bound, state: Mutex::new(state) }
     }
 
     /// The filters that an event must all match for the leaf to read it.
@@ -98,7 +90,7 @@ impl LeafAuthorizer {
         if self.fingerprint(frame).is_some_and(|fingerprint| self.current().returnable.remove(fingerprint)) {
             return true;
         }
-        self.context.access.audit.denied(&denial, link, Some(&event), None);
+        self.access.audit.denied(&denial, link, Some(&event), None);
         false
     }
 
@@ -129,20 +121,20 @@ impl LeafAuthorizer {
 
     /// Identifies the group event in a frame, if there is one and the leaf may be restricted.
     fn fingerprint(&self, frame: &EventFrame) -> Option<u64> {
-        if self.context.access.is_open() && self.bound.is_none() {
+        if self.access.is_open() && self.bound.is_none() {
             return None;
         }
-        let (id, group, event) = group_event_of(&frame.event, &self.context.limits)?;
+        let (id, group, event) = group_event_of(&frame.event, &self.limits)?;
         Some(self.current().returnable.hasher.hash_one((id, group, event.as_bytes())))
     }
 
     /// Returns the denial and the event if the rule or the invitation forbids the frame's event.
     fn authorize(&self, frame: &EventFrame, right: Right) -> Option<(Denial, Event)> {
-        if self.context.access.is_open() && self.bound.is_none() {
+        if self.access.is_open() && self.bound.is_none() {
             return None;
         }
         // Other messages between brokers contain no event.
-        let event = event_of(&frame.event, &self.context.limits).filter(|event| !is_revocation(event))?;
+        let event = event_of(&frame.event, &self.limits).filter(|event| !is_revocation(event))?;
         let by_rule = self.check_rule(&event, right);
         by_rule.and_then(|()| self.check_invitation(&event, right)).err().map(|denial| (denial, event))
     }

@@ -1,22 +1,17 @@
 //! Authorization by access rules (ACLs), which are expressed as filters.
 //!
 //! The first rule that names a client applies to it, and a client without a rule may do nothing. If there are no rules,
-//! everything is allowed. [`client`] enforces the rules on clients and [`leaf`] on leaf brokers. [`audit`] logs
-//! denials.
+//! everything is allowed. `clients/authorizer` enforces the rules on clients, and [`leaf`] on leaf brokers.
+//! [`audit`] logs denials.
 
 mod audit;
-mod client;
 mod leaf;
 mod names;
 mod permit;
-mod rate_limit;
 mod rules;
-mod subscriptions;
 
-pub(crate) use client::{Authorized, ClientAuthorizer};
 pub(crate) use leaf::LeafAuthorizer;
 pub use permit::Permit;
-use rules::INVITATION_RULE;
 pub(crate) use rules::Principal;
 pub use rules::{AccessRules, parse_who};
 

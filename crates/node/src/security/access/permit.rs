@@ -258,7 +258,7 @@ impl Permit {
         Err(self.denial(right).with_permitted(may, part))
     }
 
-    pub(super) fn denial(&self, right: Right) -> Denial {
+    pub(crate) fn denial(&self, right: Right) -> Denial {
         Denial::new(self.client.clone(), self.rule.as_ref().map(|rule| rule.name.clone()), right)
     }
 }

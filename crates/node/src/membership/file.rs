@@ -1,6 +1,6 @@
 //! The file `membership` in the data directory, which keeps a closed broker closed when an option is forgotten.
 
-use crate::security::invitation::read_invitation;
+use crate::invitation::read_invitation;
 use crate::storage::data_dir::{read_if_exists, replace};
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;

@@ -4,11 +4,11 @@
 //! referred to. The stream is flushed after each write, and cut into [blocks](LinkFrame::Compressed). Uncompressed
 //! events may travel between the blocks, so a writer can stop and resume compressing at any time.
 
+use crate::config::links::Compression;
 use bytes::BytesMut;
 use enroute_session::LinkCompression;
-use enroute_wire::{FrameReader, Kind, LinkFeatures, LinkFrame, MAX_BLOCK_BYTES, WireError};
+use enroute_wire::{FrameReader, Kind, LinkFrame, MAX_BLOCK_BYTES, WireError};
 use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -23,57 +23,22 @@ const MAX_EXPECTED_RATIO: usize = 12;
 /// The size of each step of decompression.
 const INFLATE_STEP_BYTES: usize = 16 << 10;
 
-/// When the events on a link between brokers are compressed. If the two brokers differ, `Off` overrides `On`, and `On`
-/// overrides `Auto`. The result holds for both directions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Compression {
-    /// While the link is the bottleneck.
-    #[default]
-    Auto,
-    /// Always, which suits a link that is paid for by volume.
-    On,
-    /// Never.
-    Off,
-}
-
-impl Compression {
-    /// The features that a broker with this setting announces.
-    pub(crate) fn features(self) -> LinkFeatures {
-        match self {
-            Compression::Auto => LinkFeatures::PROBES.with(LinkFeatures::COMPRESSION),
-            Compression::On => Compression::Auto.features().with(LinkFeatures::ALWAYS_COMPRESS),
-            Compression::Off => LinkFeatures::PROBES,
-        }
-    }
-
-    /// The mode of a link to a neighbour that has announced these features.
-    pub(super) fn negotiate(self, neighbour: LinkFeatures) -> Compression {
-        match self {
-            _ if !neighbour.contains(Compression::Auto.features()) => Compression::Off,
-            Compression::Auto if neighbour.contains(LinkFeatures::ALWAYS_COMPRESS) => Compression::On,
-            own => own,
-        }
-    }
-}
-
 /// The negotiated mode of a link, and the bytes that went through compression.
 #[derive(Debug)]
-pub(super) struct CompressionState {
-    pub(super) mode: Compression,
-    pub(super) sent: ByteCounts,
-    pub(super) received: ByteCounts,
+pub(crate) struct CompressionState {
+    pub(crate) mode: Compression,
+    pub(crate) sent: ByteCounts,
+    pub(crate) received: ByteCounts,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ByteCounts {
+pub(crate) struct ByteCounts {
     original: AtomicU64,
     compressed: AtomicU64,
 }
 
 impl ByteCounts {
-    pub(super) fn add(&self, original: usize, compressed: usize) {
+    pub(crate) fn add(&self, original: usize, compressed: usize) {
         self.original.fetch_add(original as u64, Ordering::Relaxed);
         self.compressed.fetch_add(compressed as u64, Ordering::Relaxed);
     }
@@ -84,15 +49,15 @@ impl ByteCounts {
 }
 
 impl CompressionState {
-    pub(super) fn new(mode: Compression) -> CompressionState {
+    pub(crate) fn new(mode: Compression) -> CompressionState {
         CompressionState { mode, sent: ByteCounts::default(), received: ByteCounts::default() }
     }
 
-    pub(super) fn is_active(&self, is_slow: bool) -> bool {
+    pub(crate) fn is_active(&self, is_slow: bool) -> bool {
         self.mode == Compression::On || self.mode == Compression::Auto && is_slow
     }
 
-    pub(super) fn status(&self, is_slow: bool) -> LinkCompression {
+    pub(crate) fn status(&self, is_slow: bool) -> LinkCompression {
         let mut status = LinkCompression::default();
         status.mode = match self.mode {
             Compression::Auto => "auto",
@@ -154,7 +119,7 @@ impl HeaderDelta {
 }
 
 /// The sender's context. It takes about 300 KiB.
-pub(super) struct Compressor {
+pub(crate) struct Compressor {
     deflate: Compress,
     headers: HeaderDelta,
     /// The sizes of the last write before and after compression.
@@ -162,19 +127,19 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
-    pub(super) fn new() -> Compressor {
+    pub(crate) fn new() -> Compressor {
         let deflate = Compress::new(flate2::Compression::new(LEVEL), false);
         Compressor { deflate, headers: HeaderDelta::new(), last_sizes: (1, 1) }
     }
 
     /// The number of bytes that will probably compress to `compressed` bytes.
-    pub(super) fn input_for(&self, compressed: usize) -> usize {
+    pub(crate) fn input_for(&self, compressed: usize) -> usize {
         let expected = compressed as u64 * self.last_sizes.0 as u64 / self.last_sizes.1 as u64;
         expected.min(compressed.saturating_mul(MAX_EXPECTED_RATIO) as u64).min(MAX_BLOCK_BYTES as u64) as usize
     }
 
     /// Appends the blocks for whole event frames.
-    pub(super) fn compress(&mut self, frames: &[u8], out: &mut BytesMut) -> io::Result<()> {
+    pub(crate) fn compress(&mut self, frames: &[u8], out: &mut BytesMut) -> io::Result<()> {
         let start = out.len();
         for part in frames.chunks(MAX_BLOCK_BYTES) {
             let mut part = part.to_vec();
@@ -194,18 +159,18 @@ impl Compressor {
 }
 
 /// The receiver's context. It takes about 45 KiB.
-pub(super) struct Decompressor {
+pub(crate) struct Decompressor {
     inflate: Decompress,
     headers: HeaderDelta,
 }
 
 impl Decompressor {
-    pub(super) fn new() -> Decompressor {
+    pub(crate) fn new() -> Decompressor {
         Decompressor { inflate: Decompress::new(false), headers: HeaderDelta::new() }
     }
 
     /// Expands a block into `frames`, and returns its original size.
-    pub(super) fn decompress(&mut self, mut block: &[u8], frames: &mut FrameReader) -> Result<usize, WireError> {
+    pub(crate) fn decompress(&mut self, mut block: &[u8], frames: &mut FrameReader) -> Result<usize, WireError> {
         let invalid =
             |what: &str| WireError::Malformed { kind: Kind::Event, what: format!("a compressed block {what}") };
         let mut size = 0;
@@ -238,6 +203,7 @@ mod tests {
     use super::*;
     use enroute_broker::{BrokerId, EventFrame, EventId};
     use enroute_filter::Event;
+    use enroute_wire::LinkFeatures;
     use enroute_wire::{DataFrame, Traffic, encode_event_frame};
     use rand::rngs::StdRng;
     use rand::{Rng, RngExt, SeedableRng};

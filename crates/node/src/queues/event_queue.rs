@@ -4,8 +4,8 @@
 //! one write of each stream's backlog. The limits apply to all lanes together.
 
 use crate::config::FullLink;
-use crate::event_loop::backlog::{Backlog, Queued};
-use crate::event_loop::frame_queue::Chunk;
+use crate::queues::backlog::{Backlog, Queued};
+use crate::queues::frame_queue::Chunk;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{EventFrame, Lane};
 use enroute_session::SlowSubscriber;
@@ -40,7 +40,7 @@ struct State {
 
 /// Whether a queue has events, and whether more can come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fill {
+pub(crate) enum Fill {
     Empty,
     Waiting,
     /// The queue is finished, and has events.
@@ -124,12 +124,12 @@ impl EventQueue {
     }
 
     /// Waits until [`EventQueue::wake`] is called, or the queue is finished.
-    pub(super) async fn woken(&self) {
+    pub(crate) async fn woken(&self) {
         self.filled.notified().await;
     }
 
     /// Tells the writer what is left to do, and frees the events that it has written.
-    pub(super) fn fill(&self) -> Fill {
+    pub(crate) fn fill(&self) -> Fill {
         let mut state = self.state.lock();
         state.writing = Bytes::new();
         match (state.waiting.queued().0 > 0, state.waiting.finished) {
@@ -142,7 +142,7 @@ impl EventQueue {
 
     /// Takes the events for one write: at least one, and otherwise at most `limit` bytes. On a slow link the lanes take
     /// turns. On a fast one, events leave in the order of their arrival.
-    pub(super) fn take(&self, limit: usize, is_slow: bool) -> Option<Bytes> {
+    pub(crate) fn take(&self, limit: usize, is_slow: bool) -> Option<Bytes> {
         let state = &mut *self.state.lock();
         if is_slow {
             while let Some(chunk) = state.waiting.move_out() {
@@ -213,7 +213,7 @@ impl EventQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event_loop::backlog::PushOutcome;
+    use crate::queues::backlog::PushOutcome;
     use enroute_broker::{BrokerId, EventId};
 
     fn frame(sequence: u64, size: usize) -> EventFrame {

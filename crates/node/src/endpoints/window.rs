@@ -45,15 +45,15 @@ const BASE_LIFETIME_HORIZONS: u32 = 30;
 
 /// The size and the treatment of the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Allowance {
+pub(crate) struct Allowance {
     /// The number of bytes on the wire to aim for.
-    pub(super) bytes: usize,
-    pub(super) is_slow: bool,
+    pub(crate) bytes: usize,
+    pub(crate) is_slow: bool,
 }
 
 impl Allowance {
     /// The allowance on a link to a broker that does not acknowledge probes.
-    pub(super) const UNLIMITED: Allowance = Allowance { bytes: usize::MAX, is_slow: false };
+    pub(crate) const UNLIMITED: Allowance = Allowance { bytes: usize::MAX, is_slow: false };
 }
 
 /// An unacknowledged probe.
@@ -72,7 +72,7 @@ struct Probe {
 
 /// The state of one direction of a link. It has no clock of its own.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(crate) struct Window {
     size: u64,
     in_flight: u64,
     probes: VecDeque<Probe>,
@@ -90,7 +90,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new() -> Window {
+    pub(crate) fn new() -> Window {
         Window {
             size: MIN_WINDOW,
             in_flight: 0,
@@ -105,12 +105,12 @@ impl Window {
         }
     }
 
-    pub(super) fn allowance(&self) -> Allowance {
+    pub(crate) fn allowance(&self) -> Allowance {
         Allowance { bytes: self.block_size() as usize, is_slow: self.is_slow }
     }
 
     /// Whether waiting events may be sent now. If not, a probe is in flight whose acknowledgement may change that.
-    pub(super) fn try_send(&mut self) -> bool {
+    pub(crate) fn try_send(&mut self) -> bool {
         self.is_blocked = !self.probes.is_empty() && (self.in_flight >= self.size || self.base.is_none());
         if self.is_blocked {
             self.sent_without_waiting = 0;
@@ -119,7 +119,7 @@ impl Window {
     }
 
     /// Records a write, after which more events may be waiting. Returns whether a probe must follow it.
-    pub(super) fn on_write(&mut self, bytes: usize, has_backlog: bool, now: Instant) -> bool {
+    pub(crate) fn on_write(&mut self, bytes: usize, has_backlog: bool, now: Instant) -> bool {
         let bytes = bytes as u64;
         self.in_flight += bytes;
         self.sent_without_waiting = if has_backlog { self.sent_without_waiting + bytes } else { 0 };
@@ -143,7 +143,7 @@ impl Window {
     }
 
     /// Handles the acknowledgement of the oldest probe. Returns false if there is none.
-    pub(super) fn on_ack(&mut self, is_receiver_behind: bool, now: Instant) -> bool {
+    pub(crate) fn on_ack(&mut self, is_receiver_behind: bool, now: Instant) -> bool {
         let Some(probe) = self.probes.pop_front() else { return false };
         self.in_flight -= probe.block;
         let round_trip = now - probe.sent_at;

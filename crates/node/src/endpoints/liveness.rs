@@ -7,11 +7,9 @@
 //! 3. A ping measures the round trip, and confirms that all earlier bytes have arrived. A link whose interval is longer
 //!    than the default is **quiet**: it is pinged only after traffic.
 
-use super::Link;
-use super::handshake::FramedStream;
-use super::ping::Pinger;
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
+use crate::config::links::{KeepAlive, LONG_KEEP_ALIVE};
+use crate::endpoints::link::Link;
+use crate::endpoints::ping::Pinger;
 use enroute_session::LinkTraffic;
 use enroute_transport::ConnectionMeter;
 use parking_lot::Mutex;
@@ -24,8 +22,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// The longest interval between two checks. It equals the default keep-alive interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// From this keep-alive interval, the brokers take turns. A shorter one leaves too little time for a late heartbeat.
-pub(crate) const LONG_KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// The most that a slow round trip counts for timeouts, so that a neighbour cannot stretch them at will.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(30);
 /// The interval between pings on a link that is not quiet.
@@ -38,15 +34,6 @@ const TRANSIT_TIME: Duration = Duration::from_secs(10);
 const MIN_BACKLOG_BYTES: u64 = 4 << 10;
 /// The time over which rates are averaged.
 const RATE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The keep-alive intervals of one link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeepAlive {
-    /// The interval at which this broker expects heartbeats.
-    pub(crate) expected: Duration,
-    /// The shorter of that interval and the neighbour's, which both brokers use for sending.
-    pub(crate) heartbeat: Duration,
-}
 
 impl KeepAlive {
     /// The time of the next heartbeat, given the last control messages in both directions.
@@ -65,7 +52,7 @@ impl KeepAlive {
 }
 
 /// See the [module documentation](self).
-pub(super) struct Liveness {
+pub(crate) struct Liveness {
     keep_alive: KeepAlive,
     /// `None` if the transport has no byte stream. The streams' own counts then take its place.
     meter: Option<ConnectionMeter>,
@@ -95,11 +82,10 @@ struct State {
 }
 
 impl Liveness {
-    pub(super) fn new(
+    pub(crate) fn new(
         keep_alive: KeepAlive,
         round_trip: Duration,
-        control: &FramedStream,
-        data: &FramedStream,
+        reads: [Arc<AtomicU64>; 2],
         meter: Option<ConnectionMeter>,
     ) -> Liveness {
         if let Some(meter) = meter.as_ref().filter(|_| keep_alive.is_quiet()) {
@@ -119,22 +105,22 @@ impl Liveness {
             rates: [0; 2],
             is_growing: false,
         };
-        Liveness { keep_alive, meter, reads: [control.reads(), data.reads()], state: Mutex::new(state) }
+        Liveness { keep_alive, meter, reads, state: Mutex::new(state) }
     }
 
-    pub(super) fn on_control_frame(&self) {
+    pub(crate) fn on_control_frame(&self) {
         self.state.lock().heard_at = Instant::now();
     }
 
     /// The last measured round trip, for timeouts.
-    pub(super) fn round_trip(&self) -> Duration {
+    pub(crate) fn round_trip(&self) -> Duration {
         self.state.lock().round_trip.min(MAX_ROUND_TRIP)
     }
 }
 
 impl Link {
     /// The time of the next heartbeat, if this broker sent its last control message at `sent_at`.
-    pub(super) fn heartbeat_due(&self, sent_at: Instant) -> Instant {
+    pub(crate) fn heartbeat_due(&self, sent_at: Instant) -> Instant {
         self.liveness.keep_alive.heartbeat_due(self.dialled, sent_at, self.liveness.state.lock().heard_at)
     }
 
@@ -151,12 +137,12 @@ impl Link {
     }
 
     /// Records that the neighbour needs nothing more of what has been sent.
-    pub(super) fn confirm_all(&self) {
+    pub(crate) fn confirm_all(&self) {
         self.liveness.state.lock().confirmed = self.bytes()[0];
     }
 
     /// Whether more than a few events have been sent that may not have arrived yet.
-    pub(super) fn has_events_in_transit(&self) -> bool {
+    pub(crate) fn has_events_in_transit(&self) -> bool {
         let (sent, state) = (self.counts.events_sent.load(Ordering::Relaxed), self.liveness.state.lock());
         let unconfirmed = self.bytes()[0].saturating_sub(state.confirmed);
         let is_recent = sent > state.events_sent.0 || state.events_sent.1.elapsed() < TRANSIT_TIME;
@@ -164,7 +150,7 @@ impl Link {
     }
 
     /// Whether events are queued or in transit.
-    pub(super) fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.events.waiting() > 0 || self.has_events_in_transit()
     }
 
@@ -181,7 +167,7 @@ impl Link {
 
     /// Returns when the link has carried nothing for too long. It counts checks instead of elapsed time, so that a pause
     /// of this process is not mistaken for the neighbour's silence. This method is cancel safe.
-    pub(super) async fn silence(&self) {
+    pub(crate) async fn silence(&self) {
         let Liveness { keep_alive, meter, reads, state } = &self.liveness;
         let period = keep_alive.expected.min(CHECK_INTERVAL);
         let mut checks = interval(period);
@@ -222,12 +208,16 @@ impl Link {
         }
     }
 
-    /// Measures the round trip for as long as the link lasts, and reports it to the core.
-    pub(super) async fn measure_round_trips(&self, context: &Shared, mut pinger: Pinger) -> Infallible {
+    /// Measures the round trip for as long as the link lasts, and passes each result to `report`.
+    pub(crate) async fn measure_round_trips<F: Future>(
+        &self,
+        mut pinger: Pinger,
+        report: impl Fn(Duration) -> F,
+    ) -> Infallible {
         loop {
             let mut bytes = self.bytes();
             match pinger.open().await {
-                Ok(()) => bytes = self.ping(context, &mut pinger).await,
+                Ok(()) => bytes = self.ping(&mut pinger, &report).await,
                 Err(error) if error.kind() == std::io::ErrorKind::Unsupported => return std::future::pending().await,
                 Err(error) => tracing::debug!(%error, "cannot open a stream for pings"),
             }
@@ -244,12 +234,8 @@ impl Link {
 
     /// Measures one round trip, and returns the byte counts from before it. While the ping waits behind a backlog, its
     /// age is reported too, so that the core's timeouts grow before they expire.
-    async fn ping(&self, context: &Shared, pinger: &mut Pinger) -> [u64; 2] {
+    async fn ping<F: Future>(&self, pinger: &mut Pinger, report: impl Fn(Duration) -> F) -> [u64; 2] {
         let (bytes, sent_at) = (self.bytes(), Instant::now());
-        let report = async |took| {
-            // The event loop has stopped if this fails.
-            let _ = context.control.send(ControlInput::RoundTrip { neighbour: self.neighbour.broker, took }).await;
-        };
         let mut ping = std::pin::pin!(pinger.ping());
         let mut wait = self.liveness.round_trip().max(CHECK_INTERVAL) * 2;
         loop {
@@ -258,7 +244,7 @@ impl Link {
                 Ok(Err(_)) => return bytes,
                 // A dead link is not a slow one.
                 Err(_) if self.liveness.state.lock().silence > 2 * CHECK_INTERVAL => {}
-                Err(_) => report(sent_at.elapsed()).await,
+                Err(_) => _ = report(sent_at.elapsed()).await,
             }
             wait = sent_at.elapsed();
         }

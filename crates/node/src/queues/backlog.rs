@@ -1,6 +1,6 @@
 //! The bounded event queue of a client or a link, and the policies for its overflow.
 
-use crate::event_loop::frame_queue::{Chunk, FrameQueue};
+use crate::queues::frame_queue::{Chunk, FrameQueue};
 use bytes::BytesMut;
 use enroute_session::SlowSubscriber;
 use enroute_wire::{WireError, keep_definitions};

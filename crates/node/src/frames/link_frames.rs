@@ -1,8 +1,9 @@
 //! The receiver's side of the [link frames](LinkFrame): it acknowledges probes, passes acknowledgements to the window
 //! and expands compressed blocks. The reader of a stream sees only ordinary frames.
 
-use super::Link;
-use super::compression::{Compression, Decompressor};
+use crate::config::links::Compression;
+use crate::endpoints::compression::Decompressor;
+use crate::endpoints::link::Link;
 use enroute_wire::{Frame, FrameReader, Kind, LinkFrame, Traffic, WireError};
 use std::sync::Arc;
 use tokio::time::Instant;

@@ -4,22 +4,23 @@
 //! Subscriptions that are no longer permitted are withdrawn through the same ordered channel that created them.
 
 mod durable;
+mod rate_limit;
 mod sessions;
+mod subscriptions;
 
-use super::rate_limit::RateLimiter;
-use super::subscriptions::{Kind, Subscription, SubscriptionTable};
-use super::{AccessRules, Permit, Principal};
-use crate::clients::ClientEntry;
-use crate::clients::outbox::INTERNAL_REQUEST;
-use crate::context::Shared;
-use crate::event_loop::{ClientRequest, ExtensionRequest};
-use crate::security::revocations;
+use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
+use crate::clients::ClientContext;
+use crate::endpoints::client::ClientEntry;
+use crate::queues::outbox::INTERNAL_REQUEST;
+use crate::security::access::{AccessRules, Permit, Principal};
 use enroute_broker::{Bound, Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{Goodbye, ServerFrame, ShortText, filter_for, refusal_for, supports_narrowing};
+use rate_limit::RateLimiter;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use subscriptions::{Kind, Subscription, SubscriptionTable};
 use tokio::sync::watch;
 
 /// The longest time spent rechecking subscriptions before other tasks get a turn.
@@ -33,7 +34,7 @@ pub(crate) enum Authorized {
 
 /// Enforces the access rules on one client.
 pub(crate) struct ClientAuthorizer {
-    context: Shared,
+    context: Arc<ClientContext>,
     entry: Arc<ClientEntry>,
     /// The client's protocol version.
     pub(crate) version: u16,
@@ -60,7 +61,7 @@ pub(crate) struct ClientAuthorizer {
 impl ClientAuthorizer {
     /// `rules` is the receiver from which the client's connection limits were taken.
     pub(crate) fn new(
-        context: &Shared,
+        context: &Arc<ClientContext>,
         entry: &Arc<ClientEntry>,
         version: u16,
         principal: Principal,
@@ -108,7 +109,7 @@ impl ClientAuthorizer {
             return false;
         }
         if event.attribute_count() == 1
-            && let Err(reason) = revocations::check_published(&self.context, event, &mut self.unreplicated)
+            && let Err(reason) = self.context.revocations.check_published(event, &mut self.unreplicated)
         {
             self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
             return false;

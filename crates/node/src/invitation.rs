@@ -3,7 +3,6 @@
 //! Each is a JSON object followed by a signature, in URL-safe base64. A network is named by its public key, written as
 //! a peer id.
 
-use crate::security::expiry;
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
 use enroute_broker::Bound;
@@ -11,16 +10,22 @@ use enroute_broker::rights::{guard_publish, guard_read};
 use enroute_filter::Filter;
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The signed bytes begin with the kind of statement, so that one kind cannot pass for the other.
 const INVITATION_PREFIX: &[u8] = b"enroute-invitation-1\n";
-const REVOCATION: &[u8] = b"enroute-revocation-1\n";
+const REVOCATION_PREFIX: &[u8] = b"enroute-revocation-1\n";
 const SIGNATURE_BYTES: usize = 64;
 /// The size of the largest invitation that fits a handshake.
 const MAX_INVITATION_BYTES: usize = 2 << 10;
 pub(crate) const DAY: u64 = 86_400;
+/// Seconds before the expiry at which warnings begin.
+const WARNING_PERIOD: u64 = 14 * DAY;
+
+/// The attribute that carries a revocation from [`revoke`].
+pub const REVOCATION: &str = enroute_broker::attribute::REVOCATION;
 
 /// The role that an invitation grants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +113,7 @@ impl Invitation {
 
     /// A warning if the invitation has expired at the time `now`, or will expire within 14 days.
     pub fn expiry_warning(&self, now: u64) -> Option<String> {
-        expiry::warning(self.until, now)
+        warning(self.until, now)
     }
 
     /// The filters as they were written, or `None` if the invitation permits everything.
@@ -134,20 +139,20 @@ impl Revocation {
     /// Decodes a line of text if the network that it names has signed it.
     pub(crate) fn verify(line: &str) -> Option<Revocation> {
         let bytes = BASE64URL_NOPAD.decode(line.trim().as_bytes()).ok()?;
-        verify_statement(REVOCATION, &bytes, |it: &Revocation| it.network)
+        verify_statement(REVOCATION_PREFIX, &bytes, |it: &Revocation| it.network)
     }
 }
 
 /// Revokes all invitations of a peer that were issued up to and including the second `now`.
 ///
 /// Publish the returned line at any broker of the network, as the only attribute of an event. The attribute's name is
-/// [`REVOCATION`](crate::REVOCATION). To invite the peer again, issue an invitation with a later time.
+/// [`REVOCATION`]. To invite the peer again, issue an invitation with a later time.
 ///
 /// # Errors
 /// The key cannot sign.
 pub fn revoke(key: &Keypair, peer: PeerId, now: u64) -> Result<String, String> {
     let revocation = Revocation { network: key.public().to_peer_id(), peer, at: now };
-    sign_statement(key, REVOCATION, &revocation).map(|signed| BASE64URL_NOPAD.encode(&signed))
+    sign_statement(key, REVOCATION_PREFIX, &revocation).map(|signed| BASE64URL_NOPAD.encode(&signed))
 }
 
 /// Parses the text form of an invitation and verifies its signature. Also returns its binary form.
@@ -178,4 +183,35 @@ fn verify_statement<T: DeserializeOwned>(purpose: &[u8], bytes: &[u8], network: 
     let key =
         PublicKey::try_decode_protobuf(network.as_ref().digest()).ok().filter(|key| key.to_peer_id() == network)?;
     key.verify(&[purpose, json].concat(), signature).then_some(statement)
+}
+
+/// A warning for an invitation that is valid up to `until`, if that is past or near.
+fn warning(until: u64, now: u64) -> Option<String> {
+    match until.checked_sub(now) {
+        None => Some(format!("the invitation expired {} ago", approximately(now - until))),
+        Some(left) => (left < WARNING_PERIOD).then(|| format!("the invitation expires in {}", approximately(left))),
+    }
+}
+
+fn approximately(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} minutes", seconds / 60),
+        7_200..172_800 => format!("{} hours", seconds / 3_600),
+        _ => format!("{} days", seconds / DAY),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_begin_two_weeks_before_the_expiry() {
+        let until = 100 * DAY;
+        assert_eq!(warning(until, until - 14 * DAY), None);
+        assert_eq!(warning(until, until - 13 * DAY).unwrap(), "the invitation expires in 13 days");
+        assert_eq!(warning(until, until).unwrap(), "the invitation expires in 0 s");
+        assert_eq!(warning(until, until + DAY).unwrap(), "the invitation expired 24 hours ago");
+    }
 }

@@ -1,19 +1,41 @@
 //! The inputs of the event loop.
 
-use crate::clients::ClientEntry;
-use crate::links::Link;
-use crate::neighbours::KnownBroker;
+use crate::endpoints::client::ClientEntry;
+use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
 use enroute_broker::{
-    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, Message, Purpose,
-    RequestId, StatusExt, Trace,
+    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, LinkState, Message,
+    Purpose, RequestId, StatusExt, Trace,
 };
 use enroute_filter::{Event, Filter};
 use enroute_session::NodeStatus;
 use libp2p::PeerId;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+
+/// The capacity of the control channel, and the most control inputs handled between two batches of traffic.
+pub(crate) const CONTROL_CAPACITY: usize = 256;
+/// The capacity of the traffic channel, in batches.
+pub(crate) const TRAFFIC_CAPACITY: usize = 32;
+
+/// The sending ends of the event loop's channels.
+#[derive(Clone)]
+pub(crate) struct CoreHandle {
+    /// For inputs that must not wait behind events.
+    pub(crate) control: mpsc::Sender<ControlInput>,
+    /// For events, publications and commands. A source's end follows all of its traffic.
+    pub(crate) traffic: mpsc::Sender<Traffic>,
+}
+
+impl CoreHandle {
+    /// Sends a query to the event loop and waits for the reply. Returns `None` once the node has stopped.
+    pub(crate) async fn query<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> ControlInput) -> Option<T> {
+        let (sender, reply) = oneshot::channel();
+        self.control.send(input(sender)).await.ok()?;
+        reply.await.ok()
+    }
+}
 
 /// An input that must not wait behind events.
 pub(crate) enum ControlInput {
@@ -78,6 +100,12 @@ pub(crate) enum ControlInput {
     },
 }
 
+/// A broker in the core's topology, which includes this one.
+pub(crate) struct KnownBroker {
+    pub(crate) record: Arc<LinkState>,
+    pub(crate) reachable: bool,
+}
+
 /// The ordered traffic of links and clients. Dropping a batch's permit lets its source send another.
 pub(crate) enum Traffic {
     Events { link: LinkId, frames: Vec<EventFrame>, permit: OwnedSemaphorePermit },
@@ -103,7 +131,7 @@ pub(crate) enum ClientRequest {
 
 impl ClientRequest {
     /// The name and the filter, if this request creates a plain subscription.
-    pub(super) fn subscription(&self) -> Option<(&str, &Filter)> {
+    pub(crate) fn subscription(&self) -> Option<(&str, &Filter)> {
         match self {
             ClientRequest::Command { command: Command::Subscribe { name, filter }, .. } => Some((name, filter)),
             ClientRequest::Command { .. } | ClientRequest::Publish { .. } => None,
@@ -111,7 +139,7 @@ impl ClientRequest {
     }
 
     #[inline(always)]
-    pub(super) fn into_input(self, client: ClientId) -> Input {
+    pub(crate) fn into_input(self, client: ClientId) -> Input {
         match self {
             ClientRequest::Command { request, command } => Input::Command { client, request, command },
             ClientRequest::Publish { request, purpose, event } => Input::PublishAs { client, request, purpose, event },

@@ -1,7 +1,9 @@
 //! Reads frames from a byte stream, and writes bytes to it.
 
-use crate::links::Link;
-use crate::links::link_frames::LinkFrames;
+mod link_frames;
+
+use crate::endpoints::link::Link;
+use crate::frames::link_frames::LinkFrames;
 use enroute_wire::{Frame, FrameReader, Traffic, WireError};
 use futures::FutureExt;
 use std::future::poll_fn;
@@ -10,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 
 /// The sizes of reads. There may be very many streams and few are busy, so a stream starts small, moves up after a full
@@ -19,6 +22,8 @@ const READ_SIZES: [usize; 3] = [1 << 10, 8 << 10, 64 << 10];
 const SHRINK_DIVISOR: usize = 8;
 
 const MAX_HELLO_BYTES: usize = 4 << 10;
+/// The timeout for writing a final frame, and for closing the stream after it.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Splits the inbound direction of a stream into frames.
 pub(crate) struct FramedReader<R> {
@@ -58,7 +63,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
     }
 
     /// Handles the link frames of this stream from now on.
-    pub(super) fn for_link(mut self, link: &Arc<Link>) -> FramedReader<R> {
+    pub(crate) fn for_link(mut self, link: &Arc<Link>) -> FramedReader<R> {
         self.link_frames = LinkFrames::new(link).map(Box::new);
         self
     }
@@ -173,4 +178,11 @@ impl<S: AsyncRead + AsyncWrite> FramedReader<S> {
 pub(crate) async fn write<W: AsyncWrite + Unpin>(writer: &mut W, bytes: &[u8]) -> io::Result<()> {
     writer.write_all(bytes).await?;
     writer.flush().await
+}
+
+/// Sends a final frame and closes the stream. Failures are ignored.
+pub(crate) async fn send_and_close(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
+    if let Ok(Ok(())) = tokio::time::timeout(CLOSE_TIMEOUT, write(stream, bytes)).await {
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
+    }
 }

@@ -4,7 +4,7 @@ mod definitions;
 mod replays;
 mod replies;
 
-use crate::event_loop::backlog::{Backlog, PushOutcome, Queued, WakeUp};
+use crate::queues::backlog::{Backlog, PushOutcome, Queued, WakeUp};
 use crate::security::access::Permit;
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;

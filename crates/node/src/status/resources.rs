@@ -2,6 +2,7 @@
 
 use crate::clock::unix_seconds;
 use crate::storage::LOG_DIRECTORY;
+use crate::storage::space::file_system;
 use enroute_session::{DiskUsage, Resources};
 use std::fs;
 use std::path::Path;
@@ -69,22 +70,4 @@ fn disk_usage(data_dir: &Path) -> Option<DiskUsage> {
     let entries = fs::read_dir(data_dir.join(LOG_DIRECTORY)).into_iter().flatten();
     usage.log_bytes = entries.filter_map(|entry| entry.ok()?.metadata().ok()).map(|file| file.len()).sum();
     Some(usage)
-}
-
-/// The size and the free space of the log's file system.
-#[cfg(unix)]
-pub fn file_system(data_dir: &Path) -> Option<DiskUsage> {
-    use rustix::fs::statvfs;
-    // The log's directory can be on another file system. It does not exist until the broker stores something.
-    let file_system = statvfs(data_dir.join(LOG_DIRECTORY)).or_else(|_| statvfs(data_dir)).ok()?;
-    let mut usage = DiskUsage::default();
-    usage.available_bytes = file_system.f_bavail.saturating_mul(file_system.f_frsize);
-    usage.size_bytes = file_system.f_blocks.saturating_mul(file_system.f_frsize);
-    Some(usage)
-}
-
-/// This system does not tell.
-#[cfg(not(unix))]
-pub fn file_system(_: &Path) -> Option<DiskUsage> {
-    None
 }

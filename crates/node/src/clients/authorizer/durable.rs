@@ -4,9 +4,9 @@
 //! the client may read, and the core refuses it if they do not cover that filter.
 
 use super::{Authorized, ClientAuthorizer};
-use crate::event_loop::{ClientRequest, ExtensionRequest};
+use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
+use crate::clients::authorizer::subscriptions::Kind;
 use crate::security::access::Principal;
-use crate::security::access::subscriptions::Kind;
 use enroute_broker::{Attachment, Command, CommandExt, DurableCommand, Purpose, Refusal, ReplyExt, RequestId, Right};
 use enroute_filter::Filter;
 use enroute_wire::ServerFrameExt;

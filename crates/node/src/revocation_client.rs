@@ -9,33 +9,24 @@
 //!
 //! A broker that learns of a revocation in either way publishes it, for the brokers that were cut off with it.
 
-use crate::context::{Context, Shared};
-use crate::event_loop::ControlInput;
+use crate::channels::event_loop::ControlInput;
+use crate::clients::{self, ClientContext};
+use crate::membership::revocations::to_text;
 use crate::security::access::Principal;
-use crate::security::admission::Admission;
-use crate::security::invitation::Revocation;
-use crate::storage::data_dir::read_if_exists;
 use crate::storage::file_writer::FileWriter;
-use crate::{NodeError, clients};
 use data_encoding::HEXLOWER;
-use enroute_broker::attribute::{self, REVOCATION_DIGEST, REVOCATION_LIST, REVOCATION_RECIPIENT};
+use enroute_broker::attribute::{REVOCATION, REVOCATION_DIGEST, REVOCATION_LIST, REVOCATION_RECIPIENT};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, EventBuilder, Filter, Limits, Test};
 use enroute_session::{Client, ClientError, Delivery, MemberOptions, Options};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use libp2p::PeerId;
 use sha2::{Digest, Sha256};
-use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The attribute that carries a revocation from [`revoke`](crate::revoke).
-pub const REVOCATION: &str = attribute::REVOCATION;
-// All of these names begin with `REVOCATION`, which lets the events pass the filters of invitations.
-/// The file in the data directory, with one revocation per line.
-const FILE: &str = "revocations";
-const REMEDY: &str = "Restore the file, or delete it so that the broker fetches the revocations from its neighbours";
 /// The buffer size of the pipe to the broker.
 const PIPE_BYTES: usize = 4 << 10;
 /// The timeout of the hourly request, and the delay before the internal client is restarted.
@@ -50,96 +41,8 @@ const LINES_PER_EVENT: usize = 100;
 /// Revocations in the reply to the hourly request, which is a single event of at most 1 MiB.
 const LINES_PER_REPLY: usize = 3_000;
 
-/// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
-pub(crate) fn load(dir: &Path, context: &Context) -> Result<(), NodeError> {
-    let (path, admission) = (dir.join(FILE), &context.admission);
-    let stored =
-        context.replicated_files.as_ref().map_or_else(|| read_if_exists(&path), |files| Ok(files.get(FILE)))?;
-    let Some(bytes) = stored else { return Ok(()) };
-    // The file is only ever written with a revocation in it.
-    if bytes.is_empty() {
-        return Err(NodeError::Damaged { path, reason: format!("it is empty. {REMEDY}") });
-    }
-    for (index, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
-        if admission.revoke(line).is_none() && !line.trim().is_empty() && Revocation::verify(line).is_none() {
-            let reason = format!("line {} is not a valid revocation. {REMEDY}", index + 1);
-            return Err(NodeError::Damaged { path, reason });
-        }
-    }
-    Ok(())
-}
-
-/// Refuses a client's event that looks like a revocation but would have no effect at this broker. A replicated broker
-/// adds a revocation to `unreplicated`, for [`replicate`].
-#[inline(never)]
-pub(crate) fn check_published(context: &Context, event: &Event, unreplicated: &mut Vec<Event>) -> Result<(), String> {
-    let Some(value) = event.get(REVOCATION) else { return Ok(()) };
-    let admission = &context.admission;
-    let line = value.as_str().unwrap_or_default();
-    // Brokers pass revocations on in the payload.
-    if line.is_empty() && !event.payload().is_empty() {
-        return Ok(());
-    }
-    let Some(Revocation { network, .. }) = Revocation::verify(line) else {
-        return Err("the revocation is invalid or incomplete: publish the output of `enroute network revoke`".into());
-    };
-    match admission.network() {
-        _ if admission.trusts(network) => {
-            unreplicated.extend(context.replicated_files.as_ref().map(|_| event.clone()));
-            Ok(())
-        }
-        Some(own) => Err(format!(
-            "the revocation is signed by network {network}, but this broker belongs to network {own}: check \
-             --network-key and --broker"
-        )),
-        None => Err(format!(
-            "this broker is not in a closed network, so it cannot enforce a revocation: publish it at a broker of \
-             network {network}, or remove the peer from `allow`"
-        )),
-    }
-}
-
-/// Enforces the revocations in events that a client has published at a replicated broker, and waits until they are
-/// replicated. The events get their receipts only afterwards. Returns false if the node has stopped first.
-pub(crate) async fn replicate(context: &Context, events: Vec<Event>) -> bool {
-    let Some(files) = &context.replicated_files else { return true };
-    let (peers, stored) = {
-        let _guard = context.revocations_lock.lock();
-        let peers = events.iter().flat_map(|event| add_new(&context.admission, event).0).collect();
-        // A revocation that is known may still be on its way to the other replicas, so the list is always stored.
-        let lines = context.admission.revocations();
-        (peers, (!lines.is_empty()).then(|| files.write(FILE, to_text(&lines))))
-    };
-    disconnect(context, peers).await;
-    match stored {
-        Some(stored) => stored.await.is_ok(),
-        None => true,
-    }
-}
-
-/// Adds the revocations in an event to the list, and returns the peers and the lines of those that are new.
-fn add_new(admission: &Admission, event: &Event) -> (Vec<PeerId>, Vec<String>) {
-    let payload = event.payload();
-    let own = event.get(REVOCATION).and_then(|value| value.as_str());
-    let lines = own.into_iter().chain(std::str::from_utf8(&payload).unwrap_or_default().lines());
-    lines.filter_map(|line| Some((admission.revoke(line)?, line.trim().to_owned()))).unzip()
-}
-
-async fn disconnect(context: &Context, revoked: Vec<PeerId>) {
-    for peer in revoked {
-        if peer == context.peer {
-            tracing::warn!("the network has revoked this broker's earlier invitations");
-        } else if context.admission.must_disconnect(&peer) {
-            tracing::warn!(%peer, "the network has revoked the invitation of a peer");
-            let _ = context.control.send(ControlInput::Evict(peer)).await;
-        } else {
-            tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
-        }
-    }
-}
-
 /// Receives and exchanges revocations until the node stops.
-pub(crate) async fn follow(context: Shared, file_writer: Option<FileWriter>) {
+pub(crate) async fn follow(context: Arc<ClientContext>, file_writer: Option<FileWriter>) {
     while let Err(error) = RevocationClient::run(&context, file_writer.as_ref()).await {
         tracing::warn!(%error, "cannot receive revocations; retrying");
         sleep(REQUEST_TIMEOUT).await; // sleep: retry delay
@@ -148,14 +51,14 @@ pub(crate) async fn follow(context: Shared, file_writer: Option<FileWriter>) {
 
 /// The internal client.
 struct RevocationClient<'a> {
-    context: &'a Shared,
+    context: &'a Arc<ClientContext>,
     file_writer: Option<&'a FileWriter>,
     client: Client,
     advertised: OnceCell<()>,
 }
 
 impl RevocationClient<'_> {
-    async fn run(context: &Shared, file_writer: Option<&FileWriter>) -> Result<(), ClientError> {
+    async fn run(context: &Arc<ClientContext>, file_writer: Option<&FileWriter>) -> Result<(), ClientError> {
         let options = Options { software: "follows revocations".into(), ..Options::default() };
         let client = clients::connect(context.clone(), Principal::Own, PIPE_BYTES, options).await?;
         let follower = RevocationClient { context, file_writer, client, advertised: OnceCell::new() };
@@ -164,7 +67,8 @@ impl RevocationClient<'_> {
     }
 
     async fn subscribe(&self) -> Result<(), ClientError> {
-        let for_me = Constraint::compare(REVOCATION_RECIPIENT, Comparison::Eq, self.context.peer.to_string().as_str());
+        let for_me =
+            Constraint::compare(REVOCATION_RECIPIENT, Comparison::Eq, self.context.local.peer.to_string().as_str());
         self.client.subscribe("revocations", any_of([present(REVOCATION), for_me])).await.map(drop)
     }
 
@@ -189,7 +93,7 @@ impl RevocationClient<'_> {
 
     async fn poll_hourly(&self) -> Result<(), ClientError> {
         // A broker that is alone has no peer to ask.
-        self.context.query(|joined| ControlInput::Joined { others: 1, joined }).await;
+        self.context.core.query(|joined| ControlInput::Joined { others: 1, joined }).await;
         self.advertise().await?;
         loop {
             let request = Event::builder().attribute(REVOCATION_LIST, true).build().map_err(|error| failed(&error))?;
@@ -201,7 +105,7 @@ impl RevocationClient<'_> {
                 .client
                 .group(REVOCATION_LIST, any_of([present(REVOCATION_LIST)]), MemberOptions::default())
                 .await?;
-            let is_quiet = self.context.config.has_long_keep_alive();
+            let is_quiet = self.context.local.config.has_long_keep_alive();
             let next_request = Instant::now() + if is_quiet { QUIET_POLL_INTERVAL } else { POLL_INTERVAL };
             while let Ok(request) = tokio::time::timeout_at(next_request, member.next()).await {
                 let request = request.ok_or_else(|| failed(&"the group has ended"))?;
@@ -275,16 +179,7 @@ impl RevocationClient<'_> {
 
     /// Stores and enforces the new revocations in an event. `pass_on` also publishes them to the whole network.
     async fn apply(&self, event: &Event, pass_on: bool) {
-        let admission = &self.context.admission;
-        let (peers, lines) = {
-            let _guard = self.context.revocations_lock.lock();
-            let (peers, lines) = add_new(admission, event);
-            if let Some(file_writer) = self.file_writer.filter(|_| !peers.is_empty()) {
-                file_writer.write((FILE, to_text(&admission.revocations())));
-            }
-            (peers, lines)
-        };
-        disconnect(self.context, peers).await;
+        let lines = self.context.revocations.apply(event, self.file_writer).await;
         for chunk in lines.chunks(LINES_PER_EVENT).filter(|_| pass_on) {
             if let Ok(event) = Event::builder().attribute(REVOCATION, "").payload(to_text(chunk).into_bytes()).build() {
                 // If this fails, the next exchange or hourly request repairs it.
@@ -292,10 +187,6 @@ impl RevocationClient<'_> {
             }
         }
     }
-}
-
-fn to_text(lines: &[String]) -> String {
-    lines.iter().flat_map(|line| [line, "\n"]).collect()
 }
 
 fn present(attribute: &str) -> Constraint {

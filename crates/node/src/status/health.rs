@@ -1,9 +1,8 @@
 //! Feeds the node's losses and link failures to the [`HealthMonitor`].
 
-use crate::clients::ClientEntry;
-use crate::context::Shared;
-use crate::event_loop::ControlInput;
-use crate::links::Link;
+use crate::endpoints::client::ClientEntry;
+use crate::endpoints::link::Link;
+use crate::log_throttle::LogThrottle;
 use enroute_broker::{Problem, StatusExt};
 use enroute_session::{Health, HealthMonitor, NodeStatus, QueueKind, StatusReport};
 use parking_lot::{Mutex, MutexGuard};
@@ -11,9 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// The interval between samples of the counters. Without samples, an old loss would look new to the first caller.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A link is saturated if its queue has not been empty for this many seconds.
 const SATURATED_SECONDS: u64 = 5;
@@ -26,6 +22,7 @@ const MAX_SATURATED_LINKS: usize = 3;
 pub(crate) struct HealthTracker {
     started: Instant,
     state: Mutex<State>,
+    identity_conflict_log: LogThrottle,
 }
 
 #[derive(Default)]
@@ -106,7 +103,11 @@ impl State {
 
 impl HealthTracker {
     pub(crate) fn new() -> HealthTracker {
-        HealthTracker { started: Instant::now(), state: Mutex::default() }
+        HealthTracker {
+            started: Instant::now(),
+            state: Mutex::default(),
+            identity_conflict_log: LogThrottle::default(),
+        }
     }
 
     pub(crate) fn track_client(&self, entry: &Arc<ClientEntry>) -> TrackedQueue<'_> {
@@ -131,8 +132,22 @@ impl HealthTracker {
         self.state.lock().lost_link = Some((Instant::now(), link.neighbour_name(), reason.to_owned()));
     }
 
-    pub(crate) fn record_identity_conflict(&self) {
+    /// Reports that other brokers know a later incarnation of this one, or have heard another broker use its id. That
+    /// may be a second broker with the same key or a forgery, so the node keeps running.
+    pub(crate) fn on_identity_in_use(&self) {
         self.state.lock().monitor.record_identity_conflict(self.started.elapsed());
+        if self.identity_conflict_log.is_due() {
+            tracing::error!(
+                "this broker's identity is in use elsewhere, so other brokers may reject this one. If its data \
+                 directory was copied, restart one of the two brokers with an empty one"
+            );
+        }
+    }
+
+    /// Records the current values of the loss counters.
+    pub(super) fn sample(&self, status: NodeStatus, extension: StatusExt) {
+        let now = self.started.elapsed();
+        self.sample_queues().monitor.observe(&status.broker.counters, &extension.counters, now);
     }
 
     /// Combines the parts of the status, and adds the health.
@@ -172,39 +187,5 @@ impl Drop for TrackedQueue<'_> {
         if let Some((queue, mut recorded)) = state.queues.remove(&self.number) {
             queue.record_new_drops(&mut recorded, &mut state.monitor, self.tracker.started.elapsed());
         }
-    }
-}
-
-/// The current problems, at most one of each kind.
-#[derive(Debug, Default)]
-pub(crate) struct Problems(Mutex<Vec<Problem>>);
-
-impl Problems {
-    /// Adds a problem, or replaces the one of its kind.
-    pub(crate) fn report(&self, problem: Problem) {
-        let mut all = self.0.lock();
-        all.retain(|known| known.kind != problem.kind);
-        all.push(problem);
-    }
-
-    /// Removes the problem of a kind.
-    pub(crate) fn clear(&self, kind: &str) {
-        self.0.lock().retain(|known| known.kind != kind);
-    }
-
-    pub(crate) fn all(&self) -> Vec<Problem> {
-        self.0.lock().clone()
-    }
-}
-
-/// Samples the loss counters until the node stops.
-pub(crate) async fn sample_periodically(context: Shared) {
-    while let Some(status) = context.query(ControlInput::Status).await
-        && let Some(extension) = context.status_ext().await
-    {
-        let now = context.health.started.elapsed();
-        context.health.sample_queues().monitor.observe(&status.broker.counters, &extension.counters, now);
-        drop((status, extension));
-        tokio::time::sleep(SAMPLE_INTERVAL).await; // sleep: the sampling interval
     }
 }

@@ -1,0 +1,59 @@
+//! The commands of the swarm task.
+
+use crate::channels::event_loop::KnownBroker;
+use enroute_broker::BrokerId;
+use enroute_session::{LinkReason, MemberStatus, PeerStatus};
+use libp2p::{Multiaddr, PeerId};
+use std::collections::BTreeMap;
+use tokio::sync::oneshot;
+
+/// The capacity of the command channel to the swarm task.
+pub(crate) const SWARM_COMMAND_CAPACITY: usize = 256;
+
+/// A command to the swarm task.
+pub(crate) enum SwarmCommand {
+    /// Keep a link to this address.
+    Connect(Multiaddr),
+    /// A link is up. `target` is present if this broker dialled.
+    LinkUp { peer: PeerId, target: Option<DialTarget> },
+    /// A link is down.
+    LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
+    /// A handshake has failed. `full` means that the peer has enough links and is reachable by another path.
+    DialFailed { target: DialTarget, reason: String, full: bool },
+    /// A snapshot from which to choose neighbours. The reply is the text of the address book if that has changed.
+    Topology { known: Vec<KnownBroker>, remember: oneshot::Sender<Option<String>> },
+    /// Asks for this task's part of the status.
+    Status(oneshot::Sender<DialStatus>),
+}
+
+/// The broker that a dial is for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DialTarget {
+    /// A configured peer, by its index.
+    Peer(usize),
+    /// A member that this broker has chosen.
+    Member(BrokerId),
+}
+
+/// The swarm task's part of the status.
+pub(crate) struct DialStatus {
+    pub(crate) peers: Vec<PeerStatus>,
+    /// The addresses of the peers that have declined a link because they have enough.
+    pub(crate) full_peers: Vec<String>,
+    pub(crate) members: Vec<MemberStatus>,
+    /// The origin of each link, by peer id.
+    pub(crate) reasons: BTreeMap<String, LinkReason>,
+}
+
+/// The way in which a link ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkLoss {
+    /// It had been up for a while.
+    Stable,
+    /// It ended soon after the handshake, so the neighbour may have refused it.
+    Brief,
+    /// The heartbeat timed out, although the connection may look alive.
+    Silent,
+    /// The neighbour knows a later incarnation of this broker.
+    IdentityConflict,
+}

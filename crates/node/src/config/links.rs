@@ -1,0 +1,63 @@
+//! The types of the settings that two linked brokers must agree on.
+
+use enroute_wire::LinkFeatures;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// From this keep-alive interval, the brokers take turns. A shorter one leaves too little time for a late heartbeat.
+pub(crate) const LONG_KEEP_ALIVE: Duration = Duration::from_secs(30);
+
+/// The keep-alive intervals of one link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeepAlive {
+    /// The interval at which this broker expects heartbeats.
+    pub(crate) expected: Duration,
+    /// The shorter of that interval and the neighbour's, which both brokers use for sending.
+    pub(crate) heartbeat: Duration,
+}
+
+/// When the events on a link between brokers are compressed. If the two brokers differ, `Off` overrides `On`, and `On`
+/// overrides `Auto`. The result holds for both directions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Compression {
+    /// While the link is the bottleneck.
+    #[default]
+    Auto,
+    /// Always, which suits a link that is paid for by volume.
+    On,
+    /// Never.
+    Off,
+}
+
+impl Compression {
+    /// The features that a broker with this setting announces.
+    pub(crate) fn features(self) -> LinkFeatures {
+        match self {
+            Compression::Auto => LinkFeatures::PROBES.with(LinkFeatures::COMPRESSION),
+            Compression::On => Compression::Auto.features().with(LinkFeatures::ALWAYS_COMPRESS),
+            Compression::Off => LinkFeatures::PROBES,
+        }
+    }
+
+    /// The mode of a link to a neighbour that has announced these features.
+    pub(crate) fn negotiate(self, neighbour: LinkFeatures) -> Compression {
+        match self {
+            _ if !neighbour.contains(Compression::Auto.features()) => Compression::Off,
+            Compression::Auto if neighbour.contains(LinkFeatures::ALWAYS_COMPRESS) => Compression::On,
+            own => own,
+        }
+    }
+}
+
+/// The policy for signatures on the routing records that other brokers forward.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Signatures {
+    /// Reject invalid signatures, but accept unsigned records, which brokers of release 0.1.0 send.
+    #[default]
+    Check,
+    /// Reject unsigned records too.
+    Require,
+}

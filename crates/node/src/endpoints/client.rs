@@ -1,0 +1,46 @@
+//! The shared state of a client.
+
+use crate::queues::batches::BatchSizer;
+use crate::queues::outbox::Outbox;
+use enroute_broker::ClientId;
+use enroute_session::{ClientStatus, SlowSubscriber};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The state of a client that its task shares with the event loop.
+pub(crate) struct ClientEntry {
+    pub(crate) id: ClientId,
+    pub(crate) outbox: Outbox,
+    pub(crate) peer_id: String,
+    pub(crate) batch_sizer: BatchSizer,
+    pub(crate) software: String,
+    /// Allows one status reply at a time, because the reply is far larger than the request.
+    pub(crate) status: Arc<Semaphore>,
+}
+
+impl ClientEntry {
+    pub(crate) fn new(id: ClientId, outbox: Outbox, peer_id: String, software: String) -> ClientEntry {
+        let status = Arc::new(Semaphore::new(1));
+        ClientEntry { id, outbox, peer_id, batch_sizer: BatchSizer::default(), software, status }
+    }
+
+    pub(crate) fn status(&self) -> ClientStatus {
+        let counts = self.outbox.counts();
+        let slow_subscriber = match self.outbox.backlog().policy {
+            SlowSubscriber::DropOldest => "drop_oldest",
+            SlowSubscriber::DropNewest => "drop_newest",
+            SlowSubscriber::Disconnect => "disconnect",
+            SlowSubscriber::PushBack => "push_back",
+        };
+        ClientStatus {
+            client: self.id.0,
+            peer_id: self.peer_id.clone(),
+            software: self.software.clone(),
+            slow_subscriber: slow_subscriber.into(),
+            delivered: counts.delivered,
+            dropped: counts.dropped,
+            waiting: counts.waiting as u64,
+            waiting_bytes: counts.waiting_bytes as u64,
+        }
+    }
+}

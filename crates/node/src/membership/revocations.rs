@@ -1,0 +1,148 @@
+//! Stores and enforces the revocations that reach this broker.
+
+use crate::NodeError;
+use crate::channels::event_loop::{ControlInput, CoreHandle};
+use crate::invitation::{REVOCATION, Revocation};
+use crate::security::admission::Admission;
+use crate::storage::data_dir::read_if_exists;
+use crate::storage::file_writer::FileWriter;
+use crate::storage::replication::ReplicatedFiles;
+use enroute_filter::Event;
+use libp2p::PeerId;
+use parking_lot::Mutex;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The file in the data directory, with one revocation per line.
+const FILE: &str = "revocations";
+const REMEDY: &str = "Restore the file, or delete it so that the broker fetches the revocations from its neighbours";
+
+/// Keeps the stored list of revocations and the connected peers consistent with the [`Admission`].
+pub(crate) struct Revocations {
+    peer: PeerId,
+    admission: Arc<Admission>,
+    core: CoreHandle,
+    replicated_files: Option<ReplicatedFiles>,
+    /// Held while the list is changed and stored, so that an older list never replaces a newer one.
+    storing: Mutex<()>,
+}
+
+impl Revocations {
+    pub(crate) fn new(
+        peer: PeerId,
+        admission: Arc<Admission>,
+        core: CoreHandle,
+        replicated_files: Option<ReplicatedFiles>,
+    ) -> Revocations {
+        Revocations { peer, admission, core, replicated_files, storing: Mutex::default() }
+    }
+
+    /// Loads the stored revocations. An unreadable file is an error, because ignoring it would admit revoked peers.
+    pub(crate) fn load(&self, dir: &Path) -> Result<(), NodeError> {
+        let (path, admission) = (dir.join(FILE), &self.admission);
+        let stored =
+            self.replicated_files.as_ref().map_or_else(|| read_if_exists(&path), |files| Ok(files.get(FILE)))?;
+        let Some(bytes) = stored else { return Ok(()) };
+        // The file is only ever written with a revocation in it.
+        if bytes.is_empty() {
+            return Err(NodeError::Damaged { path, reason: format!("it is empty. {REMEDY}") });
+        }
+        for (index, line) in String::from_utf8_lossy(&bytes).lines().enumerate() {
+            if admission.revoke(line).is_none() && !line.trim().is_empty() && Revocation::verify(line).is_none() {
+                let reason = format!("line {} is not a valid revocation. {REMEDY}", index + 1);
+                return Err(NodeError::Damaged { path, reason });
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a client's event that looks like a revocation but would have no effect at this broker. A replicated
+    /// broker adds a revocation to `unreplicated`, for [`Revocations::replicate`].
+    #[inline(never)]
+    pub(crate) fn check_published(&self, event: &Event, unreplicated: &mut Vec<Event>) -> Result<(), String> {
+        let Some(value) = event.get(REVOCATION) else { return Ok(()) };
+        let admission = &self.admission;
+        let line = value.as_str().unwrap_or_default();
+        // Brokers pass revocations on in the payload.
+        if line.is_empty() && !event.payload().is_empty() {
+            return Ok(());
+        }
+        let Some(Revocation { network, .. }) = Revocation::verify(line) else {
+            return Err(
+                "the revocation is invalid or incomplete: publish the output of `enroute network revoke`".into()
+            );
+        };
+        match admission.network() {
+            _ if admission.trusts(network) => {
+                unreplicated.extend(self.replicated_files.as_ref().map(|_| event.clone()));
+                Ok(())
+            }
+            Some(own) => Err(format!(
+                "the revocation is signed by network {network}, but this broker belongs to network {own}: check \
+                 --network-key and --broker"
+            )),
+            None => Err(format!(
+                "this broker is not in a closed network, so it cannot enforce a revocation: publish it at a broker of \
+                 network {network}, or remove the peer from `allow`"
+            )),
+        }
+    }
+
+    /// Enforces the revocations in events that a client has published at a replicated broker, and waits until they are
+    /// replicated. The events get their receipts only afterwards. Returns false if the node has stopped first.
+    pub(crate) async fn replicate(&self, events: Vec<Event>) -> bool {
+        let Some(files) = &self.replicated_files else { return true };
+        let (peers, stored) = {
+            let _guard = self.storing.lock();
+            let peers = events.iter().flat_map(|event| add_new(&self.admission, event).0).collect();
+            // A revocation that is known may still be on its way to the other replicas, so the list is always stored.
+            let lines = self.admission.revocations();
+            (peers, (!lines.is_empty()).then(|| files.write(FILE, to_text(&lines))))
+        };
+        self.disconnect(peers).await;
+        match stored {
+            Some(stored) => stored.await.is_ok(),
+            None => true,
+        }
+    }
+
+    /// Stores and enforces the new revocations in an event, and returns their lines.
+    pub(crate) async fn apply(&self, event: &Event, file_writer: Option<&FileWriter>) -> Vec<String> {
+        let admission = &self.admission;
+        let (peers, lines) = {
+            let _guard = self.storing.lock();
+            let (peers, lines) = add_new(admission, event);
+            if let Some(file_writer) = file_writer.filter(|_| !peers.is_empty()) {
+                file_writer.write((FILE, to_text(&admission.revocations())));
+            }
+            (peers, lines)
+        };
+        self.disconnect(peers).await;
+        lines
+    }
+
+    async fn disconnect(&self, revoked: Vec<PeerId>) {
+        for peer in revoked {
+            if peer == self.peer {
+                tracing::warn!("the network has revoked this broker's earlier invitations");
+            } else if self.admission.must_disconnect(&peer) {
+                tracing::warn!(%peer, "the network has revoked the invitation of a peer");
+                let _ = self.core.control.send(ControlInput::Evict(peer)).await;
+            } else {
+                tracing::warn!(%peer, "a revoked peer stays connected, because it has a newer invitation");
+            }
+        }
+    }
+}
+
+/// Adds the revocations in an event to the list, and returns the peers and the lines of those that are new.
+fn add_new(admission: &Admission, event: &Event) -> (Vec<PeerId>, Vec<String>) {
+    let payload = event.payload();
+    let own = event.get(REVOCATION).and_then(|value| value.as_str());
+    let lines = own.into_iter().chain(std::str::from_utf8(&payload).unwrap_or_default().lines());
+    lines.filter_map(|line| Some((admission.revoke(line)?, line.trim().to_owned()))).unzip()
+}
+
+pub(crate) fn to_text(lines: &[String]) -> String {
+    lines.iter().flat_map(|line| [line, "\n"]).collect()
+}

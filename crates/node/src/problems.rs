@@ -1,0 +1,31 @@
+//! The conditions that make a node degraded, as its tasks report them.
+
+use enroute_broker::Problem;
+use parking_lot::Mutex;
+use std::sync::atomic::AtomicBool;
+
+/// The current problems, at most one of each kind.
+#[derive(Debug, Default)]
+pub(crate) struct Problems {
+    reported: Mutex<Vec<Problem>>,
+    /// Whether durable events are waiting for disk space.
+    pub(crate) is_disk_full: AtomicBool,
+}
+
+impl Problems {
+    /// Adds a problem, or replaces the one of its kind.
+    pub(crate) fn report(&self, problem: Problem) {
+        let mut all = self.reported.lock();
+        all.retain(|known| known.kind != problem.kind);
+        all.push(problem);
+    }
+
+    /// Removes the problem of a kind.
+    pub(crate) fn clear(&self, kind: &str) {
+        self.reported.lock().retain(|known| known.kind != kind);
+    }
+
+    pub(crate) fn all(&self) -> Vec<Problem> {
+        self.reported.lock().clone()
+    }
+}

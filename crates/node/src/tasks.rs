@@ -1,0 +1,85 @@
+//! Spawns a node's tasks, and carries the signals that stop them.
+
+use futures::future::BoxFuture;
+use std::sync::{Arc, OnceLock};
+use tokio::task::JoinError;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::Instrument;
+
+/// The running tasks of one node.
+#[derive(Default)]
+pub(crate) struct Tasks {
+    /// All tasks except the swarm task.
+    pub(crate) tracker: TaskTracker,
+    /// The links that are up or draining.
+    pub(crate) open_links: TaskTracker,
+    /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
+    pub(crate) stopping: CancellationToken,
+    /// Ends the tasks that are still draining.
+    pub(crate) halt: CancellationToken,
+    /// The internal error that stopped the node, if one did.
+    pub(crate) failure: OnceLock<String>,
+}
+
+impl Tasks {
+    /// Spawns a task that a shutdown waits for, and cancels after its timeout.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// Spawns a background task that is cancelled as soon as the node begins to stop.
+    pub(crate) fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let stopping = self.stopping.clone();
+        self.spawn(async move { _ = stopping.run_until_cancelled(task).await });
+    }
+
+    /// Tasks are boxed because tokio generates kilobytes of code for each type of future.
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
+        let halt = self.halt.clone();
+        self.tracker.spawn(
+            async move {
+                tokio::select! {
+                    () = task => {}
+                    () = halt.cancelled() => {}
+                }
+            }
+            .in_current_span(),
+        );
+    }
+
+    /// Spawns a task that the node cannot work without. If it ends before the shutdown, the node stops.
+    pub(crate) fn spawn_critical(
+        self: &Arc<Self>,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let (tasks, halt) = (Arc::clone(self), self.halt.clone());
+        let task = tokio::spawn(task.in_current_span());
+        let watch = async move {
+            let stop = task.abort_handle();
+            tokio::select! {
+                ended = task => tasks.on_critical_task_ended(name, ended),
+                () = halt.cancelled() => stop.abort(),
+            }
+        };
+        self.tracker.spawn(watch.in_current_span());
+    }
+
+    /// Stops the node, unless the task ended as part of a shutdown.
+    pub(crate) fn on_critical_task_ended(&self, name: &str, ended: Result<(), JoinError>) {
+        let reason = match ended {
+            Ok(()) if self.stopping.is_cancelled() => return,
+            // The runtime is shutting down.
+            Err(error) if error.is_cancelled() => return,
+            Ok(()) => format!("{name} ended unexpectedly, which is a bug"),
+            Err(error) => format!("{name} has failed, which is a bug: {error}"),
+        };
+        tracing::error!("{reason}");
+        // The first failure is the cause of any later ones.
+        let _ = self.failure.set(reason);
+        self.stopping.cancel();
+        // Queues cannot be drained without the task.
+        self.halt.cancel();
+    }
+}
