@@ -3,6 +3,7 @@
 use crate::broker::Broker;
 use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
+use crate::streams::Selection;
 use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
@@ -20,19 +21,23 @@ impl Broker {
             Command::Advertise { name, filter } => local.clients.on_advertise(client, request, name, filter, net),
             Command::Unadvertise { name } => local.clients.on_unadvertise(client, request, name, net),
             Command::SubscribeDurably { name, filter, shared } => {
-                streams.on_subscribe_durably((client, request), &name, filter, shared, local, net);
+                streams.on_subscribe_durably((client, request), &name, filter, shared, net);
             }
             Command::Join { name, filter, sharing } => {
                 local.groups.on_join((client, request), &name, filter, sharing, &mut local.requests, net)
             }
             Command::Acknowledge { name, upto } => streams.on_acknowledge(client, request, &name, upto, local, net),
-            Command::Forget { name } => streams.on_delete_durable(client, request, &name, local, net),
-            Command::FindDurable { name } => streams.storage.on_find_durable(client, request, name, true, net),
-            Command::Publisher { name } => streams.on_claim_producer(client, request, name, local, net),
-            Command::Replay { name, filter, since, after } => {
-                streams.on_replay((client, name), request, filter, since, after, net);
+            Command::Forget { name } => streams.on_delete_durable(client, request, &name, net),
+            Command::FindDurable { name } => {
+                streams.durables.lookups.on_find_durable(client, request, name, true, &mut streams.journal, net)
             }
-            Command::Refuse { name, at, reason } => streams.storage.on_nack(client, request, &name, at, &reason, net),
+            Command::Publisher { name } => streams.on_claim_producer(client, request, name, net),
+            Command::Replay { name, filter, since, after } => {
+                streams.on_replay((client, name), request, Selection::after_events(filter, since, after), net);
+            }
+            Command::Refuse { name, at, reason } => {
+                streams.durables.on_nack((client, request), &name, at, &reason, &mut streams.journal, net)
+            }
             // The driver owns the access rules. If it has any, it handles this command itself.
             Command::ReloadAccess => net.cx.reply(client, request, Reply::Reloaded { rules: 0 }),
         }
@@ -43,7 +48,7 @@ impl Broker {
         let has_ended = local.clients.unsubscribe(client, &name, net)
             || streams.end_replay(&(client, name.clone()), net)
             || local.groups.leave_group(client, &name, &mut local.requests, net)
-            || streams.storage.detach_consumer(client, &name, net);
+            || streams.durables.detach_consumer(client, &name, &mut streams.journal, net);
         let reply = if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) };
         net.cx.reply(client, request, reply);
     }
@@ -52,7 +57,7 @@ impl Broker {
         self.sessions.on_client_disconnected(client, &self.net);
         let Broker { net, local, streams, .. } = self;
         net.interest.drop_waits_of_client(client, &mut net.cx);
-        streams.storage.on_client_disconnected(client, net);
+        streams.durables.on_client_disconnected(client, &mut streams.journal, net);
         streams.end_replays(client, net);
         local.groups.leave_groups(client, &mut local.requests, net);
         if local.clients.remove_client(client, net) {
@@ -116,7 +121,7 @@ impl Broker {
             waiting_publications: (self.waiting.len() + streams.queued_publications()) as u64,
             parked_events: net.router.parked_events() as u64,
             reliable: streams.reliable_status(net),
-            durable: streams.storage.durable_status(&net.cx),
+            durable: streams.durables.durable_status(&streams.journal, &net.cx),
             groups: local.groups.status(),
             counters: net.cx.counters,
         }
@@ -131,9 +136,9 @@ impl Broker {
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         status.scanned_filters = self.net.interest.local().scanned as u64;
         status.widened_filters = (self.net.interest.widened_count() + self.local.clients.index.widened()) as u64;
-        self.streams.storage.add_storage_status(&mut status, &self.net);
+        self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
-        self.streams.storage.add_retained_status(&mut status, &self.net.cx);
+        self.streams.durables.retained.add_retained_status(&mut status, &self.streams.journal, &self.net.cx);
         status
     }
 
@@ -154,7 +159,7 @@ impl Broker {
             complete: net.router.has_event_in_scope(event, &net.cx)
                 && net.interest.view_is_complete_for(event, &net.router, &net.cx),
             subscriptions,
-            durable: streams.storage.matching_durable_names(event),
+            durable: streams.durables.matching_durable_names(event),
             groups: local.groups.matching_group_names(event, net),
             brokers: trace_brokers(&matching, &mut tracer, net),
             leaves: trace_leaves(&links, &mut tracer, net),

@@ -46,7 +46,7 @@ impl Broker {
             Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
             Input::Recovered(recovered) => {
-                self.streams.on_recovered(recovered, &mut self.local, &mut self.net);
+                self.streams.on_recovered(recovered, &mut self.net);
                 self.sessions.on_recovered(&self.streams, &self.net);
                 if self.net.cx.config_ext.retained.is_kept_from_start {
                     self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
@@ -56,9 +56,9 @@ impl Broker {
                 self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net);
                 self.finish_fenced_jump(upto);
             }
-            Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
+            Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.net),
             Input::StorageFailed { reason } => {
-                self.streams.storage.on_storage_failed(reason, &mut self.net.cx);
+                self.streams.durables.on_storage_failed(reason, &mut self.streams.journal, &mut self.net.cx);
                 self.streams.publish_queued(&mut self.local, &mut self.net);
             }
             Input::PeersTried => {
@@ -83,7 +83,7 @@ impl Broker {
         if !self.net.router.is_settled()
             || !self.net.interest.is_settled()
             || self.streams.has_loopback()
-            || self.streams.storage.has_backfills()
+            || self.streams.durables.has_backfills()
             || self.sessions.may_have_work(&self.streams)
         {
             self.settle_all();
@@ -94,7 +94,7 @@ impl Broker {
     /// Passes the outputs of this input that are meant for the map of retained messages to that map.
     #[inline]
     fn settle_retained(&mut self, first_output: usize) {
-        while self.streams.storage.keeps_retained()
+        while self.streams.durables.retained.keeps_retained()
             && self.retained.settle(first_output, &mut self.streams, &mut self.net)
         {
             self.settle_all();
@@ -145,23 +145,23 @@ impl Broker {
             Timer::RenewLease => net.interest.request_lease(&mut net.cx),
             Timer::LeaseEnd => net.interest.end_lease(&mut net.cx),
             Timer::AnnounceUp => net.interest.announce_up(&mut net.cx),
-            Timer::EvictEvents(origin) => streams.on_eviction_due(origin, net),
-            Timer::StreamBufferDeadline => streams.publish_queued(local, net),
-            Timer::RetryFetch(broker, stream) => streams.on_fetch_due((broker, stream), net),
-            Timer::Probe(broker, stream) => streams.on_probe_due(broker, stream, net),
-            Timer::Resume(broker, stream) => streams.on_resume_due(broker, stream, net),
-            Timer::Invitation(source) => streams.on_invitation_due(source, net),
-            Timer::CheckAudit(fetch) => streams.on_audit_due(fetch, net),
-            Timer::SendAck(broker, stream) => streams.on_ack_due((broker, stream), net),
-            Timer::RetryReplay(fetch) => streams.on_replay_due(fetch, net),
-            Timer::CheckReplays => streams.on_replays_due(net),
-            Timer::SourceUnreachable(origin) => streams.on_give_up_due(origin, local, net),
-            Timer::RequestFeed => streams.restart_feed(net),
-            Timer::DropReadAhead(leaf) => streams.drop_read_ahead(leaf, &mut net.cx),
-            Timer::RecordContacts => streams.record_contacts(net),
-            Timer::StoreOffsets => streams.on_store_cursors_due(&mut net.cx),
-            Timer::LookupDeadline => streams.storage.on_lookup_due(net),
-            Timer::Redelivery => streams.on_tasks_due(local, net),
+            Timer::EvictEvents(..)
+            | Timer::StreamBufferDeadline
+            | Timer::RetryFetch(..)
+            | Timer::Probe(..)
+            | Timer::Resume(..)
+            | Timer::Invitation(..)
+            | Timer::CheckAudit(..)
+            | Timer::SendAck(..)
+            | Timer::RetryReplay(..)
+            | Timer::CheckReplays
+            | Timer::SourceUnreachable(..)
+            | Timer::RequestFeed
+            | Timer::DropReadAhead(..)
+            | Timer::RecordContacts
+            | Timer::StoreOffsets
+            | Timer::LookupDeadline
+            | Timer::Redelivery => streams.on_timer(timer, local, net),
             Timer::AnnounceRetainedSoon
             | Timer::AnnounceRetainedToCore
             | Timer::AnnounceRetainedToAll
@@ -218,7 +218,7 @@ impl Broker {
             }
             InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
                 match Retained::find(&query, readable.as_ref(), streams, &net.cx) {
-                    Ok(reply) => streams.storage.reply_ext_fenced(client, request, reply, &mut net.cx),
+                    Ok(reply) => streams.journal.reply_ext_fenced(client, request, reply, &mut net.cx),
                     Err(refusal) => net.cx.refuse(client, request, refusal),
                 }
             }
@@ -236,9 +236,9 @@ impl Broker {
             InputExt::Command { client, request, command, readable } => {
                 let admitted = local.clients.admit_client(client, &net.cx);
                 let done = admitted
-                    .and_then(|()| streams.on_command_ext(client, request, command, readable.as_ref(), local, net));
+                    .and_then(|()| streams.on_command_ext((client, request), command, readable.as_ref(), local, net));
                 if let Err(refusal) = done {
-                    streams.storage.refuse_fenced(client, request, refusal, &mut net.cx);
+                    streams.journal.refuse_fenced(client, request, refusal, &mut net.cx);
                 }
             }
             InputExt::LeafRights { link, readable } => {
@@ -246,13 +246,13 @@ impl Broker {
                 local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
             }
             InputExt::RetentionDue { .. } if retained.holds_back_retention(streams, &net.cx) => {}
-            InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, local, net),
+            InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, net),
             InputExt::LogGap { after, until } => {
-                streams.on_log_gap(after, until, local, net);
+                streams.on_log_gap(after, until, net);
                 retained.on_log_gap(streams, local, net);
             }
-            InputExt::LogFormat(format) => streams.storage.on_log_format(format, &mut net.cx),
-            InputExt::LogCopy(ends) => streams.storage.on_log_copy(ends, &mut net.cx),
+            InputExt::LogFormat(format) => streams.journal.on_log_format(format, &mut net.cx),
+            InputExt::LogCopy(ends) => streams.durables.on_log_copy(ends, &mut streams.journal, &mut net.cx),
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
             InputExt::Stopping => streams.on_stopping(net),
         }
@@ -344,7 +344,7 @@ impl Broker {
         let Broker { net, streams, .. } = self;
         if net.router.leave_start_phase(&mut net.cx) {
             net.interest.view_changed();
-            streams.storage.send_pending_lookups(net);
+            streams.durables.lookups.send_pending_lookups(&mut streams.journal, net);
             streams.watch_stored_sources(net);
         }
     }
@@ -521,7 +521,7 @@ impl Broker {
         for &broker in &change.appeared {
             self.net.router.send_withheld_records(broker, &mut self.net.cx);
             self.net.interest.sync_if_scope_changed(broker, &mut self.net.router, &mut self.net.cx);
-            self.streams.storage.announce_homes_to(broker, &mut self.net.cx);
+            self.streams.durables.announce_homes_to(broker, &mut self.net.cx);
         }
         for &broker in change.appeared.iter().chain(&change.moved) {
             self.net.router.on_path_changed(broker, &mut self.net.cx);
@@ -538,7 +538,7 @@ impl Broker {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.invite(broker, &mut self.net);
         self.streams.state_if_needed(broker, &mut self.net);
-        self.streams.storage.repeat_lookups(broker, &mut self.net);
+        self.streams.durables.lookups.repeat_lookups(broker, &mut self.net);
         self.retained.on_core_peer_changed(broker, &self.streams, &mut self.net);
     }
 

@@ -14,10 +14,10 @@ impl Broker {
     /// Jumps above an incarnation. A replicated broker stores the new one first.
     pub(super) fn begin_jump(&mut self, incarnation: u64) {
         let Broker { net, streams, .. } = self;
-        if streams.storage.is_fenced(&net.cx) {
+        if streams.journal.is_fenced(&net.cx) {
             net.cx.out.push(Output::StoreIncarnation(incarnation + 1));
         }
-        match streams.storage.fence(&mut net.cx) {
+        match streams.journal.fence(&mut net.cx) {
             Some(fence) => net.router.fence_jump(incarnation, fence),
             None => self.restart_above(incarnation),
         }
@@ -40,7 +40,7 @@ impl Broker {
         for broker in net.router.jump_above(incarnation, &mut net.cx) {
             net.interest.on_channel_dropped(broker);
         }
-        streams.storage.begin_run(&mut net.cx);
+        streams.journal.begin_run(&mut net.cx);
         net.interest.clear_remote_interest(&net.router, &mut net.cx);
         streams.remove_readers(net);
         net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);

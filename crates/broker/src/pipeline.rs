@@ -17,10 +17,12 @@ use crate::context::{Timer, stretch};
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_statement};
 use crate::interest::{Network, Uplink, answer_deadline};
 use crate::output::Output;
+use crate::recipients::Recipients;
 use crate::requests::Requester;
 use crate::routing::SentCopies;
 use crate::sessions::{Layers, PeerKind};
-use crate::subscribers::DeliveryCounts;
+use crate::streams::Streams;
+use crate::subscribers::{ANY_TIME, DeliveryCounts};
 use crate::{
     BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Purpose, Receipt, Refusal, Reply,
     RequestId, Time,
@@ -68,7 +70,7 @@ impl Broker {
         }
         // The storage itself records a durable event in the map of retained messages.
         let is_volatile = matches!(purpose, Purpose::Event(Mode::BestEffort | Mode::Reliable));
-        let retained = match self.streams.storage.check_retained(&event, &mut net.cx) {
+        let retained = match self.streams.durables.retained.check_retained(&event, &self.streams.journal, &mut net.cx) {
             Ok(is_retained) => (is_retained && is_volatile).then(|| event.clone()),
             Err(refusal) => return net.cx.refuse(client, request, refusal),
         };
@@ -77,11 +79,9 @@ impl Broker {
             Purpose::Event(Mode::Reliable) => {
                 self.streams.publish_reliable((client, request), &event, &mut self.local, &mut self.net)
             }
-            Purpose::Event(Mode::Durable) => {
-                self.streams.publish_durably(client, request, None, &event, &mut self.local, &mut self.net)
-            }
+            Purpose::Event(Mode::Durable) => self.streams.publish_durably(client, request, None, &event, &mut self.net),
             Purpose::Numbered(number) => {
-                self.streams.publish_durably(client, request, Some(number), &event, &mut self.local, &mut self.net)
+                self.streams.publish_durably(client, request, Some(number), &event, &mut self.net)
             }
             Purpose::Request(token) => self.publish_when_complete(Publisher::Request(client, request, token), event),
             Purpose::Event(_) | Purpose::Answer(_) => self.publish_when_complete(publisher, event),
@@ -89,7 +89,7 @@ impl Broker {
         if let Err(refusal) = published {
             self.net.cx.refuse(client, request, refusal);
         } else if let Some(event) = retained {
-            self.streams.storage.retain_local(&event, &mut self.net.cx);
+            self.streams.durables.retained.retain_local(&event, &mut self.streams.journal, &mut self.net.cx);
         }
     }
 
@@ -191,18 +191,18 @@ impl Broker {
         let (id, hop_limit, here) = match publisher {
             Publisher::Client(..) => {
                 let id = net.cx.next_event_id();
-                (id, MAX_UPSTREAM_HOPS, streams.deliver(id, event, None, local, net))
+                (id, MAX_UPSTREAM_HOPS, deliver(id, event, None, streams, local, net))
             }
             Publisher::Request(_, _, token) => {
                 let id = net.interest.request_id(token, &net.cx);
                 net.cx.record_own_event(id);
-                (id, MAX_UPSTREAM_HOPS, streams.deliver(id, event, None, local, net))
+                (id, MAX_UPSTREAM_HOPS, deliver(id, event, None, streams, local, net))
             }
             Publisher::Leaf(LeafOrigin { id, hop_limit, is_duplicate: true, .. }) => {
                 (id, hop_limit, DeliveryCounts::default())
             }
             Publisher::Leaf(LeafOrigin { link, id, hop_limit, is_duplicate: false }) => {
-                (id, hop_limit, streams.deliver(id, event, Some(link), local, net))
+                (id, hop_limit, deliver(id, event, Some(link), streams, local, net))
             }
         };
         let beyond = match &net.interest.uplink {
@@ -258,7 +258,13 @@ impl Broker {
                     local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net)
                 }
                 Envelope::Session(packet) => self.on_session_packet(Some(frame.id.origin), PeerKind::Core, packet),
-                Envelope::Lookup(message) => streams.storage.on_lookup(frame.id.origin, message, net),
+                Envelope::Lookup(message) => streams.durables.lookups.on_lookup(
+                    frame.id.origin,
+                    message,
+                    &streams.durables.sessions,
+                    &mut streams.journal,
+                    net,
+                ),
                 Envelope::Reply(reply) => local.requests.on_reply(reply, net),
                 Envelope::Retained(message) => self.retained.on_core_message(frame.id.origin, message, streams, net),
                 Envelope::Malformed => net.cx.counters.strays += 1,
@@ -292,7 +298,7 @@ impl Broker {
         let Broker { net, local, streams, .. } = self;
         let mut reached = DeliveryCounts::default();
         if net.interest.is_authorized(id.origin, event, &mut net.cx) {
-            reached = streams.deliver(id, event, None, local, net);
+            reached = deliver(id, event, None, streams, local, net);
             net.cx.count_arrival(reached.total());
         }
         if id.is_request() {
@@ -406,6 +412,19 @@ impl Broker {
             "an event is malformed, is addressed to another broker, or falsely names a core broker as its origin";
         self.close(link, CloseReason::Violation(what.into()));
     }
+}
+
+/// Delivers a best-effort event to the matching subscriptions and leaves, except over the link that it came from.
+fn deliver(
+    id: EventId,
+    event: &Event,
+    from: Option<LinkId>,
+    streams: &mut Streams,
+    local: &mut Recipients,
+    net: &mut Network,
+) -> DeliveryCounts {
+    let durable = streams.offer(id, event, net);
+    DeliveryCounts { durable, ..local.clients.deliver_published_by(id, None, event, from, ANY_TIME, net) }
 }
 
 /// Sends an event to the core brokers with a matching filter.

@@ -12,7 +12,7 @@ use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
-use crate::streams::{RetainedRecord, SourcePositions, Streams, retained_filter};
+use crate::streams::{RetainedRecord, Selection, SourcePositions, Streams, retained_filter};
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -58,8 +58,8 @@ impl Intake {
     pub(super) fn start(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
         self.activated.get_or_insert((net.cx.now, net.cx.own_position(net.cx.ids.last_event)));
         self.is_caught_up = false;
-        let SourcePositions { mut after, caught_up_in } = streams.storage.retained().progress.sources.clone();
-        let recovered = streams.storage.recovered_upto();
+        let SourcePositions { mut after, caught_up_in } = streams.journal.retained().progress.sources.clone();
+        let recovered = streams.journal.recovered_upto();
         if caught_up_in == Some(recovered.incarnation) {
             after.insert(net.cx.identity.id, recovered);
         }
@@ -67,7 +67,7 @@ impl Intake {
         let after = known.map(|(origin, at)| EventId { origin, incarnation: at.incarnation, sequence: at.number });
         let (after, filter) = (after.collect(), retained_filter().clone());
         if net.interest.uplink.is_none() {
-            streams.on_replay(key(), RequestId(0), filter, Duration::MAX, after, net);
+            streams.on_replay(key(), RequestId(0), Selection::after_events(filter, Duration::MAX, after), net);
         } else {
             local.clients.on_client_connected(RETAINED_CLIENT);
             local.clients.on_subscribe(RETAINED_CLIENT, RequestId(0), NAME.into(), filter.clone(), net);
@@ -99,7 +99,7 @@ impl Intake {
                 _ => {}
             }
         }
-        let is_recorded = streams.storage.retained().progress.sources.caught_up_in == Some(net.cx.identity.incarnation);
+        let is_recorded = streams.journal.retained().progress.sources.caught_up_in == Some(net.cx.identity.incarnation);
         if !is_recorded && streams.has_replayed_own_log(&key(), &net.cx) == Some(true) {
             self.store_positions(streams, &mut net.cx);
         }
@@ -115,7 +115,7 @@ impl Intake {
             && !id.is_request()
             && let Ok(event) = Event::from_bytes(event, &cx.config.limits)
         {
-            streams.storage.retain_event(id.origin, &event, age, cx);
+            streams.durables.retained.retain_event(id.origin, &event, age, &mut streams.journal, cx);
         }
     }
 
@@ -123,21 +123,26 @@ impl Intake {
     /// log changes it.
     pub(super) fn store_positions(&self, streams: &mut Streams, cx: &mut Context) {
         cx.timers.set(Timer::StoreRetainedSources, Some(cx.now + STORE_INTERVAL));
-        let (stored, own) = (&streams.storage.retained().progress.sources, cx.identity.id);
+        let (stored, own) = (&streams.journal.retained().progress.sources, cx.identity.id);
         let is_caught_up = streams.has_replayed_own_log(&key(), cx) == Some(true);
         let caught_up_in = if is_caught_up { Some(cx.identity.incarnation) } else { stored.caught_up_in };
         let after = streams.replay_positions(&key(), cx);
-        let has_log = streams.storage.last_stored() != Position::default();
+        let has_log = streams.journal.last_stored() != Position::default();
         let has_moved = after.iter().any(|(source, at)| *source != own && stored.after.get(source) != Some(at));
         if (has_moved || caught_up_in != stored.caught_up_in) && has_log {
-            streams.storage.record_retained(RetainedRecord::Read(SourcePositions { after, caught_up_in }), None, cx);
+            streams.durables.retained.record_retained(
+                RetainedRecord::Read(SourcePositions { after, caught_up_in }),
+                None,
+                &mut streams.journal,
+                cx,
+            );
         }
     }
 
     /// Whether this broker's log may have retained messages that the map lacks.
     pub(super) fn is_migrating(&self, streams: &Streams, cx: &Context) -> bool {
         self.activated.is_some_and(|(at, _)| cx.now.since(at) < MAX_MIGRATION_TIME)
-            && streams.storage.retained().progress.sources.caught_up_in != Some(cx.identity.incarnation)
+            && streams.journal.retained().progress.sources.caught_up_in != Some(cx.identity.incarnation)
             && streams.has_replayed_own_log(&key(), cx) == Some(false)
     }
 }

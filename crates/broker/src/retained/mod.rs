@@ -46,10 +46,10 @@ pub(crate) struct Retained {
 impl Retained {
     /// Starts to keep the map, unless this broker does so already.
     pub(crate) fn activate(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
-        if streams.storage.keeps_retained() {
+        if streams.durables.retained.keeps_retained() {
             return;
         }
-        streams.storage.activate_retained(&mut net.cx);
+        streams.durables.retained.activate_retained(&mut streams.journal, &mut net.cx);
         self.intake.start(streams, local, net);
         let reachable: Vec<BrokerId> = net.router.topology().reachable().collect();
         for broker in reachable {
@@ -70,12 +70,12 @@ impl Retained {
         streams: &Streams,
         cx: &Context,
     ) -> Result<ReplyExt, Refusal> {
-        if !streams.storage.keeps_retained() {
+        if !streams.durables.retained.keeps_retained() {
             return Err(RejectionKind::Unsupported.refusal("this broker does not keep retained messages"));
         }
         let is_wanted = |event: &Event| query.filter.matches(event) && readable.is_none_or(|it| it.matches(event));
         let pattern = query.pattern.as_deref().unwrap_or("#");
-        Ok(ReplyExt::Retained(streams.storage.retained().find(pattern, query.from, cx.unix_micros(), is_wanted)))
+        Ok(ReplyExt::Retained(streams.journal.retained().find(pattern, query.from, cx.unix_micros(), is_wanted)))
     }
 
     /// Takes the intake's outputs from index `first` on, and acts on the changes of the map. Returns whether there were
@@ -87,7 +87,7 @@ impl Retained {
             let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_intake(output)).collect();
             self.intake.receive(outputs, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
         }
-        if let Some(urgency) = streams.storage.take_retained_change() {
+        if let Some(urgency) = streams.durables.retained.take_retained_change() {
             schedule_announcements(urgency, &mut net.cx);
         }
         if !self.waiting.is_empty() && self.is_caught_up(net) {
@@ -110,11 +110,11 @@ impl Retained {
 
     /// Reads all sources and maps again, because the lost part of the log may have had entries of the map.
     pub(crate) fn on_log_gap(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) {
-        if streams.storage.retained().is_unused() {
+        if streams.journal.retained().is_unused() {
             return;
         }
-        streams.storage.record_retained(RetainedRecord::Restarted, None, &mut net.cx);
-        if streams.storage.keeps_retained() {
+        streams.durables.retained.record_retained(RetainedRecord::Restarted, None, &mut streams.journal, &mut net.cx);
+        if streams.durables.retained.keeps_retained() {
             self.intake.start(streams, local, net);
         }
     }
@@ -126,7 +126,7 @@ impl Retained {
             }
             Timer::RetryRetainedAnnouncement(broker) => {
                 if let Some(peer) = self.peers.get_mut(&broker) {
-                    peer.retry_announcement(streams.storage.retained(), net);
+                    peer.retry_announcement(streams.journal.retained(), net);
                 }
             }
             Timer::RetryRetainedPull(broker) => {
@@ -140,7 +140,7 @@ impl Retained {
                     _ => true,
                 };
                 for peer in self.peers.values_mut().filter(is_due) {
-                    peer.announce(streams.storage.retained(), net);
+                    peer.announce(streams.journal.retained(), net);
                 }
             }
         }
@@ -161,7 +161,8 @@ fn schedule_announcements(urgency: Urgency, cx: &mut Context) {
 impl Retained {
     /// A core broker may have appeared, vanished or restarted.
     pub(crate) fn on_core_peer_changed(&mut self, broker: BrokerId, streams: &Streams, net: &mut Network) {
-        if !streams.storage.keeps_retained() || broker == net.cx.identity.id || net.interest.uplink.is_some() {
+        if !streams.durables.retained.keeps_retained() || broker == net.cx.identity.id || net.interest.uplink.is_some()
+        {
             return;
         }
         let topology = net.router.topology();
@@ -175,7 +176,7 @@ impl Retained {
         if self.peers.get(&broker).is_none_or(|peer| (peer.path, peer.incarnation) != (Path::Core, incarnation)) {
             let mut peer = Peer::new(broker, Path::Core, incarnation, &net.cx);
             peer.set_readable(net.interest.bounds().of(broker).map(|it| it.subscribe.clone()).into_iter().collect());
-            peer.announce(streams.storage.retained(), net);
+            peer.announce(streams.journal.retained(), net);
             self.peers.insert(broker, peer);
         }
     }
@@ -212,12 +213,12 @@ impl Retained {
     /// Starts to synchronise with the parent, if there is one.
     pub(crate) fn on_new_path(&mut self, streams: &Streams, net: &mut Network) {
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
-        let Some(parent) = parent.filter(|_| streams.storage.keeps_retained()) else { return };
+        let Some(parent) = parent.filter(|_| streams.durables.retained.keeps_retained()) else { return };
         if net.parent_supports(Capability::RetainedMessages)
             && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent)
         {
             let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
-            peer.announce(streams.storage.retained(), net);
+            peer.announce(streams.journal.retained(), net);
             self.peers.insert(parent, peer);
         }
     }
@@ -233,7 +234,7 @@ impl Retained {
         streams: &mut Streams,
         net: &mut Network,
     ) {
-        if streams.storage.keeps_retained() {
+        if streams.durables.retained.keeps_retained() {
             self.on_message(from, Path::Core, message, streams, net);
         } else if let RetainedMessage::Announce(summary) = message {
             Path::Core.send(from, &RetainedMessage::Ack { head: summary.head, own: None }, net);
@@ -270,7 +271,7 @@ impl Retained {
         if may_read && self.peers.contains_key(&leaf) {
             self.activate(streams, local, net);
         }
-        if streams.storage.keeps_retained() {
+        if streams.durables.retained.keeps_retained() {
             self.on_message(leaf, path, message, streams, net);
         } else if let RetainedMessage::Announce(summary) = message {
             path.send(leaf, &RetainedMessage::Ack { head: summary.head, own: None }, net);

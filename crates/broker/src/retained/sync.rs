@@ -166,7 +166,7 @@ impl Peer {
     }
 
     fn on_announcement(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
-        let own = Some(self.summary(streams.storage.retained()));
+        let own = Some(self.summary(streams.journal.retained()));
         self.path.send(self.id, &RetainedMessage::Ack { head: summary.head, own }, net);
         self.on_summary(summary, streams, net);
     }
@@ -182,13 +182,13 @@ impl Peer {
             None => _ = self.has_map.get_or_insert(false),
         }
         if std::mem::take(&mut self.is_announcement_due) {
-            self.announce(streams.storage.retained(), net);
+            self.announce(streams.journal.retained(), net);
         }
     }
 
     fn on_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         self.has_map = Some(true);
-        if summary.digest == streams.storage.retained().digest() {
+        if summary.digest == streams.journal.retained().digest() {
             self.move_cursor(summary.head, streams, &mut net.cx);
         } else if let Some(pull) = &mut self.pull {
             pull.is_outdated = true;
@@ -198,12 +198,17 @@ impl Peer {
     }
 
     fn cursor(&self, streams: &Streams) -> ChangeCursor {
-        streams.storage.retained().progress.cursors.get(&self.id).copied().unwrap_or_default()
+        streams.journal.retained().progress.cursors.get(&self.id).copied().unwrap_or_default()
     }
 
     fn move_cursor(&self, cursor: ChangeCursor, streams: &mut Streams, cx: &mut Context) {
         if cursor != self.cursor(streams) {
-            streams.storage.record_retained(RetainedRecord::Synced { peer: self.id, cursor }, None, cx);
+            streams.durables.retained.record_retained(
+                RetainedRecord::Synced { peer: self.id, cursor },
+                None,
+                &mut streams.journal,
+                cx,
+            );
         }
     }
 
@@ -293,7 +298,7 @@ impl Peer {
         if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
             && bound.is_none_or(|bound| bound.may_publish(&event))
         {
-            streams.storage.retain_copy(version, &event, &mut net.cx);
+            streams.durables.retained.retain_copy(version, &event, &mut streams.journal, &mut net.cx);
         }
     }
 
@@ -308,7 +313,7 @@ impl Peer {
             true => (self.page_bytes * 2).min(MAX_PAGE_BYTES),
             false => (self.page_bytes / 2).max(MIN_PAGE_BYTES),
         };
-        let map = streams.storage.retained();
+        let map = streams.journal.retained();
         let offered = offer.fingerprints.into_iter().take(MAX_PAGE_CHANGES);
         let wanted: BTreeSet<u64> = offered.filter(|offered| map.with_fingerprint(*offered).is_none()).collect();
         if let Some(cursor) = if wanted.is_empty() { Some(offer.upto) } else { pull.upto } {
@@ -337,7 +342,7 @@ pub(super) fn on_message(
         RetainedMessage::Announce(summary) => peer.on_announcement(summary, streams, net),
         RetainedMessage::Ack { head, own } => peer.on_ack(head, own, streams, net),
         RetainedMessage::Pull { request, after, max_bytes, wanted } => {
-            peer.on_pull(request, after, max_bytes, &wanted, streams.storage.retained(), net)
+            peer.on_pull(request, after, max_bytes, &wanted, streams.journal.retained(), net)
         }
         RetainedMessage::Entry { request, version, event } => peer.on_entry(request, version, event, streams, net),
         RetainedMessage::Offer(offer) => {

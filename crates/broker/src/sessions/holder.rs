@@ -383,7 +383,7 @@ impl Sessions {
         if home != cx.identity.id && self.route_to(home).is_none() {
             let standing =
                 Standing { stamp: claim.stamp, is_persistent: claim.edit.change.is_persistent != Some(false) };
-            lower.streams.storage.set_place(&name, home, Some(Place { home, standing, floor: 0 }), cx);
+            lower.streams.journal.set_place(&name, home, Some(Place { home, standing, floor: 0 }), cx);
         }
         let mut state = SessionState::default();
         (state.is_present, state.home, state.idle) = (snapshot.is_present, home, snapshot.idle);
@@ -401,7 +401,7 @@ impl Sessions {
             } else if place.home == lower.net.cx.identity.id || self.route_to(place.home).is_some() {
                 places.push((place, true));
             } else if lower.net.interest.has_path_to_core() && self.peers.responsive(PeerKind::Parent).count() > 0 {
-                lower.streams.storage.set_place(&name, place.home, None, &mut lower.net.cx);
+                lower.streams.journal.set_place(&name, place.home, None, &mut lower.net.cx);
             } else {
                 places.push((place, false));
             }

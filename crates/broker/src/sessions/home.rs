@@ -8,7 +8,7 @@ use crate::envelope::reserved::SESSIONS_CLIENT;
 use crate::envelope::session::{Access, Change, CircuitId, Edit, Opening, Request, Response, Then};
 use crate::interest::Requester;
 use crate::output::Output;
-use crate::streams::{Session, Step, Storage};
+use crate::streams::{Journal, Session, Step};
 use crate::{BrokerId, ClientId, Position, Refusal, RejectionKind, RequestId, SessionCommand};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -114,8 +114,8 @@ impl Home {
         self.confirmations > 0
     }
 
-    pub(super) fn has_commits(&self, storage: &Storage) -> bool {
-        let is_over = |at: Position| at <= storage.last_stored() || storage.log_failure().is_some();
+    pub(super) fn has_commits(&self, journal: &Journal) -> bool {
+        let is_over = |at: Position| at <= journal.last_stored() || journal.log_failure().is_some();
         self.commits.first_key_value().is_some_and(|((at, _), _)| is_over(*at))
     }
 
@@ -170,8 +170,8 @@ impl Sessions {
 
     fn admit(&mut self, circuit: CircuitId, opening: Opening, lower: &mut Layers) -> Result<(), Refusal> {
         let Opening { name, access, stamp, edit, .. } = opening;
-        let (storage, cx) = (&mut lower.streams.storage, &mut lower.net.cx);
-        let (session, snapshot) = (storage.session(&name), storage.session_snapshot(&name, cx));
+        let (journal, cx) = (&mut lower.streams.journal, &mut lower.net.cx);
+        let (session, snapshot) = (journal.session(&name), journal.session_snapshot(&name, cx));
         let standing = session.map(|session| session.standing);
         let is_expected = match access {
             Access::Create { .. } => standing.is_none(),
@@ -185,10 +185,10 @@ impl Sessions {
         }
         let is_kept = Session::is_kept_after(session, &edit.change);
         if access != Access::End {
-            storage.check_edit(&name, &edit, cx)?;
+            lower.streams.durables.check_edit(&name, &edit, journal, cx)?;
         }
         let needs_log = edit.change.is_persistent.or(standing.map(|it| it.is_persistent)) == Some(true);
-        if let Some(failure) = storage.log_failure().filter(|_| needs_log && access != Access::End) {
+        if let Some(failure) = journal.log_failure().filter(|_| needs_log && access != Access::End) {
             return Err(failure);
         }
         let step = match access {
@@ -211,10 +211,10 @@ impl Sessions {
             self.apply(&name, step, edit.change, None, lower);
         }
         if access != Access::End && !is_housekeeping(access) {
-            lower.streams.storage.start_delivering(&name);
+            lower.streams.durables.sessions.start_delivering(&name);
         }
         // A deposed leader does not know the sessions of its successor, so even a clean start has to wait for the log.
-        let is_fenced = lower.streams.storage.is_fenced(&lower.net.cx);
+        let is_fenced = lower.streams.journal.is_fenced(&lower.net.cx);
         let pending = Pending { circuit, response: Response::Opened(snapshot), filter };
         self.respond_later(&name, pending, is_kept || is_fenced, lower);
         if !is_fenced && (!needs_log || matches!(access, Access::End | Access::Resume { is_shared: false })) {
@@ -226,7 +226,7 @@ impl Sessions {
     /// Lets the latest response about a name go after [`COMMIT_TIMEOUT`], even if the log has not caught up.
     fn limit_wait_for_log(&mut self, name: &str, lower: &Layers) {
         let awaited = self.home.occupied.get(name).map(|occupied| occupied.awaited);
-        if let Some(at) = awaited.filter(|at| *at > lower.streams.storage.last_stored()) {
+        if let Some(at) = awaited.filter(|at| *at > lower.streams.journal.last_stored()) {
             self.timers.set(SessionTimer::Commit(at, self.home.last_pending), Some(lower.net.cx.now + COMMIT_TIMEOUT));
         }
     }
@@ -249,9 +249,9 @@ impl Sessions {
         if step == Step::Update && change == Change::default() && event.is_none() {
             return;
         }
-        let before = lower.streams.storage.session(name).map(|session| session.standing);
+        let before = lower.streams.journal.session(name).map(|session| session.standing);
         lower.streams.change_session(name, step, change, event, lower.local, lower.net);
-        if before != lower.streams.storage.session(name).map(|session| session.standing) {
+        if before != lower.streams.journal.session(name).map(|session| session.standing) {
             self.announce(name, lower);
         }
     }
@@ -262,14 +262,14 @@ impl Sessions {
         let Some(Occupied { holders, .. }) = self.home.occupied.get_mut(name) else { return Step::Update };
         let index = holders.iter().position(|holder| holder.circuit == circuit);
         let holder = index.and_then(|index| holders.remove(index)).filter(|it| it.access != Access::Maintain);
-        let (Some(holder), storage) = (holder, &mut lower.streams.storage) else { return Step::Update };
+        let (Some(holder), journal) = (holder, &mut lower.streams.journal) else { return Step::Update };
         if !holders.is_empty() {
-            storage.return_deliveries(name, holder.unacknowledged);
+            lower.streams.durables.sessions.return_deliveries(name, holder.unacknowledged);
             return Step::Update;
         }
-        let delivered = storage.stop_delivering(name);
+        let delivered = lower.streams.durables.sessions.stop_delivering(name);
         let sent = sent.filter(|_| !is_shared(holder.access)).map_or(delivered, |sent| sent.min(delivered));
-        Step::Release { at: storage.session_clock(&lower.net.cx), sent }
+        Step::Release { at: journal.session_clock(&lower.net.cx), sent }
     }
 
     /// Removes a holder that has not released the session.
@@ -277,7 +277,12 @@ impl Sessions {
         let step = self.detach(name, circuit, None, lower);
         if step != Step::Update {
             self.apply(name, step, Change::default(), None, lower);
-            lower.streams.storage.postpone_alarm(name, RECONNECT_GRACE, &lower.net.cx);
+            lower.streams.durables.sessions.postpone_alarm(
+                name,
+                RECONNECT_GRACE,
+                &mut lower.streams.journal,
+                &lower.net.cx,
+            );
         }
     }
 
@@ -313,7 +318,7 @@ impl Sessions {
     /// Ends a session whose stamp is below `floor`, after a transfer if it is persistent. Its holder gets no time to
     /// publish a will, because the client has connected elsewhere since.
     pub(super) fn end_superseded(&mut self, name: &Arc<str>, floor: u64, lower: &mut Layers) {
-        let Some(standing) = lower.streams.storage.session(name).map(|it| it.standing).filter(|it| it.stamp < floor)
+        let Some(standing) = lower.streams.journal.session(name).map(|it| it.standing).filter(|it| it.stamp < floor)
         else {
             return;
         };
@@ -330,10 +335,10 @@ impl Sessions {
 
     /// Deletes a superseded session, and counts the events that are still in its queue as lost.
     pub(super) fn delete_superseded(&mut self, name: &Arc<str>, lower: &mut Layers) {
-        let storage = &mut lower.streams.storage;
-        let Some(backlog) = storage.session(name).map(Session::backlog) else { return };
+        let journal = &mut lower.streams.journal;
+        let Some(backlog) = journal.session(name).map(Session::backlog) else { return };
         let cause = "its client has started another session while this one was unreachable";
-        storage.note_session_loss(name, backlog, cause, &mut lower.net.cx);
+        lower.streams.durables.sessions.note_session_loss(name, backlog, cause, &mut lower.net.cx);
         self.apply(name, Step::Delete, Change::default(), None, lower);
         self.vacate(name, lower);
     }
@@ -357,13 +362,13 @@ impl Sessions {
                 let Some((name, holder)) = self.home.attachment(circuit) else { return };
                 let taken = holder.untaken.drain(..holder.untaken.len().min(count as usize));
                 holder.untaken_bytes -= taken.sum::<usize>();
-                lower.streams.storage.wake_session(&name);
+                lower.streams.durables.sessions.wake_session(&name);
             }
             Request::Merge { events, is_last } => self.on_batch(circuit, events, is_last, lower),
             Request::Edit { number, then, edit } => {
                 let adopted = edit.adopt.clone();
                 if let Err(refusal) = self.edit(circuit, number, then, edit, lower) {
-                    lower.streams.storage.abandon_adoption(&adopted);
+                    lower.streams.durables.abandon_adoption(&adopted);
                     self.respond(circuit, Response::Edited { number, refusal: Some(Box::new(refusal)) }, lower.net);
                 }
             }
@@ -379,19 +384,19 @@ impl Sessions {
         lower: &mut Layers,
     ) -> Result<(), Refusal> {
         let (name, _) = self.home.attachment(circuit).ok_or(Refusal::TakenOver { name: Arc::default() })?;
-        let storage = &mut lower.streams.storage;
-        storage.check_edit(&name, &edit, &mut lower.net.cx)?;
-        let session = storage.session(&name);
+        let journal = &mut lower.streams.journal;
+        lower.streams.durables.check_edit(&name, &edit, journal, &mut lower.net.cx)?;
+        let session = journal.session(&name);
         let is_kept = session.is_some_and(Session::is_kept) || Session::is_kept_after(session, &edit.change);
         // A failed log has no unstored entries, so the response would not wait and would confirm what a restart loses.
         let is_persistent = session.is_some_and(|it| it.standing.is_persistent);
         let subscribes = is_persistent && edit.change.put.iter().any(|(_, value)| value.filter.is_some());
-        if let Some(failure) = storage.log_failure().filter(|_| subscribes || !edit.adopt.is_empty()) {
+        if let Some(failure) = journal.log_failure().filter(|_| subscribes || !edit.adopt.is_empty()) {
             return Err(failure);
         }
         let step = match then {
             Then::Keep if edit.adopt.is_empty() => Step::Update,
-            Then::Keep if lower.streams.collect_backlogs(&edit.adopt, lower.local, lower.net) => {
+            Then::Keep if lower.streams.collect_backlogs(&edit.adopt, lower.net) => {
                 lower.streams.adopt(&edit.adopt, lower.net)?
             }
             Then::Keep => {
@@ -411,7 +416,7 @@ impl Sessions {
         for holder in self.home.occupied.get_mut(&name).into_iter().flat_map(|occupied| &mut occupied.holders) {
             for sequence in &change.ack {
                 if holder.unacknowledged.remove(sequence) {
-                    lower.streams.storage.wake_session(&name);
+                    lower.streams.durables.sessions.wake_session(&name);
                 }
             }
         }
@@ -433,8 +438,8 @@ impl Sessions {
     fn respond_later(&mut self, name: &str, pending: Pending, needs_log: bool, lower: &mut Layers) {
         let Some(occupied) = self.home.occupied.get_mut(name) else { return };
         if needs_log {
-            let storage = &mut lower.streams.storage;
-            occupied.awaited = storage.fence(&mut lower.net.cx).unwrap_or(storage.last_appended());
+            let journal = &mut lower.streams.journal;
+            occupied.awaited = journal.fence(&mut lower.net.cx).unwrap_or(journal.last_appended());
         }
         self.home.last_pending += 1;
         self.home.commits.insert((occupied.awaited, self.home.last_pending), pending);
@@ -442,8 +447,8 @@ impl Sessions {
 
     /// Confirms a step of a transfer when all entries so far are stored, and the filter has propagated.
     pub(super) fn confirm_when_stored(&mut self, circuit: CircuitId, filter: Option<Arc<Filter>>, lower: &mut Layers) {
-        let storage = &mut lower.streams.storage;
-        let at = storage.fence(&mut lower.net.cx).unwrap_or(storage.last_appended());
+        let journal = &mut lower.streams.journal;
+        let at = journal.fence(&mut lower.net.cx).unwrap_or(journal.last_appended());
         self.home.last_pending += 1;
         let response = Response::Edited { number: 0, refusal: None };
         self.home.commits.insert((at, self.home.last_pending), Pending { circuit, response, filter });
@@ -451,12 +456,12 @@ impl Sessions {
 
     /// Sends the responses whose entries are stored, continues adoptions, and delivers events.
     pub(super) fn serve_holders(&mut self, lower: &mut Layers) {
-        while self.home.has_commits(&lower.streams.storage)
+        while self.home.has_commits(&lower.streams.journal)
             && let Some(((at, number), mut pending)) = self.home.commits.pop_first()
         {
             self.timers.set(SessionTimer::Commit(at, number), None);
-            let (storage, net) = (&lower.streams.storage, &mut *lower.net);
-            if let Some(failure) = storage.log_failure().filter(|_| at > storage.last_stored()) {
+            let (journal, net) = (&lower.streams.journal, &mut *lower.net);
+            if let Some(failure) = journal.log_failure().filter(|_| at > journal.last_stored()) {
                 self.close(pending.circuit, failure, net);
                 self.on_holder_gone(pending.circuit, lower);
             } else if let Some(filter) = pending.filter.take() {
@@ -470,12 +475,12 @@ impl Sessions {
                 self.send_pending(pending, lower);
             }
         }
-        if lower.streams.storage.take_adoption_news() {
+        if lower.streams.durables.take_adoption_news() {
             for (circuit, number, edit) in std::mem::take(&mut self.home.adoptions) {
                 self.on_holder_request(circuit, Request::Edit { number, then: Then::Keep, edit }, lower);
             }
         }
-        while let Some(name) = lower.streams.storage.take_ready_session() {
+        while let Some(name) = lower.streams.durables.sessions.take_ready_session() {
             self.take_in(&name, lower);
             self.deliver(&name, lower);
             self.wake_transfer(&name);
@@ -513,7 +518,7 @@ impl Sessions {
             && let Some((name, holder)) = self.home.attachment(circuit)
         {
             holder.is_open = true;
-            lower.streams.storage.wake_session(&name);
+            lower.streams.durables.sessions.wake_session(&name);
         }
         self.respond(circuit, response, lower.net);
     }
@@ -522,7 +527,8 @@ impl Sessions {
     fn deliver(&mut self, name: &Arc<str>, lower: &mut Layers) {
         while let Some(Occupied { holders, is_handing_over: false, .. }) = self.home.occupied.get_mut(name)
             && let Some(index) = holders.iter().position(Attachment::has_room)
-            && let Some(delivery) = lower.streams.storage.next_delivery(name, &mut lower.net.cx)
+            && let Some(delivery) =
+                lower.streams.durables.sessions.next_delivery(name, &mut lower.streams.journal, &mut lower.net.cx)
         {
             let (holder, bytes) = (&mut holders[index], delivery.event.as_bytes().len());
             holder.untaken.push_back(bytes);

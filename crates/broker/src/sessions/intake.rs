@@ -26,14 +26,14 @@ struct Batch {
 impl Sessions {
     /// Checks that a session inherits from a superseded one with this stamp. The sender gives up only after `NotOwner`.
     fn check_heir(&self, name: &Arc<str>, stamp: u64, lower: &Layers) -> Result<(), Refusal> {
-        let storage = &lower.streams.storage;
+        let journal = &lower.streams.journal;
         // Two sessions that transfer to each other would both skip the events that they have in common.
-        let session = storage.session(name).filter(|it| it.standing.stamp >= stamp && !self.transfers.contains(name));
+        let session = journal.session(name).filter(|it| it.standing.stamp >= stamp && !self.transfers.contains(name));
         let session = session.ok_or_else(home_unreachable)?;
         if !session.standing.is_persistent || session.clean_start().is_some_and(|clean| clean >= stamp) {
             return Err(RejectionKind::NotOwner.refusal("the client has asked for a clean start"));
         }
-        storage.log_failure().map_or(Ok(()), Err)
+        journal.log_failure().map_or(Ok(()), Err)
     }
 
     pub(super) fn on_offer(&mut self, circuit: CircuitId, offer: Offer, lower: &mut Layers) {
@@ -45,10 +45,10 @@ impl Sessions {
     fn accept_offer(&mut self, circuit: CircuitId, offer: Offer, lower: &mut Layers) -> Result<(), Refusal> {
         let Offer { name, stamp, subscriptions: mut put, .. } = offer;
         self.check_heir(&name, stamp, lower)?;
-        let storage = &mut lower.streams.storage;
-        put.retain(|(key, _)| storage.session(&name).is_some_and(|session| !session.has_value(key)));
+        let journal = &mut lower.streams.journal;
+        put.retain(|(key, _)| journal.session(&name).is_some_and(|session| !session.has_value(key)));
         let edit = Edit { change: Change { put, ..Change::default() }, ..Edit::default() };
-        storage.check_edit(&name, &edit, &mut lower.net.cx)?;
+        lower.streams.durables.check_edit(&name, &edit, journal, &mut lower.net.cx)?;
         if !edit.change.put.is_empty() {
             // A holder would discard the events of subscriptions that it does not know, so it has to open the session again.
             let reason = RejectionKind::InUse.refusal("the session has inherited subscriptions from an earlier one");
@@ -79,19 +79,21 @@ impl Sessions {
     pub(super) fn take_in(&mut self, name: &Arc<str>, lower: &mut Layers) {
         while let Some(batches) = self.intakes.by_name.get_mut(name)
             && let Some((&circuit, batch)) = batches.iter_mut().find(|(_, batch)| batch.is_some())
-            && lower.streams.storage.take_inventory(name, &mut lower.net.cx)
+            && lower.streams.durables.sessions.take_inventory(name, &mut lower.streams.journal, &mut lower.net.cx)
             && let Some(Batch { events, is_last }) = batch.take()
         {
             let stamp = self.intakes.circuits.get(&circuit).map_or(u64::MAX, |(_, stamp)| *stamp);
             let checked = self.check_heir(name, stamp, lower);
-            let storage = &mut lower.streams.storage;
-            if let Err(refusal) = checked.and_then(|()| storage.merge_events(name, events, lower.net)) {
+            let journal = &mut lower.streams.journal;
+            if let Err(refusal) =
+                checked.and_then(|()| lower.streams.durables.merge_events(name, events, journal, lower.net))
+            {
                 self.close(circuit, refusal, lower.net);
                 self.end_intake(circuit, lower);
                 continue;
             }
-            if is_last && storage.take_inventory(name, &mut lower.net.cx) {
-                storage.sort_merged(name, lower.net);
+            if is_last && lower.streams.durables.sessions.take_inventory(name, journal, &mut lower.net.cx) {
+                lower.streams.durables.sessions.sort_merged(name, journal, lower.net);
             }
             self.confirm_when_stored(circuit, None, lower);
         }
@@ -104,7 +106,7 @@ impl Sessions {
         batches.remove(&circuit);
         if batches.is_empty() {
             self.intakes.by_name.remove(&name);
-            lower.streams.storage.drop_inventory(&name);
+            lower.streams.durables.sessions.drop_inventory(&name);
         }
     }
 }

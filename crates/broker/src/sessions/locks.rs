@@ -15,7 +15,7 @@ use super::{Layers, PeerKind, SessionTimer, Sessions};
 use crate::envelope::session::{CircuitId, Findings, Place, Response, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
-use crate::streams::Storage;
+use crate::streams::Journal;
 use crate::{BrokerId, Position};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,15 +37,15 @@ pub(super) struct Locks {
 }
 
 impl Locks {
-    pub(super) fn has_passed_fence(&self, storage: &Storage) -> bool {
-        self.fenced.front().is_some_and(|(fence, ..)| *fence <= storage.last_stored())
+    pub(super) fn has_passed_fence(&self, journal: &Journal) -> bool {
+        self.fenced.front().is_some_and(|(fence, ..)| *fence <= journal.last_stored())
     }
 
     /// Queues a query behind a fence. Returns false if the broker needs none.
     fn fence(&mut self, from: BrokerId, name: &Arc<str>, ticket: u64, lower: &mut Layers) -> bool {
-        let storage = &mut lower.streams.storage;
-        let Some(fence) = storage.fence(&mut lower.net.cx) else { return false };
-        if storage.log_failure().is_none() {
+        let journal = &mut lower.streams.journal;
+        let Some(fence) = journal.fence(&mut lower.net.cx) else { return false };
+        if journal.log_failure().is_none() {
             self.fenced.push_back((fence, from, name.clone(), ticket));
         }
         true
@@ -144,7 +144,7 @@ impl Sessions {
 
     /// Handles the queries whose fences are stored.
     pub(super) fn pass_fences(&mut self, lower: &mut Layers) {
-        let stored = lower.streams.storage.last_stored();
+        let stored = lower.streams.journal.last_stored();
         while let Some((_, from, name, ticket)) = self.locks.fenced.pop_front_if(|(fence, ..)| *fence <= stored) {
             match from == lower.net.cx.identity.id {
                 true => self.on_answer(from, &name, ticket, Vec::new(), lower),
@@ -167,7 +167,7 @@ impl Sessions {
     }
 
     fn answer(&mut self, peer: BrokerId, name: Arc<str>, ticket: u64, lower: &Layers) {
-        let places = lower.streams.storage.directory().places(&name).iter().copied();
+        let places = lower.streams.journal.directory().places(&name).iter().copied();
         let places = places.filter(|place| place.is_superseded() || self.route_to(place.home).is_none()).collect();
         self.peers.send(peer, &SessionMessage::Answer { name, ticket, places });
     }
@@ -248,7 +248,7 @@ impl Sessions {
     /// which its former peers have yet to return.
     fn awaits_failover(&self, lower: &Layers) -> bool {
         let Layers { streams, net, .. } = lower;
-        let is_successor = streams.storage.is_fenced(&net.cx) && net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
+        let is_successor = streams.journal.is_fenced(&net.cx) && net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
         net.router.failing_over(&net.cx).next().is_some()
             || self.peers.awaits_parent(net.cx.now)
             || is_successor && !self.former_peers.is_empty()

@@ -138,11 +138,11 @@ impl Sessions {
                 self.on_session_command((client, handle), request, *command, lower.net)?;
             }
             CommandExt::ListSessions { after } => {
-                let mut page = lower.streams.storage.session_page(after.as_deref(), &lower.net.cx);
+                let mut page = lower.streams.journal.session_page(after.as_deref(), &lower.net.cx);
                 for session in &mut page.sessions {
                     session.holder = self.home.holder_of(&session.name);
                 }
-                lower.streams.storage.reply_ext_fenced(client, request, ReplyExt::SessionPage(page), &mut lower.net.cx);
+                lower.streams.journal.reply_ext_fenced(client, request, ReplyExt::SessionPage(page), &mut lower.net.cx);
             }
             _ => {
                 self.activate();
@@ -161,8 +161,8 @@ impl Sessions {
     }
 
     pub(crate) fn on_recovered(&mut self, streams: &Streams, net: &Network) {
-        if streams.storage.has_session_state() {
-            for (peer, role) in streams.storage.session_peers() {
+        if streams.journal.has_session_state() {
+            for (peer, role) in streams.journal.session_peers() {
                 self.await_former_peer(*peer, *role, net);
             }
             self.alarms_from = Some(net.cx.now + RECONNECT_GRACE);
@@ -193,9 +193,9 @@ impl Sessions {
     fn has_work(&self, streams: &Streams) -> bool {
         self.is_touched
             || !self.inbox.is_empty()
-            || streams.storage.has_session_work()
-            || self.home.has_commits(&streams.storage)
-            || self.locks.has_passed_fence(&streams.storage)
+            || streams.durables.has_session_work()
+            || self.home.has_commits(&streams.journal)
+            || self.locks.has_passed_fence(&streams.journal)
     }
 
     /// Does the work that the last input has caused. Returns whether there was any.
@@ -264,24 +264,30 @@ impl Sessions {
 
     /// Tells a watcher about the sessions that are due, or schedules the next check.
     fn report_due(&mut self, lower: &mut Layers) {
-        let (storage, cx) = (&mut lower.streams.storage, &mut lower.net.cx);
+        let (journal, cx) = (&mut lower.streams.journal, &mut lower.net.cx);
         let now = cx.now;
         self.former_peers.retain(|peer, until| {
             if *until <= now {
-                storage.set_session_peer(*peer, None, cx);
+                journal.set_session_peer(*peer, None, cx);
             }
             *until > now
         });
         let from = self.former_peers.values().copied().chain(self.alarms_from).max().unwrap_or_default();
         self.alarms_from.take_if(|_| cx.now >= from);
         while cx.now >= from
-            && storage.next_alarm(cx) == Some(Duration::ZERO)
+            && lower.streams.durables.sessions.next_alarm(journal, cx) == Some(Duration::ZERO)
             && let Some(client) = self.watchers.pop_first()
         {
-            holder::notify(client, SessionNotice::Due(storage.take_due_sessions(MAX_DUE_NAMES, cx)), cx);
+            let due = lower.streams.durables.sessions.take_due_sessions(MAX_DUE_NAMES, journal, cx);
+            holder::notify(client, SessionNotice::Due(due), cx);
         }
         // The timer has a resolution of a microsecond, and must not expire before the alarm.
-        let next = storage.next_alarm(cx).map(|delay| from.max(cx.now + delay + Duration::from_micros(1)));
+        let next = lower
+            .streams
+            .durables
+            .sessions
+            .next_alarm(journal, cx)
+            .map(|delay| from.max(cx.now + delay + Duration::from_micros(1)));
         self.timers.set(SessionTimer::Alarm, next.filter(|_| !self.watchers.is_empty()));
     }
 }

@@ -276,9 +276,9 @@ impl Sessions {
             self.drop_circuits_through(id, lower);
             self.stop_asking(id, lower);
         }
-        match lower.streams.storage.session_peers().get(&id) {
+        match lower.streams.journal.session_peers().get(&id) {
             Some(role) if self.alarms_from.is_some() => self.await_former_peer(id, *role, lower.net),
-            Some(Role::Leaf) => lower.streams.storage.set_session_peer(id, None, &mut lower.net.cx),
+            Some(Role::Leaf) => lower.streams.journal.set_session_peer(id, None, &mut lower.net.cx),
             _ => {}
         }
         self.peers.all.remove(&id);
@@ -369,7 +369,7 @@ impl Sessions {
             PeerKind::Parent => Role::Parent,
             PeerKind::Leaf(_) => Role::Leaf,
         };
-        lower.streams.storage.set_session_peer(from, Some(role), &mut lower.net.cx);
+        lower.streams.journal.set_session_peer(from, Some(role), &mut lower.net.cx);
     }
 
     /// Stops waiting for a former peer. Any parent speaks for all earlier ones.
@@ -378,10 +378,10 @@ impl Sessions {
         if kind == PeerKind::Parent {
             self.peers.parent_awaited_until = Time::default();
             let others =
-                lower.streams.storage.session_peers().iter().filter(|(id, role)| **id != peer && **role != Role::Leaf);
+                lower.streams.journal.session_peers().iter().filter(|(id, role)| **id != peer && **role != Role::Leaf);
             for other in others.map(|(id, _)| *id).collect::<Vec<_>>() {
                 self.former_peers.remove(&other);
-                lower.streams.storage.set_session_peer(other, None, &mut lower.net.cx);
+                lower.streams.journal.set_session_peer(other, None, &mut lower.net.cx);
             }
         }
     }

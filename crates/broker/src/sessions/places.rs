@@ -43,12 +43,12 @@ impl Sessions {
 
     /// Announces the sessions of this broker and of the leaves below it to a new peer.
     pub(super) fn send_listings(&mut self, peer: BrokerId, lower: &Layers) {
-        let (storage, own) = (&lower.streams.storage, lower.net.cx.identity.id);
-        self.peers.send(peer, &SessionMessage::Listing { home: own, sessions: storage.session_standings() });
+        let (journal, own) = (&lower.streams.journal, lower.net.cx.identity.id);
+        self.peers.send(peer, &SessionMessage::Listing { home: own, sessions: journal.session_standings() });
         for (&home, peers) in &self.routes {
             if peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
-                let standing = |name: &Arc<str>| Some((name.clone(), storage.directory().place(name, home)?.standing));
-                let sessions = storage.directory().names_at(home).filter_map(standing).collect();
+                let standing = |name: &Arc<str>| Some((name.clone(), journal.directory().place(name, home)?.standing));
+                let sessions = journal.directory().names_at(home).filter_map(standing).collect();
                 self.peers.send(peer, &SessionMessage::Listing { home, sessions });
             }
         }
@@ -66,7 +66,7 @@ impl Sessions {
         }
         // A former leaf may have found another parent.
         if home != from && self.former_peers.remove(&home).is_some() {
-            lower.streams.storage.set_session_peer(home, None, &mut lower.net.cx);
+            lower.streams.journal.set_session_peer(home, None, &mut lower.net.cx);
         }
         self.absences.since.remove(&home);
         let peers = self.routes.entry(home).or_default();
@@ -75,10 +75,10 @@ impl Sessions {
         if self.peers.is_leaf(from) {
             self.peers.send_upwards(&SessionMessage::Listing { home, sessions: sessions.clone() });
         }
-        let (storage, listed) = (&mut lower.streams.storage, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
-        let gone: Vec<_> = storage.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
+        let (journal, listed) = (&mut lower.streams.journal, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
+        let gone: Vec<_> = journal.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
         for name in gone {
-            storage.set_place(&name, home, None, &mut lower.net.cx);
+            journal.set_place(&name, home, None, &mut lower.net.cx);
         }
         for (name, standing) in &sessions {
             self.learn(home, name, *standing, lower);
@@ -101,7 +101,7 @@ impl Sessions {
         }
         match standing {
             Some(standing) => self.learn(home, name, standing, lower),
-            None => lower.streams.storage.set_place(name, home, None, &mut lower.net.cx),
+            None => lower.streams.journal.set_place(name, home, None, &mut lower.net.cx),
         }
     }
 
@@ -120,11 +120,11 @@ impl Sessions {
     /// Notes which homes are unreachable, and forgets those that have been for too long. This needs no timer, because
     /// it precedes all other work.
     pub(super) fn check_absences(&mut self, lower: &mut Layers) {
-        let (storage, cx) = (&mut lower.streams.storage, &mut lower.net.cx);
+        let (journal, cx) = (&mut lower.streams.journal, &mut lower.net.cx);
         if cx.now < self.absences.next_check {
             return;
         }
-        let absent: Vec<_> = storage.directory().homes().filter(|home| self.next_hop(*home).is_none()).collect();
+        let absent: Vec<_> = journal.directory().homes().filter(|home| self.next_hop(*home).is_none()).collect();
         let earlier = std::mem::take(&mut self.absences.since);
         self.absences.next_check = cx.now + ABSENCE_CHECK_INTERVAL;
         for home in absent {
@@ -133,9 +133,9 @@ impl Sessions {
                 self.absences.since.insert(home, since);
                 continue;
             }
-            let names: Vec<_> = storage.directory().names_at(home).cloned().collect();
+            let names: Vec<_> = journal.directory().names_at(home).cloned().collect();
             for name in &names {
-                storage.set_place(name, home, None, cx);
+                journal.set_place(name, home, None, cx);
             }
             cx.out.push(Output::Warning(format!(
                 "broker {home} has been unreachable for {MAX_ABSENCE_DAYS} days; the clients of its {} sessions now \
@@ -154,7 +154,7 @@ impl Sessions {
 
     /// Announces the current state of one of this broker's sessions.
     pub(super) fn announce(&mut self, name: &Arc<str>, lower: &mut Layers) {
-        let standing = lower.streams.storage.session(name).map(|session| session.standing);
+        let standing = lower.streams.journal.session(name).map(|session| session.standing);
         let home = lower.net.cx.identity.id;
         self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
         self.resolve_conflict(name, lower);
@@ -162,9 +162,9 @@ impl Sessions {
 
     /// Records that another broker has a session.
     fn learn(&mut self, home: BrokerId, name: &Arc<str>, standing: Standing, lower: &mut Layers) {
-        let storage = &mut lower.streams.storage;
-        let floor = storage.directory().place(name, home).map(|old| old.floor).filter(|floor| standing.stamp < *floor);
-        storage.set_place(name, home, Some(Place { home, standing, floor: floor.unwrap_or(0) }), &mut lower.net.cx);
+        let journal = &mut lower.streams.journal;
+        let floor = journal.directory().place(name, home).map(|old| old.floor).filter(|floor| standing.stamp < *floor);
+        journal.set_place(name, home, Some(Place { home, standing, floor: floor.unwrap_or(0) }), &mut lower.net.cx);
         match floor {
             Some(floor) => self.supersede(home, name, floor, lower),
             None => self.resolve_conflict(name, lower),
@@ -173,9 +173,9 @@ impl Sessions {
 
     /// The sessions of a name that this broker knows, including its own.
     pub(super) fn known_places(name: &str, lower: &Layers) -> Vec<Place> {
-        let (storage, home) = (&lower.streams.storage, lower.net.cx.identity.id);
-        let own = storage.session(name).map(|session| Place { home, standing: session.standing, floor: 0 });
-        storage.directory().places(name).iter().copied().chain(own).collect()
+        let (journal, home) = (&lower.streams.journal, lower.net.cx.identity.id);
+        let own = journal.session(name).map(|session| Place { home, standing: session.standing, floor: 0 });
+        journal.directory().places(name).iter().copied().chain(own).collect()
     }
 
     /// Supersedes all sessions of a name but the one that was claimed last. An import has no stamp until it has adopted
@@ -188,7 +188,7 @@ impl Sessions {
         for loser in places {
             let floor = winner.standing.stamp.max(loser.standing.stamp.saturating_add(1));
             if loser.home != lower.net.cx.identity.id {
-                lower.streams.storage.set_place(name, loser.home, Some(Place { floor, ..loser }), &mut lower.net.cx);
+                lower.streams.journal.set_place(name, loser.home, Some(Place { floor, ..loser }), &mut lower.net.cx);
             }
             self.supersede(loser.home, name, floor, lower);
         }

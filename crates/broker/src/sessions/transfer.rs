@@ -135,8 +135,8 @@ impl Sessions {
     /// Ends the pause of a session's transfer, if it has one.
     pub(super) fn resume_transfer(&mut self, name: &Arc<str>, lower: &mut Layers) {
         let Some(transfer) = self.transfers.by_name.get_mut(name) else { return };
-        if lower.streams.storage.session(name).is_some_and(|session| session.standing.stamp < transfer.floor) {
-            lower.streams.storage.postpone_alarm(name, NEVER, &lower.net.cx);
+        if lower.streams.journal.session(name).is_some_and(|session| session.standing.stamp < transfer.floor) {
+            lower.streams.durables.sessions.postpone_alarm(name, NEVER, &mut lower.streams.journal, &lower.net.cx);
         }
         if matches!(transfer.state, State::Paused(_)) {
             transfer.state = State::Unconnected;
@@ -164,7 +164,7 @@ impl Sessions {
         let Transfers { by_name, waiting, check_interval, .. } = &mut self.transfers;
         let (unread, now) = (lower.streams.unread_sources(lower.net), lower.net.cx.now);
         for (name, transfer) in by_name.iter_mut() {
-            if let Some((unread, session)) = unread.as_ref().zip(lower.streams.storage.session(name)) {
+            if let Some((unread, session)) = unread.as_ref().zip(lower.streams.journal.session(name)) {
                 transfer.progress.advance(unread, session.last_sequence(), now);
             }
             let is_due = matches!(transfer.state, State::Paused(until) if until <= now);
@@ -204,7 +204,7 @@ impl Sessions {
             State::Unconnected => None,
             State::Connected(circuit) => Some(circuit),
         };
-        if lower.streams.storage.session(name).is_none_or(|session| session.standing.stamp >= transfer.floor) {
+        if lower.streams.journal.session(name).is_none_or(|session| session.standing.stamp >= transfer.floor) {
             self.end_transfer(name, lower);
             return false;
         }
@@ -240,13 +240,13 @@ impl Sessions {
 
     /// Fills the batch, and removes the events that the winner gets by itself. Returns whether the queue has no more.
     fn read_batch(&mut self, name: &Arc<str>, lower: &mut Layers) -> bool {
-        let (storage, mut covered) = (&mut lower.streams.storage, Vec::new());
+        let (journal, mut covered) = (&mut lower.streams.journal, Vec::new());
         let Some(transfer) = self.transfers.by_name.get_mut(name) else { return false };
         if !std::mem::replace(&mut transfer.is_reading, true) {
-            storage.start_delivering(name);
+            lower.streams.durables.sessions.start_delivering(name);
         }
         while !is_full(&transfer.batch)
-            && let Some(event) = storage.next_delivery(name, &mut lower.net.cx)
+            && let Some(event) = lower.streams.durables.sessions.next_delivery(name, journal, &mut lower.net.cx)
         {
             match event.sequence {
                 0 => {}
@@ -254,7 +254,7 @@ impl Sessions {
                 _ => transfer.batch.push(event),
             }
         }
-        let is_drained = storage.has_delivered_all(name);
+        let is_drained = lower.streams.durables.sessions.has_delivered_all(name, journal);
         self.apply(name, Step::Update, Change { ack: covered, ..Change::default() }, None, lower);
         is_drained
     }
@@ -283,8 +283,8 @@ impl Sessions {
     }
 
     fn on_located(&mut self, name: &Arc<str>, lock: CircuitId, findings: Findings, lower: &mut Layers) {
-        let (own, storage) = (lower.net.cx.identity.id, &lower.streams.storage);
-        let Some(session) = storage.session(name) else { return self.end_transfer(name, lower) };
+        let (own, journal) = (lower.net.cx.identity.id, &lower.streams.journal);
+        let Some(session) = journal.session(name) else { return self.end_transfer(name, lower) };
         let stamp = session.standing.stamp;
         let rivals =
             findings.places.iter().filter(|(it, _)| it.home != own && !it.is_superseded() && it.rank() > (stamp, own));
@@ -310,7 +310,7 @@ impl Sessions {
 
     pub(super) fn on_transfer_closed(&mut self, circuit: CircuitId, reason: &Refusal, lower: &mut Layers) {
         let Some(name) = self.transfers.names.get(&circuit).cloned() else { return };
-        let is_imported = lower.streams.storage.session(&name).is_some_and(|it| it.standing.is_unclaimed());
+        let is_imported = lower.streams.journal.session(&name).is_some_and(|it| it.standing.is_unclaimed());
         match reason.rejection().map(|rejection| rejection.kind) {
             Some(RejectionKind::NotOwner) => self.abandon_transfer(&name, lower),
             // Release 0.1.2 does not record clean starts, so only a session that is being converted waits for its upgrade.
@@ -343,7 +343,7 @@ impl Sessions {
         let Some(transfer) = self.transfers.by_name.get_mut(name) else { return };
         transfer.batch = Vec::new();
         if std::mem::take(&mut transfer.is_reading) {
-            lower.streams.storage.stop_delivering(name);
+            lower.streams.durables.sessions.stop_delivering(name);
         }
         match std::mem::replace(&mut transfer.state, State::Paused(lower.net.cx.now + RETRY_DELAY)) {
             State::Locating(circuit)

@@ -4,8 +4,8 @@
 //! A leaf of an earlier release forwards a statement unchanged. Each statement therefore names the hop that last
 //! handled it, and counts as empty unless that is the neighbour from which it came.
 
-use super::Streams;
-use super::upstream::core_of;
+use super::pacing::Pacer;
+use super::shared::core_of;
 use crate::capabilities::{Capabilities, Capability};
 use crate::envelope::{Signal, Stream, StreamMessage};
 use crate::interest::Network;
@@ -22,69 +22,65 @@ fn if_from(neighbour: Option<BrokerId>, hop: BrokerId, capabilities: Capabilitie
     if neighbour == Some(hop) { capabilities } else { Capabilities::NONE }
 }
 
-impl Streams {
-    /// States this leaf's capabilities on a new path. It precedes the offer of the durable stream in the same lane.
-    pub(super) fn state_capabilities(&mut self, net: &mut Network) {
-        net.cx.statements = Default::default();
-        let own = net.cx.stated_capabilities();
-        if own != Capabilities::NONE {
-            net.interest.send_stream_message_up(statement(own, net).to_bytes(Stream::Durable, None), &mut net.cx);
-        }
+/// States this leaf's capabilities on a new path. It precedes the offer of the durable stream in the same lane.
+pub(super) fn state_capabilities(net: &mut Network) {
+    net.cx.statements = Default::default();
+    let own = net.cx.stated_capabilities();
+    if own != Capabilities::NONE {
+        net.interest.send_stream_message_up(statement(own, net).to_bytes(Stream::Durable, None), &mut net.cx);
     }
+}
 
-    /// States this core broker's capabilities to another one if their filters depend on it. The statement may be lost,
-    /// so it is repeated after each step and each new route.
-    pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
-        if net.interest.needs_statements(to) {
-            self.state_to_peer(to, net);
-        }
+/// States this core broker's capabilities to another one if their filters depend on it. The statement may be lost,
+/// so it is repeated after each step and each new route.
+pub(super) fn state_if_needed(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+    if net.interest.needs_statements(to) {
+        state_to_peer(to, pacer, net);
     }
+}
 
-    /// Records the statement of another core broker, and answers its first.
-    pub(super) fn on_statement_from_peer(&mut self, from: BrokerId, stated: Capabilities, net: &mut Network) {
-        if net.router.topology().route(from).is_some()
-            && net.interest.on_statement(from, stated, &mut net.router, &mut net.cx)
-        {
-            self.state_to_peer(from, net);
-        }
+/// Records the statement of another core broker, and answers its first.
+pub(super) fn on_statement_from_peer(from: BrokerId, stated: Capabilities, pacer: &mut Pacer, net: &mut Network) {
+    if net.router.topology().route(from).is_some()
+        && net.interest.on_statement(from, stated, &mut net.router, &mut net.cx)
+    {
+        state_to_peer(from, pacer, net);
     }
+}
 
-    fn state_to_peer(&mut self, to: BrokerId, net: &mut Network) {
-        let own = net.cx.stated_capabilities();
-        if own != Capabilities::NONE && to != net.cx.identity.id && net.supports(to, Capability::Signals) {
-            self.send_message(to, net.cx.own_stream(Stream::Durable), &statement(own, net), net);
-        }
+fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+    let own = net.cx.stated_capabilities();
+    if own != Capabilities::NONE && to != net.cx.identity.id && net.supports(to, Capability::Signals) {
+        pacer.send_message(to, net.cx.own_stream(Stream::Durable), &statement(own, net), net);
     }
+}
 
-    /// Passes the statement of a leaf below upstream, or records and answers it at the core broker.
-    pub(super) fn on_statement_from_leaf(
-        &mut self,
-        link: LinkId,
-        frame: &EventFrame,
-        hop: BrokerId,
-        capabilities: Capabilities,
-        net: &mut Network,
-    ) {
-        let (leaf, path) =
-            (frame.id.origin, if_from(net.interest.leaves.control_capable_leaf(link), hop, capabilities));
-        net.interest.leaves.on_statement(link, leaf, path, &mut net.cx);
-        if net.interest.uplink.is_none() {
-            net.cx.statements.set(leaf, path);
-            if path != Capabilities::NONE {
-                let (id, body) = (net.cx.next_control_id(), statement(path, net).to_bytes(Stream::Durable, Some(leaf)));
-                net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
-            }
-        } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
-            let (id, event) = (frame.id, statement(path, net).to_bytes(Stream::Durable, None));
-            net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
+/// Passes the statement of a leaf below upstream, or records and answers it at the core broker.
+pub(super) fn on_statement_from_leaf(
+    link: LinkId,
+    frame: &EventFrame,
+    hop: BrokerId,
+    capabilities: Capabilities,
+    net: &mut Network,
+) {
+    let (leaf, path) = (frame.id.origin, if_from(net.interest.leaves.control_capable_leaf(link), hop, capabilities));
+    net.interest.leaves.on_statement(link, leaf, path, &mut net.cx);
+    if net.interest.uplink.is_none() {
+        net.cx.statements.set(leaf, path);
+        if path != Capabilities::NONE {
+            let (id, body) = (net.cx.next_control_id(), statement(path, net).to_bytes(Stream::Durable, Some(leaf)));
+            net.interest.leaves.send_to_child(link, id, body, &mut net.cx);
         }
+    } else if let Some(hop_limit) = frame.hop_limit.checked_sub(1) {
+        let (id, event) = (frame.id, statement(path, net).to_bytes(Stream::Durable, None));
+        net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
     }
+}
 
-    /// Records the core broker's answer, which has the capabilities that the whole path showed on the way up.
-    pub(super) fn on_statement_from_core(&mut self, core: BrokerId, path: Capabilities, net: &mut Network) {
-        if core == core_of(net) {
-            net.cx.statements.set(core, path);
-            net.interest.on_path_statement(path, &mut net.cx);
-        }
+/// Records the core broker's answer, which has the capabilities that the whole path showed on the way up.
+pub(super) fn on_statement_from_core(core: BrokerId, path: Capabilities, net: &mut Network) {
+    if core == core_of(net) {
+        net.cx.statements.set(core, path);
+        net.interest.on_path_statement(path, &mut net.cx);
     }
 }

@@ -1,21 +1,17 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
-use super::entry::{Seek, Settings};
+use super::compat::only_guards_unseen;
 use super::inspect::{Caller, Located};
-use super::subscriptions::check_readable;
-use super::subscriptions::only_guards_unseen;
-use super::{OnCommit, Storage};
-use crate::context::Context;
+use super::subscriptions::{check_readable, check_room_for};
+use super::{Durables, Lower};
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::streams::Streams;
+use crate::streams::journal::{OnCommit, Seek, Settings};
 use crate::{
-    Attachment, ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply,
-    ReplyExt, RequestId, StartPosition,
+    ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply, ReplyExt,
+    RequestId, StartPosition,
 };
-use enroute_covering::filter_covers;
-use enroute_filter::{Filter, Limits};
-use enroute_protocol::rights::guard_read;
+use enroute_filter::Filter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,55 +43,41 @@ fn unsupported() -> Refusal {
     RejectionKind::Unsupported.refusal("this broker does not support the command")
 }
 
-impl Storage {
-    /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not
-    /// read. Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
-    fn only_adds_guards(&self, name: &str, attachment: &Attachment, readable: &Filter, cx: &Context) -> bool {
-        let Some((new, old)) = attachment.filter.as_ref().zip(self.ledger.subscriptions.get(name)) else {
-            return false;
-        };
-        let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
-        let is_idle = self.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
-        is_plain && is_idle && *new != *old.filter && keeps_readable(new, &old.filter, readable, &cx.config.limits)
-    }
-}
-
-/// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.
-fn keeps_readable(new: &Filter, old: &Filter, readable: &Filter, limits: &Limits) -> bool {
-    old.and(&guard_read(readable), limits).is_ok_and(|kept| filter_covers(new, &kept))
-}
-
-impl Streams {
+impl Durables {
     /// `readable` is the filter of the events that the client may read, or `None` for all.
     pub(crate) fn on_command_ext(
         &mut self,
-        client: ClientId,
-        request: RequestId,
+        (client, request): (ClientId, RequestId),
         command: CommandExt,
         readable: Option<&Filter>,
+        lower: &mut Lower,
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.storage.clients.entry(client).or_default();
+        self.clients.entry(client).or_default();
         match command {
             CommandExt::Durable { name, command } => {
-                self.on_durable_command(Caller { client, request, name }, command, readable, local, net)?;
+                self.on_durable_command(Caller { client, request, name }, command, readable, lower, net)?;
             }
             CommandExt::ListDurable { after } => {
-                let mut page = self.storage.durable_page(after.as_deref(), readable, &net.cx);
-                let is_catching_up = self.is_catching_up(net);
+                let mut page = self.durable_page(after.as_deref(), readable, lower.journal, &net.cx);
+                let is_catching_up = lower.leaf_streams.is_catching_up(lower.readers, lower.sources, lower.pacer, net);
                 for info in &mut page.subscriptions {
                     info.is_catching_up = is_catching_up;
                 }
-                page.absent_homes = self.storage.absent_homes(net);
-                self.storage.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
+                page.absent_homes = lower.journal.absent_homes(net);
+                lower.journal.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
             }
-            CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, local, net)?,
-            CommandExt::DeleteProducer { name } => self.storage.delete_producer(client, request, name, &mut net.cx)?,
-            CommandExt::PublishOnce(keyed) => self.publish_once((client, request), keyed, local, net)?,
-            CommandExt::LocateDurable { name } => self.storage.on_find_durable(client, request, name, false, net),
+            CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, lower, net)?,
+            CommandExt::DeleteProducer { name } => {
+                self.delete_producer(client, request, name, lower.journal, &mut net.cx)?
+            }
+            CommandExt::PublishOnce(keyed) => self.publish_once((client, request), keyed, lower, local, net)?,
+            CommandExt::LocateDurable { name } => {
+                self.lookups.on_find_durable(client, request, name, false, lower.journal, net)
+            }
             CommandExt::AllowSequenceGaps => {
-                self.storage.clients.entry(client).or_default().allows_sequence_gaps = true;
+                self.clients.entry(client).or_default().allows_sequence_gaps = true;
                 net.cx.reply(client, request, Reply::Stored);
             }
             _ => return Err(unsupported()),
@@ -108,58 +90,56 @@ impl Streams {
         caller: Caller,
         command: DurableCommand,
         readable: Option<&Filter>,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
         let Caller { client, request, name } = caller.clone();
-        if let Some(subscription) = self.storage.ledger.subscriptions.get(&name) {
+        if let Some(subscription) = lower.journal.ledger().subscriptions.get(&name) {
             check_readable(&name, &subscription.filter, readable)?;
         }
         match command {
             DurableCommand::Attach(mut attachment) => {
-                if readable.is_some_and(|readable| self.storage.only_adds_guards(&name, &attachment, readable, &net.cx))
+                if readable
+                    .is_some_and(|readable| self.only_adds_guards(&name, &attachment, readable, lower.journal, &net.cx))
                 {
                     attachment.change = FilterChange::Force;
                 }
-                self.attach(client, request, &name, attachment, local, net)?;
+                self.attach(client, request, &name, attachment, lower, net)?;
             }
             DurableCommand::Create { filter, start, options } => {
-                self.create(caller, Arc::new(filter), start, options, local, net)?
+                self.create(caller, Arc::new(filter), start, options, lower, net)?
             }
             DurableCommand::Show => {
-                let subscription = self.storage.ledger.subscriptions.get(&name);
-                let mut info = self.storage.durable_info(
-                    &name,
-                    subscription.ok_or(Refusal::UnknownName { name: name.clone() })?,
-                    &net.cx,
-                );
-                info.is_catching_up = self.is_catching_up(net);
-                self.storage.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
+                let subscription = lower.journal.ledger().subscriptions.get(&name);
+                let mut info =
+                    self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
+                info.is_catching_up = lower.leaf_streams.is_catching_up(lower.readers, lower.sources, lower.pacer, net);
+                lower.journal.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
             }
             DurableCommand::Update { filter, options, change } => {
-                let subscription = self.storage.check_durable(&name)?;
+                let subscription = lower.journal.check_durable(&name)?;
                 let filter = filter.map_or_else(|| subscription.filter.clone(), Arc::new);
                 let settings = with_options(&subscription.details.settings, options)?;
-                self.storage.check_change(client, &name, &filter, &settings, change)?;
-                self.storage.check_room_for(&name, &net.cx)?;
-                self.define(&name, &filter, settings, None, local, net);
-                self.when_counted(&name, OnCommit::Confirm(client, request, filter), local, net);
+                self.check_change(client, &name, &filter, &settings, change, lower.journal)?;
+                check_room_for(&name, lower.journal, &net.cx)?;
+                self.define(&name, &filter, settings, None, lower, net);
+                self.when_counted(&name, OnCommit::Confirm(client, request, filter), lower, net);
             }
             DurableCommand::Seek { to, force } => {
-                self.storage.check_durable(&name)?;
-                self.locate(caller, to, Located::Seek { force }, local, net)?;
+                lower.journal.check_durable(&name)?;
+                self.locate(caller, to, Located::Seek { force }, lower, net)?;
             }
-            DurableCommand::Peek { limit } => self.peek(caller, limit, local, net)?,
+            DurableCommand::Peek { limit } => self.peek(caller, limit, lower, net)?,
             DurableCommand::Purge => {
-                let subscription = self.storage.check_durable(&name)?;
+                let subscription = lower.journal.check_durable(&name)?;
                 let (filter, settings) = (subscription.filter.clone(), subscription.details.settings.clone());
                 let waiting = subscription.waiting;
                 net.cx.counters_ext.discarded += waiting;
-                self.define(&name, &filter, settings, Some(Seek::End), local, net);
-                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Count(waiting)), local, net);
+                self.define(&name, &filter, settings, Some(Seek::End), lower, net);
+                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Count(waiting)), lower, net);
             }
-            DurableCommand::Delete => self.on_delete_durable(client, request, &name, local, net),
-            DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller, local, net)?,
+            DurableCommand::Delete => self.on_delete_durable(client, request, &name, lower, net),
+            DurableCommand::RedeliverDeadLetters => self.redeliver_dead_letters(caller, lower, net)?,
             _ => return Err(unsupported()),
         }
         Ok(())
@@ -171,13 +151,13 @@ impl Streams {
         filter: Arc<Filter>,
         start: StartPosition,
         options: DurableOptions,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.storage.check_room_for(&caller.name, &net.cx)?;
+        check_room_for(&caller.name, lower.journal, &net.cx)?;
         let settings = with_options(&Settings::default(), options)?;
-        let Some(existing) = self.storage.ledger.subscriptions.get(&caller.name) else {
-            return self.locate(caller, start, Located::Create(filter, settings), local, net);
+        let Some(existing) = lower.journal.ledger().subscriptions.get(&caller.name) else {
+            return self.locate(caller, start, Located::Create(filter, settings), lower, net);
         };
         let difference = if existing.filter != filter && !only_guards_unseen(&filter, &existing.filter) {
             format!("with the filter {:.200}; update it instead", existing.filter)
@@ -186,29 +166,14 @@ impl Streams {
         } else if start != StartPosition::End {
             "and has a position; seek to move it".to_owned()
         } else if existing.filter != filter {
-            self.define(&caller.name, &filter, settings, None, local, net);
-            self.when_counted(&caller.name, OnCommit::Confirm(caller.client, caller.request, filter), local, net);
+            self.define(&caller.name, &filter, settings, None, lower, net);
+            self.when_counted(&caller.name, OnCommit::Confirm(caller.client, caller.request, filter), lower, net);
             return Ok(());
         } else {
-            self.when_stored(OnCommit::Confirm(caller.client, caller.request, filter), local, net);
+            self.when_stored(OnCommit::Confirm(caller.client, caller.request, filter), lower, net);
             return Ok(());
         };
         let message = format!("the durable subscription '{}' already exists {difference}", caller.name);
         Err(RejectionKind::AlreadyExists.refusal(message))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn adding_the_guards_of_a_rule_keeps_every_readable_event() {
-        let rule = Filter::parse("secret IS NULL").unwrap();
-        let limits = Limits::default();
-        let guarded = guard_read(&rule);
-        assert!(keeps_readable(&guarded, &rule, &rule, &limits));
-        let narrower = guarded.and(&Filter::parse("n > 0").unwrap(), &limits).unwrap();
-        assert!(!keeps_readable(&narrower, &rule, &rule, &limits));
     }
 }

@@ -1,6 +1,6 @@
 //! Backfills: fetching the older durable events of other brokers for a subscription that starts in the past.
 //!
-//! A backfill is a replay whose client is the storage itself. Its outputs never reach the driver: each event is
+//! A backfill is a replay whose client is the broker itself. Its outputs never reach the driver: each event is
 //! appended to the log for that one subscription. While it runs, the subscription gets other brokers' durable events
 //! only from the replay, which keeps each source in order. The ledger has the last event of each source, so a restart
 //! resumes there.
@@ -9,14 +9,17 @@
 //! replay, nothing else can bring them, so the backfill stays open until that source returns, and then catches up
 //! again.
 
-use super::{LogRecord, OnCommit, Storage};
+use super::redelivery::ScheduledTask;
+use super::{Durables, Lower};
 use crate::context::Context;
-use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::Streams;
-use crate::{BrokerId, ClientId, EventId, Gap, Position, RequestId, Time};
+use crate::streams::base::base;
+use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::readers::Readers;
+use crate::streams::replay::{BackfillGap, Selection};
+use crate::{BrokerId, ClientId, EventId, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,18 +29,10 @@ use std::time::Duration;
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// After a restart, a backfill waits this long, so that brokers which are about to be linked do not count as
 /// unreachable.
-pub(super) const RESUME_DELAY: Duration = Duration::from_secs(5);
-
-/// The backfills that run.
-#[derive(Debug, Default)]
-pub(super) struct Backfills {
-    running: BTreeMap<ClientId, Backfill>,
-    /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
-    started: u64,
-}
+const RESUME_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-struct Backfill {
+pub(super) struct Backfill {
     name: Arc<str>,
     /// The last position of the replay, if it has not been acknowledged because the disk is busy.
     unacknowledged: Option<Position>,
@@ -82,38 +77,35 @@ fn client_of(output: &Output) -> Option<ClientId> {
     }
 }
 
-impl Storage {
+impl Durables {
     #[inline]
     pub(crate) fn has_backfills(&self) -> bool {
-        !self.backfills.running.is_empty()
-    }
-
-    pub(crate) fn is_backfill(&self, client: ClientId) -> bool {
-        LAST_BACKFILL_CLIENT - client.0 < self.backfills.started
+        !self.backfills.is_empty()
     }
 
     /// Learns from the age of lost events that a source had published them before a backfill was requested. A new
-    /// broker has no positions that would show this.
-    pub(crate) fn note_age_of_loss(&mut self, client: ClientId, until: EventId, age: Duration, cx: &Context) {
-        let requested = self.backfills.running.get_mut(&client).and_then(|backfill| backfill.requested.as_mut());
-        if let Some(requested) = requested.filter(|it| cx.latest_publish_time(age) < it.at) {
+    /// broker has no positions that would show this. A loss of the source must be reported however old it is.
+    fn learn_from_gap(&mut self, BackfillGap { client, until, latest, loss }: BackfillGap) {
+        let requested = self.backfills.get_mut(&client).and_then(|backfill| backfill.requested.as_mut());
+        let Some(requested) = requested else { return };
+        requested.losses.extend(loss.map(|gap| gap.until));
+        if latest < requested.at {
             let position = requested.positions.entry(until.origin).or_default();
             *position = Position::from(until).max(*position);
         }
     }
 
-    /// Learns that a backfill's next gap is a loss of its source, which must be reported however old it is.
-    pub(crate) fn note_loss_of_source(&mut self, client: ClientId, gap: Gap) {
-        if let Some(requested) = self.backfills.running.get_mut(&client).and_then(|it| it.requested.as_mut()) {
-            requested.losses.insert(gap.until);
-        }
-    }
-
     /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
     /// no longer hide the events below them.
-    pub(crate) fn note_rewind(&mut self, source: BrokerId, [from, to]: [Position; 2], cx: &mut Context) {
+    pub(crate) fn note_rewind(
+        &mut self,
+        source: BrokerId,
+        [from, to]: [Position; 2],
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
         if to < from && self.has_durable_subscriptions() {
-            self.append(&LogRecord::Rewound { source, from, to }, None, OnCommit::Nothing, cx);
+            journal.append(&LogRecord::Rewound { source, from, to }, None, OnCommit::Nothing, cx);
         }
     }
 
@@ -121,7 +113,7 @@ impl Storage {
     /// of filter, they would get it from both the log and the backfill.
     pub(super) fn exclude_backfills(&self, excluded: &mut Vec<Arc<str>>) {
         if self.has_backfills() {
-            let running = self.backfills.running.values().map(|backfill| backfill.name.clone());
+            let running = self.backfills.values().map(|backfill| backfill.name.clone());
             let names: BTreeSet<Arc<str>> = excluded.drain(..).chain(running).collect();
             excluded.extend(names);
         }
@@ -129,38 +121,45 @@ impl Storage {
 
     /// Whether a backfill has all that is available, and only waits for an unreachable source.
     pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
-        self.backfills.running.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
+        self.backfills.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
     }
-}
 
-impl Streams {
+    /// Schedules the backfills that a restart has interrupted.
+    pub(crate) fn schedule_backfills(&mut self, journal: &Journal, cx: &mut Context) {
+        let backfilling = journal.ledger().subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
+        for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.schedule(cx.now + RESUME_DELAY, &name, ScheduledTask::Backfill, cx);
+        }
+    }
+
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
-    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, net: &mut Network) {
-        let sources = self.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
+    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, lower: &mut Lower, net: &mut Network) {
+        let sources = lower.readers.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
         let positions = sources.map(|((source, _), at)| (source, at)).collect();
         self.start_backfill(
             name,
             is_harmless.then_some(Requested { at: net.cx.now, positions, losses: BTreeSet::new() }),
+            lower,
             net,
         );
     }
 
-    fn start_backfill(&mut self, name: &Arc<str>, requested: Option<Requested>, net: &mut Network) {
-        let Some(subscription) = self.storage.ledger.subscriptions.get(name) else { return };
+    fn start_backfill(&mut self, name: &Arc<str>, requested: Option<Requested>, lower: &mut Lower, net: &mut Network) {
+        let Some(subscription) = lower.journal.ledger().subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
-        if self.storage.backfills.running.values().any(|backfill| backfill.name == *name) {
+        if self.backfills.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed = (net.cx.uptime().since(Time(0)) + self.storage.ledger.downtime).saturating_sub(reach.measured_at);
+        let passed =
+            (net.cx.uptime().since(Time(0)) + lower.journal.ledger().downtime).saturating_sub(reach.measured_at);
         let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
         // The subscription reads this broker's own events straight from the log.
-        after.extend(self.storage.ledger.publishes.then(|| net.cx.own_id(self.storage.stored)));
+        after.extend(lower.journal.ledger().publishes.then(|| net.cx.own_id(lower.journal.last_stored())));
         let filter = Filter::clone(&subscription.filter);
-        let client = ClientId(LAST_BACKFILL_CLIENT - self.storage.backfills.started);
-        self.storage.backfills.started += 1;
+        let client = lower.replays.new_backfill_client();
         let backfill = Backfill {
             name: name.clone(),
             unacknowledged: None,
@@ -170,23 +169,32 @@ impl Streams {
             is_caught_up: false,
             needs_path: false,
         };
-        self.storage.backfills.running.insert(client, backfill);
-        self.on_replay((client, name.clone()), RequestId(0), filter, since, after, net);
+        self.backfills.insert(client, backfill);
+        lower.replays.on_replay(
+            (client, name.clone()),
+            RequestId(0),
+            Selection::after_events(filter, since, after),
+            base!(lower),
+            net,
+        );
     }
 
-    pub(super) fn stop_backfill(&mut self, name: &Arc<str>, net: &mut Network) {
-        let stopped = self.storage.backfills.running.extract_if(.., |_, backfill| backfill.name == *name).next();
+    pub(super) fn stop_backfill(&mut self, name: &Arc<str>, lower: &mut Lower, net: &mut Network) {
+        let stopped = self.backfills.extract_if(.., |_, backfill| backfill.name == *name).next();
         if let Some((client, _)) = stopped {
             net.interest.drop_waits_of_client(client, &mut net.cx);
-            self.end_replay(&(client, name.clone()), net);
+            lower.replays.end_replay(&(client, name.clone()), base!(lower), net);
             net.cx.out.retain(|output| client_of(output) != Some(client));
         }
     }
 
     /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or
     /// restarted.
-    pub(crate) fn take_backfill_outputs(&mut self, net: &mut Network) -> bool {
-        let running = &self.storage.backfills.running;
+    pub(crate) fn take_backfill_outputs(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
+        for gap in lower.replays.take_backfill_gaps() {
+            self.learn_from_gap(gap);
+        }
+        let running = &self.backfills;
         if running.is_empty() {
             return false;
         }
@@ -194,7 +202,7 @@ impl Streams {
         let outputs: Vec<Output> = net.cx.out.extract_if(.., is_ours).collect();
         let has_outputs = !outputs.is_empty();
         for output in outputs {
-            let backfill = client_of(&output).and_then(|client| self.storage.backfills.running.get_mut(&client));
+            let backfill = client_of(&output).and_then(|client| self.backfills.get_mut(&client));
             let Some(backfill) = backfill else { continue };
             let name = backfill.name.clone();
             match output {
@@ -204,7 +212,7 @@ impl Streams {
                     let is_remote = durable && delivery.id.origin != net.cx.identity.id;
                     if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
                         let record = LogRecord::Backfilled { name: name.clone(), id: delivery.id, age };
-                        self.storage.append_for(vec![name], &record, delivery.id, age, &event, &mut net.cx);
+                        self.append_for(vec![name], &record, (delivery.id, age), &event, lower.journal, &mut net.cx);
                     }
                 }
                 Output::Gap { gap, .. } => {
@@ -216,7 +224,7 @@ impl Streams {
                     let requested_at = backfill.position_at_request(gap.until.origin);
                     let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
                     let is_loss = backfill.requested.as_ref().is_some_and(|it| it.losses.contains(&gap.until));
-                    let details = self.storage.ledger.subscriptions.get(&name).map(|it| &it.details);
+                    let details = lower.journal.ledger().subscriptions.get(&name).map(|it| &it.details);
                     let is_from_start =
                         details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                     // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
@@ -224,28 +232,32 @@ impl Streams {
                     // The subscription reads this broker's own log directly, and finds its gaps there.
                     let is_own = gap.until.origin == net.cx.identity.id && !gap.is_unreachable();
                     if !is_own && !is_before_start {
-                        self.storage.record_gap(&name, gap, &mut net.cx);
+                        self.record_gap(&name, gap, lower.journal, &mut net.cx);
                     }
                 }
                 Output::CaughtUp { .. } => (backfill.is_caught_up, backfill.needs_path) = (true, is_offline(net)),
                 _ => {}
             }
         }
-        let has_changes = self.conclude_backfills(net);
+        let has_changes = self.conclude_backfills(lower, net);
         if has_outputs {
-            self.acknowledge_backfills(net);
+            self.acknowledge_backfills(lower, net);
         }
         has_outputs || has_changes
     }
 
     /// Ends the backfills that are complete, and restarts those whose missing source has returned. Returns whether
     /// there were any.
-    fn conclude_backfills(&mut self, net: &mut Network) -> bool {
+    fn conclude_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
         let mut concluded = Vec::new();
-        for (client, backfill) in self.storage.backfills.running.iter().filter(|(_, it)| it.is_caught_up) {
-            let (awaited, key) = (self.awaited_sources(backfill), (*client, backfill.name.clone()));
+        for (client, backfill) in self.backfills.iter().filter(|(_, it)| it.is_caught_up) {
+            let (awaited, key) =
+                (awaited_sources(backfill, lower.readers, lower.journal), (*client, backfill.name.clone()));
             // A leaf broker has no routes, so only its relay shows that a source is back.
-            let is_back = |source| self.can_fetch_from(source, net) || self.has_answered_relay(&key, source);
+            let is_back = |source| {
+                lower.readers.can_fetch_from(source, lower.sources, net)
+                    || lower.replays.has_answered_relay(&key, source)
+            };
             let has_found_path = backfill.needs_path && !is_offline(net);
             if backfill.has_source_returned || has_found_path || awaited.iter().copied().any(is_back) {
                 concluded.push((backfill.name.clone(), Some(backfill.requested.clone())));
@@ -255,37 +267,37 @@ impl Streams {
         }
         let has_changes = !concluded.is_empty();
         for (name, restart) in concluded {
-            self.stop_backfill(&name, net);
+            self.stop_backfill(&name, lower, net);
             match restart {
                 // A replay announces only once that it has caught up.
-                Some(requested) => self.start_backfill(&name, requested, net),
-                None => self.storage.append(&LogRecord::BackfillEnded { name }, None, OnCommit::Nothing, &mut net.cx),
+                Some(requested) => self.start_backfill(&name, requested, lower, net),
+                None => lower.journal.append(&LogRecord::BackfillEnded { name }, None, OnCommit::Nothing, &mut net.cx),
             }
         }
         has_changes
     }
 
-    /// The unreachable sources whose streams may have passed events that the subscription has left to its backfill.
-    fn awaited_sources(&self, backfill: &Backfill) -> Vec<BrokerId> {
-        let Some(subscription) = self.storage.ledger.subscriptions.get(&backfill.name) else { return Vec::new() };
-        let is_awaited = |((source, stream), read): &(Origin, Position)| {
-            let covered = backfill.position_at_request(*source).max(subscription.details.backfilled.get(source));
-            *stream == Stream::Durable
-                && backfill.unreachable.contains(source)
-                && *read > covered.copied().unwrap_or_default()
-        };
-        self.offsets().filter(is_awaited).map(|((source, _), _)| source).collect()
-    }
-
     /// Lets the replays continue, if the disk keeps up.
-    pub(super) fn acknowledge_backfills(&mut self, net: &mut Network) {
-        if !self.storage.has_backfills() || self.storage.is_disk_behind(&net.cx) {
+    pub(crate) fn acknowledge_backfills(&mut self, lower: &mut Lower, net: &mut Network) {
+        if !self.has_backfills() || lower.journal.is_disk_behind(&net.cx) {
             return;
         }
         let due =
             |(client, it): (&ClientId, &mut Backfill)| Some(((*client, it.name.clone()), it.unacknowledged.take()?));
-        for (key, upto) in self.storage.backfills.running.iter_mut().filter_map(due).collect::<Vec<_>>() {
-            self.acknowledge_replay(&key, upto, net);
+        for (key, upto) in self.backfills.iter_mut().filter_map(due).collect::<Vec<_>>() {
+            lower.replays.acknowledge_replay(&key, upto, base!(lower), net);
         }
     }
+}
+
+/// The unreachable sources whose streams may have passed events that the subscription has left to its backfill.
+fn awaited_sources(backfill: &Backfill, readers: &Readers, journal: &Journal) -> Vec<BrokerId> {
+    let Some(subscription) = journal.ledger().subscriptions.get(&backfill.name) else { return Vec::new() };
+    let is_awaited = |((source, stream), read): &(Origin, Position)| {
+        let covered = backfill.position_at_request(*source).max(subscription.details.backfilled.get(source));
+        *stream == Stream::Durable
+            && backfill.unreachable.contains(source)
+            && *read > covered.copied().unwrap_or_default()
+    };
+    readers.offsets().filter(is_awaited).map(|((source, _), _)| source).collect()
 }

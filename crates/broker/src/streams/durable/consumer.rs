@@ -4,10 +4,8 @@
 //! queued after an earlier event with the same ordering key. Only the first open event of a key is ever ready or in
 //! flight, so a key may move to another consumer at any time without changing its order.
 
-use super::acked::before;
-use super::entry::{Entry, Settings};
-use super::ledger::MAX_PENDING_GAPS;
 use crate::common::Window;
+use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Settings, before};
 use crate::{ClientId, EventId, Gap, Portion, Position, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -71,7 +69,7 @@ struct Member {
     is_stalled: bool,
     /// Whether it has handed its keys to others until it finishes an event.
     is_slow: bool,
-    /// The [fence](super::fencing) that has to be stored before it gets any event.
+    /// The [fence](crate::streams::Journal::fence) that has to be stored before it gets any event.
     fence: Option<Position>,
 }
 

@@ -5,11 +5,10 @@
 
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, LogRecord, OnCommit, Storage};
+use super::{Durables, Lower};
 use crate::context::Context;
 use crate::interest::Network;
-use crate::recipients::Recipients;
-use crate::streams::Streams;
+use crate::streams::journal::{Entry, Journal, LogRecord, OnCommit};
 use crate::{After, Gap, Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,75 +56,63 @@ impl Counting {
     }
 }
 
-impl Storage {
-    fn needs_count(&self, name: &str) -> bool {
-        self.ledger.subscriptions.get(name).is_some_and(|it| it.details.needs_count)
-    }
-
-    pub(super) fn visit_for_count(&mut self, count: &mut Count, entry: &Entry, cx: &Context) {
-        for (name, _) in self.backlogs_with(entry, cx) {
+impl Durables {
+    pub(super) fn visit_for_count(&mut self, count: &mut Count, entry: &Entry, journal: &Journal, cx: &Context) {
+        for (name, _) in self.backlogs_with(entry, journal, cx) {
             if let Some(tally) = count.tallies.get_mut(&name).filter(|tally| !tally.open.contains(&entry.at)) {
                 tally.found += 1;
                 tally.oldest.get_or_insert(entry.stored);
             }
         }
     }
-}
 
-impl Streams {
     /// Counts a subscription's backlog if it needs that, and invalidates a count of it that is under way.
-    pub(super) fn recount(&mut self, name: &Arc<str>, is_moved: bool, local: &mut Recipients, net: &mut Network) {
-        if self.storage.needs_count(name) || self.storage.counting.is_running {
-            *self.storage.counting.queued.entry(name.clone()).or_default() |= is_moved;
+    pub(super) fn recount(&mut self, name: &Arc<str>, is_moved: bool, lower: &mut Lower, net: &mut Network) {
+        if needs_count(name, lower.journal) || self.counting.is_running {
+            *self.counting.queued.entry(name.clone()).or_default() |= is_moved;
         }
-        if !self.storage.needs_count(name) {
-            self.send_counted_replies(name, local, net);
+        if !needs_count(name, lower.journal) {
+            self.send_counted_replies(name, lower, net);
         }
-        self.count_backlogs(local, net);
+        self.count_backlogs(lower, net);
     }
 
     /// Counts all backlogs that need it, after a restart or a loss.
-    pub(super) fn recount_all(&mut self, local: &mut Recipients, net: &mut Network) {
-        for (name, _) in self.storage.ledger.subscriptions.iter().filter(|(_, it)| it.details.needs_count) {
-            self.storage.counting.queued.insert(name.clone(), true);
-            if let Some(consumer) = self.storage.consumers.get_mut(name) {
+    pub(crate) fn recount_all(&mut self, lower: &mut Lower, net: &mut Network) {
+        for (name, _) in lower.journal.ledger().subscriptions.iter().filter(|(_, it)| it.details.needs_count) {
+            self.counting.queued.insert(name.clone(), true);
+            if let Some(consumer) = self.consumers.get_mut(name) {
                 consumer.is_live = false;
             }
         }
-        self.count_backlogs(local, net);
+        self.count_backlogs(lower, net);
     }
 
     /// Runs an action when a subscription's definition and the size of its backlog are stored.
-    pub(super) fn when_counted(
-        &mut self,
-        name: &Arc<str>,
-        action: OnCommit,
-        local: &mut Recipients,
-        net: &mut Network,
-    ) {
-        match self.storage.needs_count(name) {
-            true => self.storage.counting.replies.entry(name.clone()).or_default().push(action),
-            false => self.when_stored(action, local, net),
+    pub(super) fn when_counted(&mut self, name: &Arc<str>, action: OnCommit, lower: &mut Lower, net: &mut Network) {
+        match needs_count(name, lower.journal) {
+            true => self.counting.replies.entry(name.clone()).or_default().push(action),
+            false => self.when_stored(action, lower, net),
         }
     }
 
-    fn send_counted_replies(&mut self, name: &str, local: &mut Recipients, net: &mut Network) {
-        for action in self.storage.counting.replies.remove(name).unwrap_or_default() {
-            self.when_stored(action, local, net);
+    fn send_counted_replies(&mut self, name: &str, lower: &mut Lower, net: &mut Network) {
+        for action in self.counting.replies.remove(name).unwrap_or_default() {
+            self.when_stored(action, lower, net);
         }
     }
 
     /// Starts a scan for the queued subscriptions, unless one is running.
-    pub(super) fn count_backlogs(&mut self, local: &mut Recipients, net: &mut Network) {
-        if self.storage.counting.is_running || self.storage.counting.queued.is_empty() {
+    pub(super) fn count_backlogs(&mut self, lower: &mut Lower, net: &mut Network) {
+        if self.counting.is_running || self.counting.queued.is_empty() {
             return;
         }
-        let end = self.storage.appended();
+        let end = lower.journal.last_appended();
         let (mut tallies, mut after) = (BTreeMap::new(), end);
-        for (name, is_moved) in std::mem::take(&mut self.storage.counting.queued) {
-            let Some(subscription) = self.storage.ledger.subscriptions.get(&name) else { continue };
+        for (name, is_moved) in std::mem::take(&mut self.counting.queued) {
+            let Some(subscription) = lower.journal.ledger().subscriptions.get(&name) else { continue };
             if subscription.details.needs_count {
-                let consumer = self.storage.consumers.get(&name);
+                let consumer = self.consumers.get(&name);
                 let open = consumer.into_iter().flat_map(|consumer| consumer.open_upto(end)).collect();
                 let oldest = consumer.and_then(|consumer| consumer.oldest());
                 after = after.min(subscription.cursor());
@@ -133,24 +120,24 @@ impl Streams {
             }
         }
         if !tallies.is_empty() {
-            self.storage.counting.is_running = true;
+            self.counting.is_running = true;
             let task = Task::Count(Count { tallies, lost: None });
-            self.when_stored(OnCommit::Scan(Box::new(Scan { after: After::Position(after), end, task })), local, net);
+            self.scan_when_stored(Scan { after: After::Position(after), end, task }, lower, net);
         }
     }
 
-    pub(super) fn finish_count(&mut self, count: Count, outcome: Outcome, local: &mut Recipients, net: &mut Network) {
+    pub(super) fn finish_count(&mut self, count: Count, outcome: Outcome, lower: &mut Lower, net: &mut Network) {
         if outcome == Outcome::Unreadable {
-            self.storage.counting.is_running = false;
+            self.counting.is_running = false;
             for (name, tally) in count.tallies {
-                *self.storage.counting.queued.entry(name).or_default() |= tally.is_moved;
+                *self.counting.queued.entry(name).or_default() |= tally.is_moved;
             }
-            return self.storage.schedule(net.cx.now + DISK_RETRY_DELAY, &"".into(), ScheduledTask::Count, &mut net.cx);
+            return self.schedule(net.cx.now + DISK_RETRY_DELAY, &"".into(), ScheduledTask::Count, &mut net.cx);
         }
         for (name, tally) in count.tallies {
             // A subscription that has changed again is counted by the next scan.
-            let is_current = !self.storage.counting.queued.contains_key(&name);
-            let Some(subscription) = self.storage.ledger.subscriptions.get(&name).filter(|_| is_current) else {
+            let is_current = !self.counting.queued.contains_key(&name);
+            let Some(subscription) = lower.journal.ledger().subscriptions.get(&name).filter(|_| is_current) else {
                 continue;
             };
             let open = tally.open.iter().filter(|at| !subscription.acked.has(**at)).count() as u64;
@@ -158,24 +145,29 @@ impl Streams {
             let oldest = tally.oldest.or(Some(net.cx.uptime())).filter(|_| waiting > 0);
             let (cursor, shrinkage) = (subscription.cursor(), subscription.waiting.saturating_sub(waiting));
             match count.lost.filter(|lost| *lost > cursor && shrinkage > 0) {
-                Some(lost) => self.storage.record_gap(
+                Some(lost) => self.record_gap(
                     &name,
                     Gap { after: net.cx.own_id(cursor), until: net.cx.own_id(lost) },
+                    lower.journal,
                     &mut net.cx,
                 ),
                 None if tally.is_moved => {}
                 None => net.cx.counters_ext.discarded += shrinkage,
             }
-            self.storage.append(
+            lower.journal.append(
                 &LogRecord::Counted { name: name.clone(), waiting, oldest },
                 None,
                 OnCommit::Nothing,
                 &mut net.cx,
             );
-            self.send_counted_replies(&name, local, net);
-            self.storage.dispatch(&name, net);
+            self.send_counted_replies(&name, lower, net);
+            self.dispatch(&name, lower.journal, net);
         }
-        self.storage.counting.is_running = false;
-        self.count_backlogs(local, net);
+        self.counting.is_running = false;
+        self.count_backlogs(lower, net);
     }
+}
+
+fn needs_count(name: &str, journal: &Journal) -> bool {
+    journal.ledger().subscriptions.get(name).is_some_and(|it| it.details.needs_count)
 }

@@ -3,17 +3,14 @@
 //! A consumer that has caught up gets new events as soon as they are stored. One without room falls back to reading the
 //! log. Entries that were read and not needed yet are kept, so the cost of an event does not depend on the backlog.
 
-use super::acked::before;
 use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
-use super::ledger::Subscription;
 use super::redelivery::ScheduledTask;
-use super::{LogRecord, OnCommit, READ_BYTES, ReadPurpose, ReadResult, Storage};
+use super::{Durables, ReadPurpose};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
-use crate::recipients::Recipients;
-use crate::streams::Streams;
+use crate::streams::journal::{Journal, LogRecord, OnCommit, READ_BYTES, ReadResult, Subscription, before};
 use crate::{After, ClientId, Delivery, EventId, Gap, Position, Refusal, Reply, RequestId};
 use enroute_filter::{Event, ValueRef};
 use std::sync::Arc;
@@ -35,12 +32,12 @@ fn hash_key(event: &Event, key: &str) -> Option<u64> {
     })
 }
 
-impl Storage {
+impl Durables {
     /// Delivers as much as the consumers have room for, and reads the log if they need more.
-    pub(super) fn dispatch(&mut self, name: &Arc<str>, net: &mut Network) {
+    pub(super) fn dispatch(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) {
         let mut expired = Vec::new();
-        while self.deliver_next(name, net) || self.open_next(name, &mut expired, &mut net.cx) {}
-        self.correct_backlog(name, &expired, &mut net.cx);
+        while self.deliver_next(name, journal, net) || self.open_next(name, &mut expired, journal, &mut net.cx) {}
+        self.correct_backlog(name, &expired, journal, &mut net.cx);
         if let Some(consumer) = self.consumers.get_mut(name)
             && !consumer.is_handover_due
             && consumer.has_blocked_keys()
@@ -51,24 +48,24 @@ impl Storage {
     }
 
     /// Delivers, drops or dead-letters one ready event. Returns false if none can be handled now.
-    fn deliver_next(&mut self, name: &Arc<str>, net: &mut Network) -> bool {
-        let Some(subscription) = self.ledger.subscriptions.get(name) else { return false };
+    fn deliver_next(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) -> bool {
+        let Some(subscription) = journal.ledger().subscriptions.get(name) else { return false };
         let Some(consumer) = self.consumers.get(name) else { return false };
         let Some((at, client)) = consumer.next_delivery() else { return false };
         let Some(open) = consumer.get(at) else { return false };
         let Some(event) = open.event.clone() else {
-            self.read_for(name, Some(at), &mut net.cx);
+            self.read_for(name, Some(at), journal, &mut net.cx);
             return false;
         };
-        let (id, tries, age) = (open.id, open.tries, open.age + self.age_with_downtime(at, open.stored, &net.cx));
+        let (id, tries, age) = (open.id, open.tries, open.age + journal.age_with_downtime(at, open.stored, &net.cx));
         if is_expired(&event, age) {
             net.cx.counters_ext.expired += 1;
-            self.end_event(name, at, &mut net.cx);
+            self.end_event(name, at, journal, &mut net.cx);
         } else if subscription.defined_at > at && !subscription.filter.matches(&event) {
             net.cx.counters_ext.discarded += 1;
-            self.end_event(name, at, &mut net.cx);
+            self.end_event(name, at, journal, &mut net.cx);
         } else if open.failures >= subscription.details.settings.max_attempts {
-            self.dead_letter(name, at, &event, age, net);
+            self.dead_letter(name, at, &event, age, journal, net);
         } else {
             if let Some(consumer) = self.consumers.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);
@@ -81,9 +78,15 @@ impl Storage {
     }
 
     /// Processes one entry that has been read, or asks for more. Returns false if there is nothing to do now.
-    fn open_next(&mut self, name: &Arc<str>, expired: &mut Vec<Position>, cx: &mut Context) -> bool {
-        let (stored, evicting) = (self.stored, self.retention.counting_upto());
-        let Some(subscription) = self.ledger.subscriptions.get(name) else { return false };
+    fn open_next(
+        &mut self,
+        name: &Arc<str>,
+        expired: &mut Vec<Position>,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> bool {
+        let (stored, evicting) = (journal.last_stored(), self.retention.counting_upto());
+        let Some(subscription) = journal.ledger().subscriptions.get(name) else { return false };
         let Some(consumer) = self.consumers.get_mut(name) else { return false };
         consumer.offset = subscription.acked.skip_acked(consumer.offset);
         // A count of the backlog is exact only if no event is opened while it runs.
@@ -99,7 +102,7 @@ impl Storage {
             return false;
         }
         let Some(entry) = consumer.read_ahead.pop_front() else {
-            self.read_for(name, None, cx);
+            self.read_for(name, None, journal, cx);
             return false;
         };
         if entry.at <= consumer.offset {
@@ -115,59 +118,61 @@ impl Storage {
         } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
             && let Some(event) = entry.event.filter(|event| subscription.filter.matches(event))
         {
-            match is_expired(&event, age + self.age_with_downtime(entry.at, entry.stored, cx)) {
+            match is_expired(&event, age + journal.age_with_downtime(entry.at, entry.stored, cx)) {
                 true => expired.push(entry.at),
-                false => self.open_event(name, entry.at, OpenEvent::new(id, entry.stored, age, event)),
+                false => self.open_event(name, entry.at, OpenEvent::new(id, entry.stored, age, event), journal),
             }
         }
         true
     }
 
-    fn open_event(&mut self, name: &Arc<str>, at: Position, mut open: OpenEvent) {
-        let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
+    fn open_event(&mut self, name: &Arc<str>, at: Position, mut open: OpenEvent, journal: &Journal) {
+        let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
         let Some(consumer) = self.consumers.get_mut(name) else { return };
         let key = subscription.details.settings.key.as_deref().filter(|_| consumer.is_shared);
         let key = key.zip(open.event.as_ref()).and_then(|(key, event)| hash_key(event, key));
         // An earlier incarnation may have delivered it, if that had the subscription.
-        open.tries = u8::from(consumer.is_shared && at <= self.recovered && !self.created.contains_key(name));
+        open.tries = u8::from(consumer.is_shared && at <= journal.recovered_upto() && !self.created.contains_key(name));
         consumer.open(at, open, key);
     }
 
     /// Removes the events from the backlog that were found to be expired. The backlog of a consumer that has finished
     /// everything is known exactly, and is corrected too.
-    fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], cx: &mut Context) {
+    fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], journal: &mut Journal, cx: &mut Context) {
         let Some(consumer) = self.consumers.get(name) else { return };
         let (next, is_live) = (consumer.oldest(), consumer.is_live);
         cx.counters_ext.expired += expired.len() as u64;
         let ranges: Vec<_> = expired.iter().map(|at| consumer.acked_range_around(*at)).collect();
         for same in ranges.chunk_by(PartialEq::eq) {
             let record = LogRecord::AckedRange { name: name.clone(), range: same[0], events: same.len() as u64, next };
-            self.append(&record, None, OnCommit::Nothing, cx);
+            journal.append(&record, None, OnCommit::Nothing, cx);
         }
-        let surplus = self.ledger.subscriptions.get(name).map_or(0, |it| it.waiting.saturating_sub(it.unstored));
+        let surplus = journal.ledger().subscriptions.get(name).map_or(0, |it| it.waiting.saturating_sub(it.unstored));
         if is_live && next.is_none() && surplus > 0 {
             let record = LogRecord::AckedRange { name: name.clone(), range: Default::default(), events: surplus, next };
-            self.append(&record, None, OnCommit::Nothing, cx);
+            journal.append(&record, None, OnCommit::Nothing, cx);
         }
     }
 
     /// Reads the next entries, or the open event at `needed`, unless a read is under way.
-    fn read_for(&mut self, name: &Arc<str>, needed: Option<Position>, cx: &mut Context) {
+    fn read_for(&mut self, name: &Arc<str>, needed: Option<Position>, journal: &mut Journal, cx: &mut Context) {
         let Some(consumer) = self.consumers.get(name).filter(|it| it.pending_read.is_none()) else { return };
         let (after, bytes) = needed.map_or((consumer.offset, READ_BYTES), |at| (before(at), REREAD_BYTES));
-        let read = self.fetch_bytes(ReadPurpose::Subscription(name.clone(), needed), After::Position(after), bytes, cx);
+        let read = journal.start_read(After::Position(after), bytes, cx);
+        self.reads.insert(read, ReadPurpose::Subscription(name.clone(), needed));
         if let Some(consumer) = self.consumers.get_mut(name) {
             consumer.pending_read = Some(read);
         }
     }
 
-    /// Takes the result of [`Storage::read_for`]. It is stale if the consumer has been replaced since.
+    /// Takes the result of [`Durables::read_for`]. It is stale if the consumer has been replaced since.
     pub(super) fn on_read_for_subscription(
         &mut self,
         name: &Arc<str>,
         read: u64,
         needed: Option<Position>,
         found: ReadResult,
+        journal: &mut Journal,
         net: &mut Network,
     ) {
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.pending_read == Some(read)) else { return };
@@ -183,8 +188,8 @@ impl Storage {
                     consumer.cache(entry, needed);
                 }
                 if consumer.get(needed).is_some_and(|open| open.event.is_none()) {
-                    self.report_unreadable(name, before(needed), needed, &mut net.cx);
-                    self.end_event(name, needed, &mut net.cx);
+                    self.report_unreadable(name, before(needed), needed, journal, &mut net.cx);
+                    self.end_event(name, needed, journal, &mut net.cx);
                 }
             }
             None => {
@@ -192,29 +197,36 @@ impl Storage {
                 consumer.read_ahead = found.entries.into();
                 if let Some(lost) = lost.filter(|lost| *lost > offset) {
                     consumer.offset = lost;
-                    self.report_unreadable(name, offset, lost, &mut net.cx);
+                    self.report_unreadable(name, offset, lost, journal, &mut net.cx);
                 }
             }
         }
-        self.dispatch(name, net);
+        self.dispatch(name, journal, net);
     }
 
     /// Reports a range that the log does not have, unless the subscription is known to have had nothing in it.
-    fn report_unreadable(&mut self, name: &Arc<str>, after: Position, until: Position, cx: &mut Context) {
-        let ledger = &self.ledger;
+    fn report_unreadable(
+        &mut self,
+        name: &Arc<str>,
+        after: Position,
+        until: Position,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        let ledger = journal.ledger();
         // A count after a seek or a change of the filter has not seen the events in a damaged part.
-        let is_uncounted = |it: &Subscription| it.defined_at > after && !self.may_have_evicted(until);
+        let is_uncounted = |it: &Subscription| it.defined_at > after && !journal.may_have_evicted(until);
         if ledger.last_missing > after
             || ledger.subscriptions.get(name).is_some_and(|it| it.waiting > 0 || is_uncounted(it))
         {
-            self.record_gap(name, Gap { after: cx.own_id(after), until: cx.own_id(until) }, cx);
+            self.record_gap(name, Gap { after: cx.own_id(after), until: cx.own_id(until) }, journal, cx);
         }
     }
 
     /// Counts a gap of one subscription, and reports it to the current consumers and to the next ones.
-    pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
+    pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap, journal: &mut Journal, cx: &mut Context) {
         cx.counters.gaps += 1;
-        self.append(&LogRecord::GapForOne { name: name.clone(), gap }, None, OnCommit::Nothing, cx);
+        journal.append(&LogRecord::GapForOne { name: name.clone(), gap }, None, OnCommit::Nothing, cx);
         self.notify_consumers(name, gap, cx);
     }
 
@@ -224,26 +236,25 @@ impl Storage {
     }
 
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
-    pub(super) fn deliver_stored(
+    pub(crate) fn deliver_stored(
         &mut self,
         at: Position,
-        id: EventId,
-        age: Duration,
+        (id, age): (EventId, Duration),
         event: &Event,
         names: &[Arc<str>],
+        journal: &mut Journal,
         net: &mut Network,
     ) {
         let now = net.cx.uptime();
         for name in names {
-            let Some(subscription) = self.ledger.subscriptions.get_mut(name) else { continue };
-            subscription.unstored = subscription.unstored.saturating_sub(1);
+            let Some(subscription) = journal.count_stored(name) else { continue };
             let is_wanted = !subscription.acked.has(at);
             let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.is_live && is_wanted) else {
                 continue;
             };
             if consumer.wants_more() {
-                self.open_event(name, at, OpenEvent::new(id, now, age, event.clone()));
-                self.dispatch(name, net);
+                self.open_event(name, at, OpenEvent::new(id, now, age, event.clone()), journal);
+                self.dispatch(name, journal, net);
             } else {
                 (consumer.is_live, consumer.offset) = (false, consumer.offset.max(before(at)));
             }
@@ -256,14 +267,15 @@ impl Storage {
         client: ClientId,
         name: &Arc<str>,
         at: Position,
+        journal: &Journal,
         cx: &Context,
     ) -> Option<LogRecord> {
         let consumer = self.consumers.get_mut(name).filter(|it| it.has(client))?;
         if consumer.is_shared {
-            return Some(self.finish_event(Some(client), name, at, cx));
+            return Some(self.finish_event(Some(client), name, at, journal, cx));
         }
         // A position from another broker's log must not acknowledge events that are still to come here.
-        let at = at.min(self.stored);
+        let at = at.min(journal.last_stored());
         let events = consumer.acknowledge_upto(client, at, cx.now);
         Some(LogRecord::Acknowledged {
             name: name.clone(),
@@ -275,9 +287,16 @@ impl Storage {
     }
 
     /// Closes one event, and returns the entry that records it. `client` is the consumer that acknowledged it, if any.
-    fn finish_event(&mut self, client: Option<ClientId>, name: &Arc<str>, at: Position, cx: &Context) -> LogRecord {
-        let (now, stored) = (cx.now, self.stored);
-        let subscription = self.ledger.subscriptions.get(name);
+    fn finish_event(
+        &mut self,
+        client: Option<ClientId>,
+        name: &Arc<str>,
+        at: Position,
+        journal: &Journal,
+        cx: &Context,
+    ) -> LogRecord {
+        let (now, stored) = (cx.now, journal.last_stored());
+        let subscription = journal.ledger().subscriptions.get(name);
         let (mut range, mut events, mut next) = ((at, at), 0, None);
         if let (Some(consumer), Some(subscription)) = (self.consumers.get_mut(name), subscription) {
             events = u64::from(consumer.finish(client, at, now));
@@ -294,20 +313,9 @@ impl Storage {
     }
 
     /// Removes an event from the backlog without an acknowledgement.
-    pub(super) fn end_event(&mut self, name: &Arc<str>, at: Position, cx: &mut Context) {
-        let record = self.finish_event(None, name, at, cx);
-        self.append(&record, None, OnCommit::Nothing, cx);
-    }
-
-    /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers are notified.
-    pub(crate) fn store_gap(&mut self, gap: Gap, cx: &mut Context) {
-        self.note_session_gap(gap, cx);
-        if self.failed.is_some() {
-            let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
-            cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
-        } else if !self.subscriptions.is_empty() {
-            self.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
-        }
+    pub(super) fn end_event(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
+        let record = self.finish_event(None, name, at, journal, cx);
+        journal.append(&record, None, OnCommit::Nothing, cx);
     }
 
     /// Reports a stored gap to the consumers that have caught up. The others read it from the log.
@@ -318,30 +326,23 @@ impl Storage {
             cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
         }
     }
-}
 
-impl Streams {
-    pub(crate) fn on_acknowledge(
+    pub(crate) fn on_consumer_ack(
         &mut self,
         client: ClientId,
         request: RequestId,
         name: &Arc<str>,
         upto: Position,
-        local: &mut Recipients,
+        journal: &mut Journal,
         net: &mut Network,
     ) {
-        let is_here = self.acknowledge_replay(&(client, name.clone()), upto, net)
-            || local.groups.acknowledge_assignment(client, name, upto, &mut local.requests, net);
-        if is_here {
-            return net.cx.reply(client, request, Reply::Stored);
+        if let Err(refusal) = journal.check_durable(name) {
+            return journal.refuse_fenced(client, request, refusal, &mut net.cx);
         }
-        if let Err(refusal) = self.storage.check_durable(name) {
-            return self.storage.refuse_fenced(client, request, refusal, &mut net.cx);
-        }
-        let Some(record) = self.storage.acknowledge_durable(client, name, upto, &net.cx) else {
+        let Some(record) = self.acknowledge_durable(client, name, upto, journal, &net.cx) else {
             return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
-        self.storage.append(&record, None, OnCommit::Reply(client, request, Reply::Stored), &mut net.cx);
-        self.storage.dispatch(name, net);
+        journal.append(&record, None, OnCommit::Reply(client, request, Reply::Stored), &mut net.cx);
+        self.dispatch(name, journal, net);
     }
 }

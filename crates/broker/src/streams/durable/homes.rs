@@ -7,13 +7,15 @@
 //! An announcement is an ordinary [lookup](super::lookup) whose number has one of the two top bits set, and the name's
 //! hash in the rest. Release 0.1.1 answers it like any other lookup.
 
-use super::Storage;
 use super::lookup::send_query;
 use super::redelivery::ScheduledTask;
+use super::{Durables, Lower};
 use crate::BrokerId;
-use crate::context::Context;
+use crate::context::{Context, Timer};
+use crate::envelope::Stream;
 use crate::envelope::reserved::{DELETED_BIT, HOME_BIT};
 use crate::interest::Network;
+use crate::streams::journal::{CONTACT_INTERVAL, Journal, Ledger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const HASH_BITS: u64 = DELETED_BIT - 1;
 
 /// The name under which a broker announces that its stored sessions have subscriptions.
-pub(super) const SESSIONS_NAME: &str = crate::envelope::reserved::SESSION_NAME_PREFIX;
+pub(crate) const SESSIONS_NAME: &str = crate::envelope::reserved::SESSION_NAME_PREFIX;
 
 /// The most names that are remembered of all other brokers together.
 const MAX_KNOWN: usize = 1 << 20;
@@ -83,20 +85,20 @@ impl Homes {
     }
 }
 
-impl Storage {
+impl Durables {
     /// Starts to announce all names to a broker that has become reachable.
     pub(crate) fn announce_homes_to(&mut self, broker: BrokerId, cx: &mut Context) {
         if !self.has_durable_subscriptions() {
             return;
         }
-        if self.homes.progress.is_empty() {
+        if self.lookups.homes.progress.is_empty() {
             self.schedule(cx.now + BATCH_INTERVAL, &"".into(), ScheduledTask::Announce, cx);
         }
-        self.homes.progress.insert(broker, None);
+        self.lookups.homes.progress.insert(broker, None);
     }
 
-    pub(super) fn announce_some_homes(&mut self, net: &mut Network) {
-        for (broker, last) in std::mem::take(&mut self.homes.progress) {
+    pub(super) fn announce_some_homes(&mut self, journal: &Journal, net: &mut Network) {
+        for (broker, last) in std::mem::take(&mut self.lookups.homes.progress) {
             if net.router.topology().route(broker).is_none() || !net.router.supports_streams(broker) {
                 continue;
             }
@@ -104,30 +106,47 @@ impl Storage {
                 send_query(HOME_BIT | hash_of(SESSIONS_NAME), SESSIONS_NAME, &[broker].into(), net);
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-            let names = self.ledger.subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
+            let names = journal.ledger().subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
                 send_query(HOME_BIT | hash_of(name), name, &[broker].into(), net);
             }
             if names.len() == BATCH_SIZE {
-                self.homes.progress.insert(broker, names.pop());
+                self.lookups.homes.progress.insert(broker, names.pop());
             }
         }
-        if !self.homes.progress.is_empty() {
+        if !self.lookups.homes.progress.is_empty() {
             self.schedule(net.cx.now + BATCH_INTERVAL, &"".into(), ScheduledTask::Announce, &mut net.cx);
         }
     }
 
     /// The subscriptions of this broker that a reachable broker has too.
-    pub(super) fn second_homes(&self, net: &Network) -> Vec<(Arc<str>, BrokerId)> {
+    pub(super) fn second_homes(&self, journal: &Journal, net: &Network) -> Vec<(Arc<str>, BrokerId)> {
         let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
-        let rival = |name: &Arc<str>| Some((name.clone(), self.homes.of(name).find(is_reachable)?));
-        self.ledger.subscriptions.keys().filter_map(rival).collect()
+        let rival = |name: &Arc<str>| Some((name.clone(), self.lookups.homes.of(name).find(is_reachable)?));
+        journal.ledger().subscriptions.keys().filter_map(rival).collect()
+    }
+
+    /// Records the sources and homes that are in contact now.
+    pub(crate) fn record_contacts(&mut self, lower: &mut Lower, net: &mut Network) {
+        net.cx.timers.set(Timer::RecordContacts, Some(net.cx.now + CONTACT_INTERVAL));
+        let Ledger { sources, homes, .. } = lower.journal.ledger();
+        let is_source =
+            |source: &BrokerId| lower.readers.is_source_reachable((*source, Stream::Durable), lower.sources, net);
+        let is_home = |it: &BrokerId| net.router.topology().route(*it).is_some() && self.lookups.homes.has_any(*it);
+        let sources: Vec<BrokerId> = sources.keys().copied().filter(is_source).collect();
+        let homes: Vec<BrokerId> = homes.keys().copied().filter(is_home).collect();
+        for source in sources {
+            lower.journal.note_source(source, &mut net.cx);
+        }
+        for home in homes {
+            lower.journal.note_home_in_contact(home, &mut net.cx);
+        }
     }
 }
 
 /// Tells all reachable brokers that a subscription exists here, or has been deleted.
-pub(super) fn announce_home(name: &str, exists: bool, net: &mut Network) {
+pub(crate) fn announce_home(name: &str, exists: bool, net: &mut Network) {
     let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
     send_query(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
 }

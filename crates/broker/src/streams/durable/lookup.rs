@@ -10,12 +10,13 @@
 //! starts without links, and waits as long for the homes that its log remembers. The successor also does not know
 //! which names its clients were about to create, so the other brokers remember the old leader's queries for it.
 
-use super::homes::{SESSIONS_NAME, hash_of, is_announcement, is_claim};
-use super::{OnCommit, Storage};
+use super::homes::{Homes, SESSIONS_NAME, hash_of, is_announcement, is_claim};
+use super::sessions::SessionStore;
 use crate::context::{Context, Timer};
 use crate::envelope::{Location, LookupMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
+use crate::streams::journal::{Journal, OnCommit};
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,9 +33,10 @@ fn lookup_timeout(net: &Network) -> Duration {
     LOOKUP_TIMEOUT.max(3 * net.longest_round_trip())
 }
 
-/// The lookups of this broker's clients.
+/// The lookups of this broker's clients, and its knowledge of other homes.
 #[derive(Debug, Default)]
 pub(crate) struct Lookups {
+    pub(super) homes: Homes,
     last: u64,
     open: BTreeMap<u64, Lookup>,
     /// The names that local clients are about to create, each with the time when that assumption expires.
@@ -88,9 +90,7 @@ impl Lookups {
         let mut recent = self.queries.iter().rev().take_while(|query| net.cx.now < query.until);
         recent.any(|it| (it.asker, it.name_hash) == (broker, name_hash) && it.incarnation < incarnation)
     }
-}
 
-impl Storage {
     /// Starts a client's lookup of the home of a durable subscription. The subscriptions of leaf brokers are not looked
     /// up.
     pub(crate) fn on_find_durable(
@@ -99,6 +99,7 @@ impl Storage {
         request: RequestId,
         name: Arc<str>,
         may_create: bool,
+        journal: &mut Journal,
         net: &mut Network,
     ) {
         let timeout = lookup_timeout(net);
@@ -116,65 +117,52 @@ impl Storage {
             may_create,
         };
         // Numbers start above the incarnation, so that answers to an earlier incarnation match no lookup.
-        let lookups = &mut self.lookups;
-        lookups.last = lookups.last.max(net.cx.identity.incarnation) + 1;
-        let number = lookups.last;
-        lookups.open.insert(number, lookup);
+        self.last = self.last.max(net.cx.identity.incarnation) + 1;
+        let number = self.last;
+        self.open.insert(number, lookup);
         net.cx.timers.start(Timer::LookupDeadline, until);
         if !net.router.is_starting() {
-            self.query_all(number, net);
+            self.query_all(number, journal, net);
         }
     }
 
     /// Sends the lookups that clients have started while this broker was joining the network.
-    pub(crate) fn send_pending_lookups(&mut self, net: &mut Network) {
-        let numbers: Vec<u64> = self.lookups.open.keys().copied().collect();
+    pub(crate) fn send_pending_lookups(&mut self, journal: &mut Journal, net: &mut Network) {
+        let numbers: Vec<u64> = self.open.keys().copied().collect();
         for number in numbers {
-            self.query_all(number, net);
+            self.query_all(number, journal, net);
         }
     }
 
-    fn query_all(&mut self, number: u64, net: &mut Network) {
-        let Some(Lookup { name, .. }) = self.lookups.open.get(&number) else { return };
+    fn query_all(&mut self, number: u64, journal: &mut Journal, net: &mut Network) {
+        let Some(Lookup { name, .. }) = self.open.get(&number) else { return };
         let is_here = net.interest.uplink.is_some()
-            || self.ledger.subscriptions.contains_key(name)
-            || self.lookups.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
+            || journal.ledger().subscriptions.contains_key(name)
+            || self.expects(name, net.cx.now) && self.homes.of(name).next().is_none();
         let others =
             net.router.topology().reachable().filter(|broker| !is_here && net.router.supports_streams(*broker));
         let mut others: BTreeSet<BrokerId> = others.collect();
-        let awaited = if is_here { BTreeMap::new() } else { self.awaited_brokers(net) };
+        let awaited = if is_here { BTreeMap::new() } else { awaited_brokers(journal, net) };
         others.extend(awaited.keys());
-        if let Some(lookup) = self.lookups.open.get_mut(&number) {
+        if let Some(lookup) = self.open.get_mut(&number) {
             lookup.awaited = awaited;
         }
-        self.query(number, others, net);
-    }
-
-    /// The brokers whose answer a failover may delay, each with the end of the wait for it.
-    fn awaited_brokers(&self, net: &Network) -> BTreeMap<BrokerId, Time> {
-        let replicated = net.router.topology().reachable().filter(|broker| net.router.is_replicated(*broker));
-        let mut awaited: BTreeMap<_, _> = replicated.map(|broker| (broker, net.cx.now + FAILOVER_TIMEOUT)).collect();
-        awaited.extend(net.router.failing_over(&net.cx));
-        let until = net.cx.started_at + FAILOVER_TIMEOUT;
-        if self.is_fenced(&net.cx) && net.cx.now < until {
-            awaited.extend(self.absent_homes(net).into_iter().map(|home| (home, until)));
-        }
-        awaited
+        self.query(number, others, journal, net);
     }
 
     /// Repeats the queries that wait for a broker which may have returned from a failover.
     pub(crate) fn repeat_lookups(&self, broker: BrokerId, net: &mut Network) {
-        for (number, lookup) in self.lookups.open.iter().filter(|(_, it)| it.awaited.contains_key(&broker)) {
+        for (number, lookup) in self.open.iter().filter(|(_, it)| it.awaited.contains_key(&broker)) {
             send_query(*number, &lookup.name, &reachable_of([broker], net), net);
         }
     }
 
-    fn query(&mut self, number: u64, others: BTreeSet<BrokerId>, net: &mut Network) {
-        let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
+    fn query(&mut self, number: u64, others: BTreeSet<BrokerId>, journal: &mut Journal, net: &mut Network) {
+        let Some(lookup) = self.open.get_mut(&number) else { return };
         let name = lookup.name.clone();
         lookup.pending = Some(others.clone());
         match others.is_empty() {
-            true => self.end_lookup(number, net),
+            true => self.end_lookup(number, journal, net),
             false => {
                 // A broker that is not awaited may have lost its route only briefly.
                 let (awaited, mut to): (BTreeSet<_>, _) = others.iter().partition(|it| lookup.awaited.contains_key(it));
@@ -185,44 +173,66 @@ impl Storage {
     }
 
     /// Handles a query or an answer from another broker.
-    pub(crate) fn on_lookup(&mut self, from: BrokerId, message: LookupMessage, net: &mut Network) {
+    pub(crate) fn on_lookup(
+        &mut self,
+        from: BrokerId,
+        message: LookupMessage,
+        sessions: &SessionStore,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
         match message {
             LookupMessage::Query { number, name } => {
                 if is_announcement(number) {
                     self.homes.on_announcement(number, from, None);
                 }
                 if !is_announcement(number) && net.router.is_replicated(from) {
-                    self.lookups.remember_query(from, &name, net);
+                    self.remember_query(from, &name, net);
                 }
                 if is_claim(number) {
-                    self.note_remote_home(from, &mut net.cx);
-                    self.note_home_in_contact(from, &mut net.cx);
+                    journal.note_remote_home(from, &mut net.cx);
+                    journal.note_home_in_contact(from, &mut net.cx);
                 }
                 if is_announcement(number)
-                    || self.defer(OnCommit::Lookup(from, number, name.clone()), &mut net.cx).is_some()
+                    || journal.defer(OnCommit::Lookup(from, number, name.clone()), &mut net.cx).is_some()
                 {
-                    self.answer_lookup(from, number, &name, net);
+                    self.answer_lookup(from, number, &name, sessions, journal, net);
                 }
             }
             LookupMessage::Answer { number, location } if is_announcement(number) => {
                 self.homes.on_announcement(number, from, Some(location == Location::Here))
             }
-            LookupMessage::Answer { number, location } => self.on_location(from, number, location, net),
+            LookupMessage::Answer { number, location } => self.on_location(from, number, location, journal, net),
         }
     }
 
-    pub(super) fn answer_lookup(&self, asker: BrokerId, number: u64, name: &str, net: &mut Network) {
-        let answer = LookupMessage::Answer { number, location: self.location_of(name, asker, &net.cx) };
+    pub(super) fn answer_lookup(
+        &self,
+        asker: BrokerId,
+        number: u64,
+        name: &str,
+        sessions: &SessionStore,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        let answer =
+            LookupMessage::Answer { number, location: self.location_of(name, asker, sessions, journal, &net.cx) };
         net.router.send_control(smallvec![asker], answer.to_bytes(), &mut net.cx);
     }
 
-    fn on_location(&mut self, from: BrokerId, number: u64, location: Location, net: &mut Network) {
-        let Some(Lookup { name, .. }) = self.lookups.open.get(&number) else { return };
-        let is_promised = location == Location::No
-            && net.router.is_replicated(from)
-            && self.lookups.has_predecessor_asked(from, name, net);
+    fn on_location(
+        &mut self,
+        from: BrokerId,
+        number: u64,
+        location: Location,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let Some(Lookup { name, .. }) = self.open.get(&number) else { return };
+        let is_promised =
+            location == Location::No && net.router.is_replicated(from) && self.has_predecessor_asked(from, name, net);
         let location = if is_promised { Location::Soon } else { location };
-        let Some(lookup) = self.lookups.open.get_mut(&number) else { return };
+        let Some(lookup) = self.open.get_mut(&number) else { return };
         let Some(pending) = &mut lookup.pending else { return };
         if !pending.remove(&from) {
             return;
@@ -237,24 +247,31 @@ impl Storage {
         // Once the home is found, a failover elsewhere must not delay the client.
         let is_absent = |it: &BrokerId| lookup.awaited.contains_key(it) && net.router.topology().route(*it).is_none();
         if pending.is_empty() || !lookup.found[0].is_empty() && pending.iter().all(is_absent) {
-            self.end_lookup(number, net);
+            self.end_lookup(number, journal, net);
         }
     }
 
-    fn location_of(&self, name: &str, asker: BrokerId, cx: &Context) -> Location {
-        let open = &self.lookups.open;
+    fn location_of(
+        &self,
+        name: &str,
+        asker: BrokerId,
+        sessions: &SessionStore,
+        journal: &Journal,
+        cx: &Context,
+    ) -> Location {
+        let open = &self.open;
         // If the asker has already answered this broker's lookup, this broker goes first. Otherwise the lower id does.
         let goes_first = |lookup: &Lookup| match &lookup.pending {
             // The asker's query has waited for a fence, and its later answer has claimed the name.
-            Some(_) if self.is_fenced(cx) && lookup.found[1].contains(&asker) => false,
+            Some(_) if journal.is_fenced(cx) && lookup.found[1].contains(&asker) => false,
             Some(pending) => !pending.contains(&asker) || cx.identity.id < asker,
             None => false,
         };
-        if !self.has_log {
+        if !journal.has_log() {
             Location::No
-        } else if self.ledger.subscriptions.contains_key(name) || name == SESSIONS_NAME && self.sessions.has_filters() {
+        } else if journal.ledger().subscriptions.contains_key(name) || name == SESSIONS_NAME && sessions.has_filters() {
             Location::Here
-        } else if self.lookups.expects(name, cx.now)
+        } else if self.expects(name, cx.now)
             || open.values().any(|lookup| *lookup.name == *name && lookup.may_create && goes_first(lookup))
         {
             Location::Soon
@@ -263,30 +280,29 @@ impl Storage {
         }
     }
 
-    pub(crate) fn on_lookup_due(&mut self, net: &mut Network) {
+    pub(crate) fn on_lookup_due(&mut self, journal: &mut Journal, net: &mut Network) {
         let timeout = lookup_timeout(net);
-        let due = self.lookups.open.iter().filter(|(_, lookup)| lookup.until <= net.cx.now);
+        let due = self.open.iter().filter(|(_, lookup)| lookup.until <= net.cx.now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         for number in due {
-            let Some(lookup) = self.lookups.open.get_mut(&number) else { continue };
+            let Some(lookup) = self.open.get_mut(&number) else { continue };
             let is_last_try = std::mem::replace(&mut lookup.is_last_try, true);
             let pending = lookup.pending.take().unwrap_or_default();
             let wait_until = lookup.awaited.values().copied().max().filter(|until| *until > net.cx.now);
             if is_last_try && wait_until.is_none() || pending.is_empty() || !lookup.found[0].is_empty() {
-                self.end_lookup(number, net);
+                self.end_lookup(number, journal, net);
             } else {
                 let retry_at = net.cx.now + timeout;
                 lookup.until = wait_until.filter(|_| is_last_try).map_or(retry_at, |until| until.min(retry_at));
-                self.query(number, pending, net);
+                self.query(number, pending, journal, net);
             }
         }
-        let next = self.lookups.open.values().map(|lookup| lookup.until).min();
+        let next = self.open.values().map(|lookup| lookup.until).min();
         net.cx.timers.set(Timer::LookupDeadline, next);
     }
 
-    fn end_lookup(&mut self, number: u64, net: &mut Network) {
-        let Some(Lookup { client, request, name, found: [here, soon], may_create, .. }) =
-            self.lookups.open.remove(&number)
+    fn end_lookup(&mut self, number: u64, journal: &mut Journal, net: &mut Network) {
+        let Some(Lookup { client, request, name, found: [here, soon], may_create, .. }) = self.open.remove(&number)
         else {
             return;
         };
@@ -298,7 +314,7 @@ impl Storage {
         };
         let mut homes: Vec<Home> = found.iter().filter_map(home).collect();
         // Each broker that has answered "no" has been removed from the known homes.
-        let is_elsewhere = !self.ledger.subscriptions.contains_key(&name);
+        let is_elsewhere = !journal.ledger().subscriptions.contains_key(&name);
         let absent = self.homes.of(&name).next().filter(|_| is_elsewhere && is_not_found);
         let reply = match homes.len() {
             _ if let Some(home) = absent => Reply::Refused(RejectionKind::HomeUnreachable.refusal(format_args!(
@@ -311,17 +327,17 @@ impl Storage {
             }
         };
         let timeout = lookup_timeout(net);
-        let (now, expected) = (net.cx.now, &mut self.lookups.expected);
+        let (now, expected) = (net.cx.now, &mut self.expected);
         expected.retain(|_, until| *until > now);
-        if reply == Reply::Home(None) && self.has_log && may_create {
+        if reply == Reply::Home(None) && journal.has_log() && may_create {
             expected.insert(name, now + timeout);
         }
-        self.reply_fenced(client, request, reply, &mut net.cx);
+        journal.reply_fenced(client, request, reply, &mut net.cx);
     }
 
     /// Cancels the lookups of a client that has disconnected.
     pub(super) fn cancel_lookups(&mut self, client: ClientId) {
-        self.lookups.open.retain(|_, lookup| lookup.client != client);
+        self.open.retain(|_, lookup| lookup.client != client);
     }
 }
 
@@ -334,4 +350,16 @@ pub(super) fn send_query(number: u64, name: &str, to: &BTreeSet<BrokerId>, net: 
         let query = LookupMessage::Query { number, name: name.into() };
         net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
     }
+}
+
+/// The brokers whose answer a failover may delay, each with the end of the wait for it.
+fn awaited_brokers(journal: &Journal, net: &Network) -> BTreeMap<BrokerId, Time> {
+    let replicated = net.router.topology().reachable().filter(|broker| net.router.is_replicated(*broker));
+    let mut awaited: BTreeMap<_, _> = replicated.map(|broker| (broker, net.cx.now + FAILOVER_TIMEOUT)).collect();
+    awaited.extend(net.router.failing_over(&net.cx));
+    let until = net.cx.started_at + FAILOVER_TIMEOUT;
+    if journal.is_fenced(&net.cx) && net.cx.now < until {
+        awaited.extend(journal.absent_homes(net).into_iter().map(|home| (home, until)));
+    }
+    awaited
 }

@@ -4,13 +4,12 @@
 //! so that whatever the work depends on can recover. When a consumer disconnects, only its oldest event counts as
 //! failed. After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
 
-use super::{LogRecord, OnCommit, Storage};
+use super::{Durables, Lower};
 use crate::context::{Context, Timer};
 use crate::envelope::max_event_bytes;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use crate::interest::Network;
-use crate::recipients::Recipients;
-use crate::streams::Streams;
+use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::{ClientId, EventId, Position, Refusal, Reply, RequestId, Time};
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
@@ -44,19 +43,19 @@ pub(super) enum ScheduledTask {
     Dropped,
 }
 
-impl Storage {
+impl Durables {
     /// Handles a consumer's negative acknowledgement.
     pub(crate) fn on_nack(
         &mut self,
-        client: ClientId,
-        request: RequestId,
+        (client, request): (ClientId, RequestId),
         name: &Arc<str>,
         at: Position,
         reason: &str,
+        journal: &mut Journal,
         net: &mut Network,
     ) {
         let consumer = self.consumers.get_mut(name).filter(|it| it.is_shared && it.has(client));
-        let Some((consumer, subscription)) = consumer.zip(self.ledger.subscriptions.get(name)) else {
+        let Some((consumer, subscription)) = consumer.zip(journal.ledger().subscriptions.get(name)) else {
             return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
@@ -66,7 +65,7 @@ impl Storage {
             None => {}
         }
         net.cx.reply(client, request, Reply::Stored);
-        self.dispatch(name, net);
+        self.dispatch(name, journal, net);
     }
 
     pub(super) fn schedule(&mut self, at: Time, name: &Arc<str>, due: ScheduledTask, cx: &mut Context) {
@@ -95,9 +94,10 @@ impl Storage {
         at: Position,
         event: &Event,
         age: Duration,
+        journal: &mut Journal,
         net: &mut Network,
     ) {
-        let has_room = self.check_storage(2 * event.as_bytes().len(), &net.cx).is_ok();
+        let has_room = journal.check_storage(2 * event.as_bytes().len(), &net.cx).is_ok();
         let Some(consumer) = self.consumers.get_mut(name) else { return };
         if !has_room {
             consumer.postpone(at);
@@ -113,35 +113,33 @@ impl Storage {
             if !std::mem::replace(&mut self.has_dead_letters, true) {
                 net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
             }
-            let names = self.add_to_backlog(&letter, &net.cx);
+            let names = self.add_to_backlog(&letter, journal, &net.cx);
             let record = LogRecord::Published { publisher: None };
-            self.append(&record, Some(&letter.clone()), OnCommit::DeadLetter(letter, names), &mut net.cx);
+            self.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, &mut net.cx);
         }
         let record = LogRecord::DeadLettered { name: name.clone(), id, age };
-        self.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);
-        self.end_event(name, at, &mut net.cx);
+        journal.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);
+        self.end_event(name, at, journal, &mut net.cx);
     }
-}
 
-impl Streams {
-    pub(crate) fn on_tasks_due(&mut self, local: &mut Recipients, net: &mut Network) {
-        while let Some(first) = self.storage.due.first().filter(|(at, ..)| *at <= net.cx.now).cloned() {
-            self.storage.due.remove(&first);
+    pub(crate) fn on_tasks_due(&mut self, lower: &mut Lower, net: &mut Network) {
+        while let Some(first) = self.due.first().filter(|(at, ..)| *at <= net.cx.now).cloned() {
+            self.due.remove(&first);
             let (_, name, due) = first;
-            match (due, self.storage.consumers.get_mut(&name)) {
+            match (due, self.consumers.get_mut(&name)) {
                 (ScheduledTask::Retry(at), Some(consumer)) => consumer.end_backoff(at),
                 (ScheduledTask::Handover, Some(consumer)) => consumer.hand_over_keys(net.cx.now),
-                (ScheduledTask::AckTimeout(client), _) => self.storage.check_ack_timeout(client, &name, &mut net.cx),
-                (ScheduledTask::SessionRead, _) => self.storage.end_session_read(&name),
-                (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, net),
-                (ScheduledTask::Dropped, _) => self.storage.report_dropped(&mut net.cx),
-                (ScheduledTask::Count, _) => self.count_backlogs(local, net),
-                (ScheduledTask::Announce, _) => self.storage.announce_some_homes(net),
+                (ScheduledTask::AckTimeout(client), _) => self.check_ack_timeout(client, &name, &mut net.cx),
+                (ScheduledTask::SessionRead, _) => self.sessions.end_session_read(&name),
+                (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, lower, net),
+                (ScheduledTask::Dropped, _) => self.report_dropped(lower.journal, &mut net.cx),
+                (ScheduledTask::Count, _) => self.count_backlogs(lower, net),
+                (ScheduledTask::Announce, _) => self.announce_some_homes(lower.journal, net),
                 (ScheduledTask::Retry(_) | ScheduledTask::Handover | ScheduledTask::Read, _) => {}
             }
-            self.storage.dispatch(&name, net);
+            self.dispatch(&name, lower.journal, net);
         }
-        let first = self.storage.due.first().map(|(at, ..)| *at);
+        let first = self.due.first().map(|(at, ..)| *at);
         net.cx.timers.set(Timer::Redelivery, first);
     }
 }

@@ -6,17 +6,15 @@
 //! publishers. Either way, the cursors of subscriptions that had nothing in the segment move past it, so they see no
 //! false gap.
 
-use super::entry::Eviction;
-use super::ledger::Subscription;
 use super::scan::{Outcome, Scan, Task};
-use super::{Entry, LogRecord, OnCommit, Storage};
+use super::{Durables, Lower};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
-use crate::recipients::Recipients;
-use crate::streams::Streams;
-use crate::{After, BrokerId, Gap, Position, Refusal, RejectionKind, RetentionPolicy, Time};
+use crate::streams::journal::{Entry, Eviction, Journal, LogRecord, OnCommit, Subscription};
+use crate::streams::sources::Sources;
+use crate::{After, Gap, Position, Refusal, RejectionKind, RetentionPolicy, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,11 +89,16 @@ struct Tally {
     dead_letters: u64,
 }
 
-impl Storage {
+impl Durables {
     /// Refuses a durable event of this size while the log is full of unacknowledged ones, or the disk is nearly full.
-    pub(super) fn check_retention(&mut self, bytes: usize, cx: &mut Context) -> Result<(), Refusal> {
+    pub(super) fn check_retention(
+        &mut self,
+        bytes: usize,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Result<(), Refusal> {
         if !self.retention.is_full {
-            return self.check_space(bytes, cx);
+            return journal.check_space(bytes, cx);
         }
         cx.counters_ext.refused_log_full += 1;
         Err(RejectionKind::LogFull.refusal(format_args!(
@@ -104,26 +107,18 @@ impl Storage {
         )))
     }
 
-    /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.
-    pub(super) fn note_remote_home(&mut self, broker: BrokerId, cx: &mut Context) {
-        let is_new = !self.ledger.remote_homes.contains_key(&broker);
-        if is_new && cx.config_ext.retention == RetentionPolicy::Refuse && self.check_log().is_ok() {
-            self.append(&LogRecord::RemoteHome(broker), None, OnCommit::Nothing, cx);
-        }
-    }
-
-    pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry, cx: &Context) {
+    pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry, journal: &Journal, cx: &Context) {
         match &entry.record {
             LogRecord::GapForAll(_) => sweep.last_missing = entry.at,
             LogRecord::DeadLettered { name, .. } => {
-                let subscription = self.ledger.subscriptions.get(name);
+                let subscription = journal.ledger().subscriptions.get(name);
                 let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
                 if let Some(tally) = sweep.tallies.get_mut(name) {
                     tally.dead_letters += u64::from(is_pending);
                 }
             }
             _ => {
-                for (name, age) in self.backlogs_with(entry, cx) {
+                for (name, age) in self.backlogs_with(entry, journal, cx) {
                     let Some(tally) = sweep.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
                         continue;
                     };
@@ -136,166 +131,187 @@ impl Storage {
         }
     }
 
-    /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
-    fn has_moved_back(&self, sweep: &Sweep) -> bool {
-        let mut subscriptions = self.ledger.subscriptions.values();
-        subscriptions.any(|it| it.defined_at > sweep.started && it.cursor() < sweep.upto)
-    }
-
-    /// The effects of deleting the segment, each with the subscription's last unacknowledged event in it.
-    fn losses_of(&self, sweep: &Sweep, cx: &Context) -> Vec<(Eviction, Position)> {
-        let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
-            let subscription = self.ledger.subscriptions.get(name)?;
-            let cursor = subscription.cursor();
-            let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.acked.has(*at)).collect();
-            let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
-            let expired = if cursor < sweep.upto { tally.expired } else { 0 };
-            let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
-            let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(sweep.upto) });
-            let loss = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
-            let last = open.last().map_or(tally.last, |last| tally.last.max(*last));
-            (has_gap || expired + tally.dead_letters > 0).then_some((loss, last))
-        };
-        sweep.tallies.iter().filter_map(loss_of).collect()
-    }
-}
-
-impl Streams {
-    /// Records how far the reachable ones of those brokers have read. The next checkpoint stores it.
-    pub(super) fn update_remote_homes(&mut self, net: &Network) {
-        let mut homes = std::mem::take(&mut self.storage.ledger.remote_homes);
-        homes.retain(|broker, needs_after| {
-            let progress = self.progress_of(*broker, net);
+    /// Records how far the reachable brokers with durable subscriptions have read. The next checkpoint stores it.
+    pub(crate) fn update_remote_homes(&self, sources: &Sources, journal: &mut Journal, net: &Network) {
+        let stored = journal.last_stored();
+        journal.remote_homes_mut().retain(|broker, needs_after| {
+            let progress = sources.progress_of(*broker, net);
             if let Some(progress) = progress {
-                *needs_after = progress.min(self.storage.stored).max(*needs_after);
+                *needs_after = progress.min(stored).max(*needs_after);
             }
             net.cx.config_ext.retention == RetentionPolicy::Refuse
-                && (progress.is_none() || self.storage.homes.has_any(*broker))
+                && (progress.is_none() || self.lookups.homes.has_any(*broker))
         });
-        self.storage.ledger.remote_homes = homes;
     }
 
     pub(crate) fn on_retention_due(
         &mut self,
         upto: Position,
         is_over_size: bool,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) {
-        self.report_skipped_events(upto, net);
-        let is_needed_elsewhere = self.is_needed_elsewhere(upto, net);
-        let retention = &mut self.storage.retention;
+        lower.sources.report_skipped_events(upto, lower.pacer, net);
+        let is_needed_elsewhere = self.is_needed_elsewhere(upto, lower, net);
+        let retention = &mut self.retention;
         retention.is_over_size = is_over_size;
-        if retention.sweeping.is_some() || upto > self.storage.stored {
+        if retention.sweeping.is_some() || upto > lower.journal.last_stored() {
             return;
         }
-        let subscriptions = &self.storage.ledger.subscriptions;
+        let subscriptions = &lower.journal.ledger().subscriptions;
         let still_blocks =
             |(name, last): &(Arc<str>, Position)| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
         if let Some((blockers, swept)) = &mut retention.blockers {
             blockers.retain(still_blocks);
-            if (is_needed_elsewhere || !blockers.is_empty()) && net.cx.now < *swept + SWEEP_INTERVAL {
-                return self.set_log_full(is_over_size, net);
+            let is_kept = (is_needed_elsewhere || !blockers.is_empty()) && net.cx.now < *swept + SWEEP_INTERVAL;
+            lower.journal.set_blocked(retention.holds_back_sources());
+            if is_kept {
+                return self.set_log_full(is_over_size, lower, net);
             }
         }
         let is_evicting = net.cx.config_ext.retention == RetentionPolicy::Evict;
-        let last_missing = self.storage.ledger.last_missing;
+        let last_missing = lower.journal.ledger().last_missing;
         let may_lose = |it: &Subscription| {
             let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
             it.cursor() < upto && has_backlog || it.details.dead_letters > 0
         };
         let mut sweep = Sweep {
             upto,
-            started: self.storage.appended(),
+            started: lower.journal.last_appended(),
             tallies: BTreeMap::new(),
             last_missing: Position::default(),
             has_unreadable: false,
         };
         let mut after = upto;
-        for (name, subscription) in self.storage.ledger.subscriptions.iter().filter(|(_, it)| may_lose(it)) {
-            let open = self.storage.consumers.get(name).into_iter().flat_map(|it| it.open_upto(upto)).collect();
+        for (name, subscription) in lower.journal.ledger().subscriptions.iter().filter(|(_, it)| may_lose(it)) {
+            let open = self.consumers.get(name).into_iter().flat_map(|it| it.open_upto(upto)).collect();
             sweep.tallies.insert(name.clone(), Tally { open, ..Tally::default() });
             after = after.min(subscription.cursor());
             if subscription.details.dead_letters > 0 {
                 after = after.min(subscription.details.redelivered_upto);
             }
         }
-        (self.storage.retention.sweeping, self.storage.retention.is_counting) = (Some(upto), is_evicting);
-        let after = After::Position(after.max(self.storage.ledger.evicted_upto));
-        self.continue_scan(Box::new(Scan { after, end: upto, task: Task::Sweep(sweep) }), local, net);
+        (self.retention.sweeping, self.retention.is_counting) = (Some(upto), is_evicting);
+        let after = After::Position(after.max(lower.journal.ledger().evicted_upto));
+        self.continue_scan(Box::new(Scan { after, end: upto, task: Task::Sweep(sweep) }), lower, net);
     }
 
-    pub(super) fn finish_sweep(&mut self, sweep: Sweep, outcome: Outcome, net: &mut Network) {
-        self.storage.retention.sweeping = None;
+    pub(super) fn finish_sweep(&mut self, sweep: Sweep, outcome: Outcome, lower: &mut Lower, net: &mut Network) {
+        self.retention.sweeping = None;
         // After a failed read, the driver's next reminder starts another sweep.
-        if outcome == Outcome::Complete && !self.storage.has_moved_back(&sweep) {
-            let losses = self.storage.losses_of(&sweep, &net.cx);
+        if outcome == Outcome::Complete && !has_moved_back(&sweep, lower.journal) {
+            let losses = losses_of(&sweep, lower.journal, &net.cx);
             let blockers =
                 losses.iter().filter(|(loss, _)| loss.events > 0).map(|(loss, last)| (loss.name.clone(), *last));
             let blockers: Vec<_> = blockers.collect();
-            let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto, net);
+            let is_needed_elsewhere = self.is_needed_elsewhere(sweep.upto, lower, net);
             if net.cx.config_ext.retention == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere) {
-                self.storage.retention.blockers = Some((blockers, net.cx.now));
-                self.set_log_full(self.storage.retention.is_over_size, net);
+                self.retention.blockers = Some((blockers, net.cx.now));
+                self.set_log_full(self.retention.is_over_size, lower, net);
             } else {
-                self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect(), net);
+                self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect(), lower, net);
             }
         }
-        for name in self.storage.consumers.keys().cloned().collect::<Vec<_>>() {
-            self.storage.dispatch(&name, net);
+        for name in self.consumers.keys().cloned().collect::<Vec<_>>() {
+            self.dispatch(&name, lower.journal, net);
         }
     }
 
     /// Whether a stored session or another broker may still need events up to a position.
-    fn is_needed_elsewhere(&mut self, upto: Position, net: &Network) -> bool {
-        self.update_remote_homes(net);
-        let ledger = &self.storage.ledger;
+    fn is_needed_elsewhere(&mut self, upto: Position, lower: &mut Lower, net: &Network) -> bool {
+        self.update_remote_homes(lower.sources, lower.journal, net);
+        let ledger = lower.journal.ledger();
         let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
-        self.storage.has_queued_upto(upto) || ledger.publishes && (has_absent_home || self.has_reader_before(upto, net))
+        self.sessions.has_queued_upto(upto)
+            || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.pacer, net))
     }
 
     /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
-    fn evict(&mut self, upto: Position, losses: Vec<Eviction>, net: &mut Network) {
+    fn evict(&mut self, upto: Position, losses: Vec<Eviction>, lower: &mut Lower, net: &mut Network) {
         for Eviction { name, events, expired, dead_letters, gap } in &losses {
             net.cx.counters_ext.evicted += events;
             net.cx.counters_ext.expired += expired;
             if let Some(gap) = gap {
                 net.cx.counters.gaps += 1;
-                self.storage.notify_consumers(name, *gap, &mut net.cx);
+                self.notify_consumers(name, *gap, &mut net.cx);
             }
             if events + dead_letters > 0 {
-                self.storage.retention.last_eviction = Some((net.cx.now, name.clone()));
+                self.retention.last_eviction = Some((net.cx.now, name.clone()));
                 net.cx.out.push(Output::Warning(format!(
                     "retention deleted {events} unacknowledged events and {dead_letters} dead letters of the durable \
                      subscription {name:?}"
                 )));
             }
         }
-        if net.interest.uplink.is_some() && self.storage.ledger.publishes && self.has_reader_before(upto, net) {
-            self.storage.retention.last_unsent_eviction = Some(net.cx.now);
+        if net.interest.uplink.is_some()
+            && lower.journal.ledger().publishes
+            && lower.sources.has_reader_before(upto, lower.pacer, net)
+        {
+            self.retention.last_unsent_eviction = Some(net.cx.now);
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
         }
-        self.storage.evict_queued(upto, &mut net.cx);
-        for consumer in self.storage.consumers.values_mut() {
+        self.sessions.evict_queued(upto, lower.journal, &mut net.cx);
+        for consumer in self.consumers.values_mut() {
             consumer.discard_upto(upto, net.cx.now);
         }
-        if self.storage.ledger.subscriptions.is_empty() {
-            self.storage.ledger.evicted_upto = upto;
-        } else if upto > self.storage.ledger.evicted_upto {
-            self.storage.append(&LogRecord::Evicted { upto, losses }, None, OnCommit::Nothing, &mut net.cx);
+        if lower.journal.ledger().subscriptions.is_empty() {
+            lower.journal.note_evicted(upto);
+        } else if upto > lower.journal.ledger().evicted_upto {
+            lower.journal.append(&LogRecord::Evicted { upto, losses }, None, OnCommit::Nothing, &mut net.cx);
         }
         net.cx.out.push(Output::Release { upto });
-        self.storage.retention.blockers = None;
-        self.set_log_full(false, net);
+        self.retention.blockers = None;
+        self.set_log_full(false, lower, net);
     }
 
-    fn set_log_full(&mut self, is_full: bool, net: &mut Network) {
-        let was_full = std::mem::replace(&mut self.storage.retention.is_full, is_full);
+    fn set_log_full(&mut self, is_full: bool, lower: &mut Lower, net: &mut Network) {
+        let was_full = std::mem::replace(&mut self.retention.is_full, is_full);
+        lower.journal.set_blocked(self.retention.holds_back_sources());
         if is_full && !was_full {
-            let blocker = self.storage.retention.describe_blocker();
+            let blocker = self.retention.describe_blocker();
             net.cx.out.push(Output::Warning(format!("the log is full and refuses durable events: {blocker}")));
         } else if was_full {
-            self.resume_sources(net);
+            self.resume_sources(lower, net);
         }
     }
+
+    pub(crate) fn on_disk_room(&mut self, bytes: u64, lower: &mut Lower, net: &mut Network) {
+        let was_holding_back = lower.journal.holds_back_sources();
+        lower.journal.set_room(bytes, &mut net.cx);
+        if was_holding_back {
+            self.resume_sources(lower, net);
+        }
+    }
+
+    /// Asks other brokers for the events that had to wait, unless they still have to.
+    fn resume_sources(&mut self, lower: &mut Lower, net: &mut Network) {
+        if !lower.journal.holds_back_sources() {
+            lower.leaf_streams.acknowledge_feed(lower.journal, net);
+            self.acknowledge_backfills(lower, net);
+            self.report_dropped(lower.journal, &mut net.cx);
+        }
+    }
+}
+
+/// Whether a subscription that reaches into the segment was changed or moved during the sweep.
+fn has_moved_back(sweep: &Sweep, journal: &Journal) -> bool {
+    let mut subscriptions = journal.ledger().subscriptions.values();
+    subscriptions.any(|it| it.defined_at > sweep.started && it.cursor() < sweep.upto)
+}
+
+/// The effects of deleting the segment, each with the subscription's last unacknowledged event in it.
+fn losses_of(sweep: &Sweep, journal: &Journal, cx: &Context) -> Vec<(Eviction, Position)> {
+    let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
+        let subscription = journal.ledger().subscriptions.get(name)?;
+        let cursor = subscription.cursor();
+        let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.acked.has(*at)).collect();
+        let events = open.len() as u64 + if cursor < tally.last { tally.found } else { 0 };
+        let expired = if cursor < sweep.upto { tally.expired } else { 0 };
+        let has_gap = events > 0 || cursor < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
+        let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(sweep.upto) });
+        let loss = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
+        let last = open.last().map_or(tally.last, |last| tally.last.max(*last));
+        (has_gap || expired + tally.dead_letters > 0).then_some((loss, last))
+    };
+    sweep.tallies.iter().filter_map(loss_of).collect()
 }

@@ -1,13 +1,13 @@
 //! Scans: reads of a range of the log, piece by piece, for tasks other than delivery.
 
+use super::compat::AdoptionScan;
 use super::counting::Count;
-use super::inspect::{Locate, Peek, Redeliver, finish_peek};
+use super::inspect::{Locate, Peek, Redeliver, finish_peek, visit_for_locate, visit_for_peek};
 use super::retention::Sweep;
-use super::{Entry, READ_BYTES, ReadPurpose, ReadResult, Storage};
+use super::{Durables, Lower, ReadPurpose};
 use crate::context::Context;
 use crate::interest::Network;
-use crate::recipients::Recipients;
-use crate::streams::Streams;
+use crate::streams::journal::{Entry, Journal, OnCommit, READ_BYTES, ReadResult};
 use crate::{After, Position, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,60 +40,69 @@ pub(super) enum Task {
     Peek(Peek),
     Locate(Locate),
     Redeliver(Redeliver),
-    Adopt(super::sessions::AdoptionScan),
+    Adopt(AdoptionScan),
 }
 
 /// The way a scan ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Complete,
     /// The disk does not return the entries at the moment.
     Unreadable,
 }
 
-impl Storage {
+impl Durables {
     /// Returns false if the task needs no more entries.
-    fn visit(&mut self, task: &mut Task, entry: &Entry, cx: &mut Context) -> bool {
+    fn visit(&mut self, task: &mut Task, entry: &Entry, journal: &mut Journal, cx: &mut Context) -> bool {
         match task {
-            Task::Count(count) => self.visit_for_count(count, entry, cx),
-            Task::Sweep(sweep) => self.visit_for_sweep(sweep, entry, cx),
-            Task::Adopt(scan) => self.visit_for_adoption(scan, entry, cx),
-            Task::Peek(peek) => return self.visit_for_peek(peek, entry, cx),
-            Task::Locate(locate) => return self.visit_for_locate(locate, entry, cx),
-            Task::Redeliver(redeliver) => return self.visit_for_redelivery(redeliver, entry, cx),
+            Task::Count(count) => self.visit_for_count(count, entry, journal, cx),
+            Task::Sweep(sweep) => self.visit_for_sweep(sweep, entry, journal, cx),
+            Task::Adopt(scan) => self.visit_for_adoption(scan, entry, journal, cx),
+            Task::Peek(peek) => return visit_for_peek(peek, entry, journal, cx),
+            Task::Locate(locate) => return visit_for_locate(locate, entry, journal, cx),
+            Task::Redeliver(redeliver) => return self.visit_for_redelivery(redeliver, entry, journal, cx),
         }
         true
     }
 
     /// The subscriptions that have an entry's event in their backlog, expired or not.
-    pub(super) fn backlogs_with(&mut self, entry: &Entry, cx: &Context) -> Vec<(Arc<str>, Duration)> {
+    pub(super) fn backlogs_with(
+        &mut self,
+        entry: &Entry,
+        journal: &Journal,
+        cx: &Context,
+    ) -> Vec<(Arc<str>, Duration)> {
         let Some(event) = &entry.event else { return Vec::new() };
         let names = self.subscriptions.matches(event);
         let with_age = |name: Arc<str>| {
-            let subscription = self.ledger.subscriptions.get(&name).filter(|it| !it.acked.has(entry.at))?;
+            let subscription = journal.ledger().subscriptions.get(&name).filter(|it| !it.acked.has(entry.at))?;
             let (_, age) = subscription.offer(&name, cx.identity.id, entry)?;
-            Some((name, age + self.age_with_downtime(entry.at, entry.stored, cx)))
+            Some((name, age + journal.age_with_downtime(entry.at, entry.stored, cx)))
         };
         names.into_iter().filter_map(with_age).collect()
     }
-}
 
-impl Streams {
+    /// Starts a scan when all appended entries are stored.
+    pub(super) fn scan_when_stored(&mut self, scan: Scan, lower: &mut Lower, net: &mut Network) {
+        self.waiting_scans.push_back(scan);
+        self.when_stored(OnCommit::Scan, lower, net);
+    }
+
     /// Reads the next piece, or finishes the task.
-    pub(super) fn continue_scan(&mut self, scan: Box<Scan>, local: &mut Recipients, net: &mut Network) {
+    pub(super) fn continue_scan(&mut self, scan: Box<Scan>, lower: &mut Lower, net: &mut Network) {
         if matches!(scan.after, After::Position(after) if after >= scan.end) {
-            return self.finish_scan(scan.task, Outcome::Complete, local, net);
+            return self.finish_scan(scan.task, Outcome::Complete, lower, net);
         }
         let (after, bytes) =
             (scan.after, if matches!(scan.task, Task::Sweep(_)) { SWEEP_READ_BYTES } else { READ_BYTES });
-        self.storage.fetch_bytes(ReadPurpose::Scan(scan), after, bytes, &mut net.cx);
+        self.reads.insert(lower.journal.start_read(after, bytes, &mut net.cx), ReadPurpose::Scan(scan));
     }
 
     pub(super) fn on_read_for_scan(
         &mut self,
         mut scan: Box<Scan>,
         found: ReadResult,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) {
         let lost = found.lost.map(|(lost, _)| lost);
@@ -103,7 +112,7 @@ impl Streams {
             return self.finish_scan(
                 scan.task,
                 if is_complete { Outcome::Complete } else { Outcome::Unreadable },
-                local,
+                lower,
                 net,
             );
         };
@@ -117,21 +126,21 @@ impl Streams {
         }
         scan.after = After::Position(last);
         for entry in found.entries.iter().take_while(|entry| entry.at <= scan.end) {
-            if !self.storage.visit(&mut scan.task, entry, &mut net.cx) {
-                return self.finish_scan(scan.task, Outcome::Complete, local, net);
+            if !self.visit(&mut scan.task, entry, lower.journal, &mut net.cx) {
+                return self.finish_scan(scan.task, Outcome::Complete, lower, net);
             }
         }
-        self.continue_scan(scan, local, net);
+        self.continue_scan(scan, lower, net);
     }
 
-    fn finish_scan(&mut self, task: Task, outcome: Outcome, local: &mut Recipients, net: &mut Network) {
+    fn finish_scan(&mut self, task: Task, outcome: Outcome, lower: &mut Lower, net: &mut Network) {
         match task {
-            Task::Count(count) => self.finish_count(count, outcome, local, net),
-            Task::Sweep(sweep) => self.finish_sweep(sweep, outcome, net),
-            Task::Adopt(scan) => self.finish_adoption_scan(scan, outcome, local, net),
+            Task::Count(count) => self.finish_count(count, outcome, lower, net),
+            Task::Sweep(sweep) => self.finish_sweep(sweep, outcome, lower, net),
+            Task::Adopt(scan) => self.finish_adoption_scan(scan, outcome, lower, net),
             Task::Peek(peek) => finish_peek(peek, outcome, &mut net.cx),
-            Task::Locate(locate) => self.finish_locate(locate, outcome, local, net),
-            Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome, local, net),
+            Task::Locate(locate) => self.finish_locate(locate, outcome, lower, net),
+            Task::Redeliver(redeliver) => self.finish_redelivery(redeliver, outcome, lower, net),
         }
     }
 }

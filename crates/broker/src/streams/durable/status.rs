@@ -1,11 +1,11 @@
 //! The status of durable subscriptions, and the problems of the storage.
 
-use super::Storage;
-use super::ledger::Subscription;
+use super::Durables;
 use super::retention::UNSENT_EVICTION;
 use super::subscriptions::check_readable;
 use crate::context::Context;
 use crate::interest::Network;
+use crate::streams::journal::{Journal, Subscription};
 use crate::{DurableInfo, DurablePage, DurableStatus, DurableSubscriptionStatus, Problem, StatusExt};
 use enroute_filter::Filter;
 use std::cmp::Reverse;
@@ -27,11 +27,10 @@ fn and_more(count: usize) -> String {
     if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() }
 }
 
-impl Storage {
-    pub(crate) fn durable_status(&self, cx: &Context) -> DurableStatus {
-        let storage = &self;
-        let subscriptions = storage.ledger.subscriptions.iter().take(MAX_LISTED).map(|(name, it)| {
-            let counts = storage.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
+impl Durables {
+    pub(crate) fn durable_status(&self, journal: &Journal, cx: &Context) -> DurableStatus {
+        let subscriptions = journal.ledger().subscriptions.iter().take(MAX_LISTED).map(|(name, it)| {
+            let counts = self.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
             DurableSubscriptionStatus {
                 name: name.to_string(),
                 filter: it.filter.to_string(),
@@ -46,11 +45,11 @@ impl Storage {
             }
         });
         let mut subscriptions: Vec<_> = subscriptions.collect();
-        subscriptions.extend(self.session_backlogs(MAX_LISTED - subscriptions.len(), cx));
+        subscriptions.extend(self.sessions.session_backlogs(MAX_LISTED - subscriptions.len(), journal, cx));
         DurableStatus {
-            failed: storage.failed.as_ref().map(ToString::to_string),
-            is_disk_full: storage.space.is_short(),
-            unstored_bytes: storage.unstored_bytes as u64,
+            failed: journal.failure().map(ToString::to_string),
+            is_disk_full: journal.is_disk_full(),
+            unstored_bytes: journal.unstored_bytes() as u64,
             subscriptions,
         }
     }
@@ -86,9 +85,15 @@ impl Storage {
     }
 
     /// The subscriptions after a name that a client may read.
-    pub(super) fn durable_page(&self, after: Option<&str>, readable: Option<&Filter>, cx: &Context) -> DurablePage {
+    pub(super) fn durable_page(
+        &self,
+        after: Option<&str>,
+        readable: Option<&Filter>,
+        journal: &Journal,
+        cx: &Context,
+    ) -> DurablePage {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut rest = self.ledger.subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
+        let mut rest = journal.ledger().subscriptions.range::<str, _>((start, Bound::Unbounded)).peekable();
         let (mut page, mut bytes, mut visited) = (DurablePage::default(), 0, 0);
         while let Some((name, subscription)) = rest.next() {
             if check_readable(name, &subscription.filter, readable).is_ok() {
@@ -105,8 +110,8 @@ impl Storage {
         page
     }
 
-    pub(crate) fn add_storage_status(&self, status: &mut StatusExt, net: &Network) {
-        let subscriptions = &self.ledger.subscriptions;
+    pub(crate) fn add_storage_status(&self, status: &mut StatusExt, journal: &Journal, net: &Network) {
+        let subscriptions = &journal.ledger().subscriptions;
         status.durable_subscriptions = subscriptions.len() as u64;
         status.durable_waiting = subscriptions.values().map(|it| it.waiting).sum();
         let mut listed: Vec<(&Arc<str>, &Subscription)> = subscriptions.iter().collect();
@@ -122,8 +127,8 @@ impl Storage {
         }
         status.problems.extend(self.retention_problems(&net.cx));
         status.problems.extend(self.stall_problem(&net.cx));
-        status.problems.extend(self.home_problem(net));
-        self.add_session_status(status, &net.cx);
+        status.problems.extend(self.home_problem(journal, net));
+        self.sessions.add_session_status(status, journal, &net.cx);
     }
 
     fn retention_problems(&self, cx: &Context) -> impl Iterator<Item = Problem> {
@@ -165,8 +170,8 @@ impl Storage {
         ))
     }
 
-    fn home_problem(&self, net: &Network) -> Option<Problem> {
-        let rivals = self.second_homes(net);
+    fn home_problem(&self, journal: &Journal, net: &Network) -> Option<Problem> {
+        let rivals = self.second_homes(journal, net);
         let (name, other) = rivals.first()?;
         Some(Problem::new(
             "two_homes",

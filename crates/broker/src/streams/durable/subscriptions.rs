@@ -1,19 +1,16 @@
 //! Creating, changing and deleting durable subscriptions, and attaching consumers to them.
 
+use super::compat::only_guards_unseen;
 use super::consumer::ConsumerSet;
-use super::entry::{Seek, Settings};
 use super::homes::announce_home;
-use super::ledger::Subscription;
-use super::{LogRecord, OnCommit, Storage};
+use super::{Durables, Lower};
 use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::output::Output;
-use crate::recipients::Recipients;
-use crate::streams::Streams;
-use crate::{Attachment, ClientId, FilterChange, Portion, Refusal, RejectionKind, Reply, RequestId, Time};
+use crate::streams::journal::{Journal, LogRecord, OnCommit, Seek, Settings, Subscription};
+use crate::{Attachment, ClientId, FilterChange, Portion, Refusal, RejectionKind, Reply, RequestId};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter};
-use enroute_protocol::rights::{guard_unseen, is_guarded};
 use std::sync::Arc;
 
 /// The most durable subscriptions of a broker.
@@ -30,10 +27,10 @@ pub(super) fn check_readable(name: &str, filter: &Filter, readable: Option<&Filt
     }
 }
 
-impl Storage {
+impl Durables {
     /// Registers the subscriptions of a checkpoint with the matcher.
-    pub(super) fn register_recovered(&mut self, net: &mut Network) {
-        let subscriptions = self.ledger.subscriptions.iter();
+    pub(super) fn register_recovered(&mut self, journal: &Journal, net: &mut Network) {
+        let subscriptions = journal.ledger().subscriptions.iter();
         let subscriptions: Vec<_> = subscriptions.map(|(name, it)| (name.clone(), it.filter.clone())).collect();
         for (name, filter) in subscriptions {
             self.register_durable(&name, &filter, net);
@@ -53,27 +50,10 @@ impl Storage {
     }
 
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
-    pub(super) fn add_to_backlog(&mut self, event: &Event, cx: &Context) -> Vec<Arc<str>> {
+    pub(super) fn add_to_backlog(&mut self, event: &Event, journal: &mut Journal, cx: &Context) -> Vec<Arc<str>> {
         let names = self.subscriptions.matches(event);
-        self.count_waiting(&names, None, cx);
+        journal.count_waiting(&names, None, cx);
         names
-    }
-
-    /// Adds an event to backlogs. `stored` is `None` for an event that is about to be appended.
-    pub(super) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>, cx: &Context) {
-        let time = stored.unwrap_or_else(|| cx.uptime());
-        for name in names {
-            if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
-                subscription.add_to_backlog(time);
-                subscription.unstored += u64::from(stored.is_none());
-            }
-        }
-    }
-
-    /// The subscription of this name, if the log works.
-    pub(super) fn check_durable(&self, name: &Arc<str>) -> Result<&Subscription, Refusal> {
-        self.check_log()?;
-        self.ledger.subscriptions.get(name).ok_or_else(|| Refusal::UnknownName { name: name.clone() })
     }
 
     /// Refuses a change of a subscription that `change` does not accept.
@@ -84,8 +64,9 @@ impl Storage {
         filter: &Filter,
         settings: &Settings,
         change: FilterChange,
+        journal: &Journal,
     ) -> Result<(), Refusal> {
-        let subscription = self.check_durable(name)?;
+        let subscription = journal.check_durable(name)?;
         if change == FilterChange::Force {
             return Ok(());
         }
@@ -112,19 +93,6 @@ impl Storage {
         Err(RejectionKind::FilterChange.refusal(message))
     }
 
-    /// Whether the subscription may be defined: it exists, or there is room for one more.
-    pub(super) fn check_room_for(&self, name: &str, cx: &Context) -> Result<(), Refusal> {
-        self.check_storage(0, cx)?;
-        let subscriptions = &self.ledger.subscriptions;
-        match subscriptions.contains_key(name) || subscriptions.len() < MAX_SUBSCRIPTIONS {
-            true => Ok(()),
-            false => Err(Refusal::Limit {
-                what: "durable subscriptions of this broker".into(),
-                limit: MAX_SUBSCRIPTIONS as u64,
-            }),
-        }
-    }
-
     /// Adds a consumer, which starts with the oldest unacknowledged event. It joins the others if all share the
     /// subscription, and otherwise replaces them.
     fn begin_consuming(
@@ -133,25 +101,51 @@ impl Storage {
         client: ClientId,
         limits: Portion,
         is_shared: bool,
+        journal: &mut Journal,
         net: &mut Network,
     ) {
-        self.detach_consumer(client, name, net);
+        self.detach_consumer(client, name, journal, net);
         if self.consumers.get(name).is_some_and(|consumer| !consumer.is_shared || !is_shared) {
             self.end_consumers(name, None, &mut net.cx);
         }
-        let Some(subscription) = self.ledger.subscriptions.get(name) else { return };
+        let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
         self.clients.entry(client).or_default().consumes.insert(name.clone());
         let new = || ConsumerSet::new(is_shared, subscription.cursor());
         let consumer = self.consumers.entry(name.clone()).or_insert_with(new);
         consumer.add(client, limits, net.cx.now);
-        self.fence_consumer(client, name, &mut net.cx);
+        self.fence_consumer(client, name, journal, &mut net.cx);
         self.check_ack_timeout(client, name, &mut net.cx);
-        self.dispatch(name, net);
+        self.dispatch(name, journal, net);
+    }
+
+    /// Withholds the deliveries and gaps of a new consumer until a fence is stored.
+    fn fence_consumer(&mut self, client: ClientId, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) {
+        if journal.defer(OnCommit::Admit(client, name.clone()), cx).is_none() {
+            let fence = journal.last_appended();
+            if let Some(consumer) = self.consumers.get_mut(name) {
+                consumer.hold(client, fence);
+            }
+        } else {
+            self.repeat_gaps(client, name, journal, cx);
+        }
+    }
+
+    pub(super) fn admit_consumer(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if self.consumers.get_mut(name).is_some_and(|consumer| consumer.admit(client, journal.last_stored())) {
+            self.repeat_gaps(client, name, journal, &mut net.cx);
+        }
+        self.dispatch(name, journal, net);
     }
 
     /// Reports the unacknowledged gaps of a subscription to its new consumer.
-    pub(super) fn repeat_gaps(&self, client: ClientId, name: &str, cx: &mut Context) {
-        if let Some((subscription, consumer)) = self.ledger.subscriptions.get(name).zip(self.consumers.get(name)) {
+    fn repeat_gaps(&self, client: ClientId, name: &str, journal: &Journal, cx: &mut Context) {
+        if let Some((subscription, consumer)) = journal.ledger().subscriptions.get(name).zip(self.consumers.get(name)) {
             let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
             cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
         }
@@ -165,15 +159,28 @@ impl Storage {
     }
 
     /// Detaches a client from a subscription, and returns whether it was attached.
-    pub(crate) fn detach_consumer(&mut self, client: ClientId, name: &Arc<str>, net: &mut Network) -> bool {
-        self.detach(client, name, false, net)
+    pub(crate) fn detach_consumer(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> bool {
+        self.detach(client, name, false, journal, net)
     }
 
-    fn detach(&mut self, client: ClientId, name: &Arc<str>, crashed: bool, net: &mut Network) -> bool {
+    fn detach(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        crashed: bool,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> bool {
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
         if consumer.is_shared {
             consumer.remove(client, crashed);
-            self.dispatch(name, net);
+            self.dispatch(name, journal, net);
         } else {
             self.consumers.remove(name);
         }
@@ -181,11 +188,11 @@ impl Storage {
     }
 
     /// Releases the subscriptions and the producer id of a client that has disconnected.
-    pub(crate) fn on_client_disconnected(&mut self, client: ClientId, net: &mut Network) {
-        self.cancel_lookups(client);
+    pub(crate) fn on_client_disconnected(&mut self, client: ClientId, journal: &mut Journal, net: &mut Network) {
+        self.lookups.cancel_lookups(client);
         let Some(user) = self.clients.remove(&client) else { return };
         for name in &user.consumes {
-            self.detach(client, name, true, net);
+            self.detach(client, name, true, journal, net);
         }
         if let Some(name) = user.producer_id
             && self.producers.get(&name) == Some(&client)
@@ -193,22 +200,20 @@ impl Storage {
             self.producers.remove(&name);
         }
     }
-}
 
-impl Streams {
     pub(crate) fn on_subscribe_durably(
         &mut self,
         (client, request): (ClientId, RequestId),
         name: &Arc<str>,
         filter: Filter,
         shared: Option<Portion>,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) {
         let mut attachment = Attachment::default();
         (attachment.filter, attachment.shared) = (Some(filter), shared);
-        if let Err(refusal) = self.attach(client, request, name, attachment, local, net) {
-            self.storage.refuse_fenced(client, request, refusal, &mut net.cx);
+        if let Err(refusal) = self.attach(client, request, name, attachment, lower, net) {
+            lower.journal.refuse_fenced(client, request, refusal, &mut net.cx);
         }
     }
 
@@ -219,18 +224,18 @@ impl Streams {
         request: RequestId,
         name: &Arc<str>,
         attachment: Attachment,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
         let Attachment { filter, shared, max_in_flight, key, change, must_exist, .. } = attachment;
         let is_shared = shared.is_some();
         let limits = shared.unwrap_or(Portion { at_once: max_in_flight.unwrap_or(u16::MAX), within: None });
-        self.storage.check_log()?;
+        lower.journal.check_log()?;
         if key.is_some() && !is_shared {
             let message = "an ordering key needs a shared subscription: a single consumer gets all events in order";
             return Err(RejectionKind::InvalidArgument.refusal(message));
         }
-        let existing = self.storage.ledger.subscriptions.get(name);
+        let existing = lower.journal.ledger().subscriptions.get(name);
         let filter = filter.map(Arc::new).filter(|_| existing.is_some() || !must_exist);
         let filter = filter.or_else(|| existing.map(|it| it.filter.clone()));
         let filter = filter.ok_or_else(|| Refusal::UnknownName { name: name.clone() })?;
@@ -247,24 +252,26 @@ impl Streams {
             settings.key = key;
         }
         if existing.is_some() {
-            self.storage.check_change(client, name, &filter, &settings, change)?;
+            self.check_change(client, name, &filter, &settings, change, lower.journal)?;
         }
         match existing.filter(|it| it.filter == filter && it.details.settings == settings) {
             // Nothing has to be written, so this works on a full disk too.
-            Some(unchanged) if unchanged.defined_at <= self.storage.stored && !self.storage.is_fenced(&net.cx) => {
-                self.storage.begin_consuming(name, client, limits, is_shared, net);
+            Some(unchanged)
+                if unchanged.defined_at <= lower.journal.last_stored() && !lower.journal.is_fenced(&net.cx) =>
+            {
+                self.begin_consuming(name, client, limits, is_shared, lower.journal, net);
                 net.interest.await_propagation(Requester::Client(client, request), filter, &net.router, &mut net.cx);
             }
             Some(_) => {
-                self.storage.begin_consuming(name, client, limits, is_shared, net);
-                self.when_stored(OnCommit::Confirm(client, request, filter), local, net);
+                self.begin_consuming(name, client, limits, is_shared, lower.journal, net);
+                self.when_stored(OnCommit::Confirm(client, request, filter), lower, net);
             }
             None => {
-                self.storage.check_room_for(name, &net.cx)?;
-                self.storage.detach_consumer(client, name, net);
-                self.define(name, &filter, settings, None, local, net);
-                self.storage.begin_consuming(name, client, limits, is_shared, net);
-                self.when_stored(OnCommit::Confirm(client, request, filter), local, net);
+                check_room_for(name, lower.journal, &net.cx)?;
+                self.detach_consumer(client, name, lower.journal, net);
+                self.define(name, &filter, settings, None, lower, net);
+                self.begin_consuming(name, client, limits, is_shared, lower.journal, net);
+                self.when_stored(OnCommit::Confirm(client, request, filter), lower, net);
             }
         }
         Ok(())
@@ -278,41 +285,41 @@ impl Streams {
         filter: &Arc<Filter>,
         settings: Settings,
         seek: Option<Seek>,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) {
-        let existing = self.storage.ledger.subscriptions.get(name);
+        let existing = lower.journal.ledger().subscriptions.get(name);
         let (is_new, has_new_filter) = (existing.is_none(), existing.is_none_or(|it| it.filter != *filter));
         let had_no_backlog = existing.is_none_or(|it| it.waiting == 0 && !it.details.needs_count);
         let has_new_key = existing.is_some_and(|it| it.details.settings.key != settings.key);
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
-            self.storage.end_consumers(name, None, &mut net.cx);
+            self.end_consumers(name, None, &mut net.cx);
         }
         if is_new {
-            self.storage.created.insert(name.clone(), net.cx.now);
+            self.created.insert(name.clone(), net.cx.now);
         }
         if has_new_filter {
-            self.store_cursors(&mut net.cx);
-            self.storage.register_durable(name, filter, net);
+            lower.readers.store_cursors(lower.journal, &mut net.cx);
+            self.register_durable(name, filter, net);
         }
         let (is_moved, restarts_backfill) = (seek.is_some(), has_new_filter || seek.is_some());
-        self.storage.append(
+        lower.journal.append(
             &LogRecord::Defined { name: name.clone(), filter: Filter::clone(filter), settings, seek },
             None,
             OnCommit::Nothing,
             &mut net.cx,
         );
         if is_moved {
-            self.storage.report_unannounced_losses(name, &mut net.cx);
+            self.report_unannounced_losses(name, lower.journal, &mut net.cx);
         }
         if has_new_filter {
-            self.update_feed(net);
+            self.update_feed(lower, net);
         }
         if is_new {
             announce_home(name, true, net);
         }
-        if let Some(subscription) = self.storage.ledger.subscriptions.get(name)
-            && let Some(consumer) = self.storage.consumers.get_mut(name)
+        if let Some(subscription) = lower.journal.ledger().subscriptions.get(name)
+            && let Some(consumer) = self.consumers.get_mut(name)
         {
             consumer.is_live &= !subscription.details.needs_count;
             if has_new_filter {
@@ -324,11 +331,11 @@ impl Streams {
             }
         }
         if restarts_backfill {
-            self.stop_backfill(name, net);
-            self.resume_backfill(name, is_moved && had_no_backlog, net);
-            self.recount(name, is_moved, local, net);
+            self.stop_backfill(name, lower, net);
+            self.resume_backfill(name, is_moved && had_no_backlog, lower, net);
+            self.recount(name, is_moved, lower, net);
         }
-        self.storage.dispatch(name, net);
+        self.dispatch(name, lower.journal, net);
     }
 
     pub(crate) fn on_delete_durable(
@@ -336,38 +343,41 @@ impl Streams {
         client: ClientId,
         request: RequestId,
         name: &Arc<str>,
-        local: &mut Recipients,
+        lower: &mut Lower,
         net: &mut Network,
     ) {
-        match self.storage.check_durable(name).map(|subscription| subscription.waiting) {
+        match lower.journal.check_durable(name).map(|subscription| subscription.waiting) {
             // Its deletion may not be stored yet: a crash would bring it back.
             Err(refusal @ Refusal::UnknownName { .. }) => {
-                return self.when_stored(OnCommit::Reply(client, request, Reply::Refused(refusal)), local, net);
+                return self.when_stored(OnCommit::Reply(client, request, Reply::Refused(refusal)), lower, net);
             }
             Err(refusal) => return net.cx.refuse(client, request, refusal),
             Ok(waiting) => net.cx.counters_ext.discarded += waiting,
         }
-        self.storage.remove_durable(name, net);
-        self.storage.created.remove(name);
-        self.storage.end_consumers(name, Some(client), &mut net.cx);
-        self.stop_backfill(name, net);
-        self.storage.append(
+        self.remove_durable(name, net);
+        self.created.remove(name);
+        self.end_consumers(name, Some(client), &mut net.cx);
+        self.stop_backfill(name, lower, net);
+        lower.journal.append(
             &LogRecord::Deleted { name: name.clone() },
             None,
             OnCommit::Reply(client, request, Reply::Stored),
             &mut net.cx,
         );
-        self.recount(name, true, local, net);
+        self.recount(name, true, lower, net);
         announce_home(name, false, net);
-        self.update_feed(net);
+        self.update_feed(lower, net);
     }
 }
 
-/// Whether `new` is `old` with a right's guards against objects and hidden values. Filters that release 0.1.2 stored
-/// lack those guards, and their consumers must still be able to resume.
-pub(super) fn only_guards_unseen(new: &Filter, old: &Filter) -> bool {
-    is_guarded(new) && !is_guarded(old) && filter_covers(old, new) && {
-        let kept = guard_unseen(old);
-        kept != Filter::never() && filter_covers(new, &kept)
+/// Whether the subscription may be defined: it exists, or there is room for one more.
+pub(super) fn check_room_for(name: &str, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
+    journal.check_storage(0, cx)?;
+    let subscriptions = &journal.ledger().subscriptions;
+    match subscriptions.contains_key(name) || subscriptions.len() < MAX_SUBSCRIPTIONS {
+        true => Ok(()),
+        false => {
+            Err(Refusal::Limit { what: "durable subscriptions of this broker".into(), limit: MAX_SUBSCRIPTIONS as u64 })
+        }
     }
 }

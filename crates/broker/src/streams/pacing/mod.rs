@@ -7,14 +7,17 @@
 //! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
 //! get their events without a window.
 
+#[cfg(test)]
+mod tests;
 mod window;
 
-use super::{Response, Streams};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Timer;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
+use bytes::Bytes;
+use smallvec::smallvec;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
@@ -30,7 +33,7 @@ pub(super) type Destination = (BrokerId, Stream);
 
 /// A sequence of messages that must stay in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Flow {
+pub(crate) enum Flow {
     /// All messages to a reader of this source's stream.
     Stream(BrokerId),
     /// The response to a replay's fetch.
@@ -41,7 +44,7 @@ pub(super) enum Flow {
 
 /// A message and its addressing.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(crate) struct Outgoing {
     pub(super) to: BrokerId,
     pub(super) origin: Origin,
     pub(super) flow: Flow,
@@ -50,13 +53,11 @@ pub(super) struct Outgoing {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     window: SendWindow,
     /// The waiting messages, each with the time since which it waits. No queue is empty.
     queues: BTreeMap<Flow, VecDeque<(Outgoing, Time)>>,
     last_served: Option<Flow>,
-    /// The responses that continue when they get credit or their queues have drained.
-    pub(super) paused: BTreeMap<Flow, Response>,
 }
 
 impl Outbox {
@@ -110,11 +111,23 @@ struct Peer {
     assumed_until: Option<Time>,
 }
 
+/// The state that the timeout of a probe has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dropped {
+    Nothing,
+    /// The receiver is unreachable, so its outbox has been emptied.
+    Outbox,
+    /// The receiver does not echo probes, so it is no longer paced.
+    Peer,
+}
+
 /// The outboxes of this broker.
 #[derive(Debug, Default)]
-pub(super) struct Pacer {
+pub(crate) struct Pacer {
     peers: BTreeMap<BrokerId, Peer>,
     last_probe: u64,
+    /// Messages that this broker has sent to itself.
+    loopback: VecDeque<(EventId, Bytes)>,
 }
 
 impl Pacer {
@@ -136,7 +149,7 @@ impl Pacer {
         Some(&self.peers.get(&broker)?.outboxes[stream as usize])
     }
 
-    pub(super) fn outbox_mut(&mut self, (broker, stream): Destination) -> Option<&mut Outbox> {
+    fn outbox_mut(&mut self, (broker, stream): Destination) -> Option<&mut Outbox> {
         Some(&mut self.peers.get_mut(&broker)?.outboxes[stream as usize])
     }
 
@@ -144,14 +157,6 @@ impl Pacer {
     pub(super) fn drop_flow(&mut self, destination: Destination, flow: Flow) {
         if let Some(outbox) = self.outbox_mut(destination) {
             outbox.queues.remove(&flow);
-            outbox.paused.remove(&flow);
-        }
-    }
-
-    /// Discards the paused responses from a stream.
-    pub(super) fn drop_responses(&mut self, origin: Origin) {
-        for peer in self.peers.values_mut() {
-            peer.outboxes[origin.1 as usize].paused.retain(|_, response| response.origin != origin);
         }
     }
 
@@ -174,57 +179,63 @@ impl Pacer {
         let recent = latest.filter(|(_, at)| sent_at.since(*at) < PACED_ACK_DELAY);
         recent.map_or(Duration::ZERO, |(round_trip, _)| 2 * round_trip + PACED_ACK_DELAY)
     }
-}
 
-impl Streams {
-    /// Learns from the id of a control frame whether its sender echoes probes.
-    pub(super) fn note_release_of_sender(&mut self, id: EventId, net: &mut Network) {
-        match Capabilities::of_control_frame(id).map(|sender| sender.supports(Capability::Signals)) {
-            Some(true) => self.pacer.peers.entry(id.origin).or_default().assumed_until = None,
-            Some(false) => self.stop_pacing(id.origin, net),
+    /// Sends a message without a new event to one broker. Without a route it is dropped, and a retry recovers it.
+    pub(super) fn send_message(&mut self, to: BrokerId, origin: Origin, message: &StreamMessage, net: &mut Network) {
+        let id = net.cx.next_control_id();
+        self.send_to_one(to, id, origin, message, net);
+    }
+
+    /// Sends a signal, unless the receiver is too old to know it.
+    pub(super) fn send_signal(&mut self, to: BrokerId, origin: Origin, signal: Signal, net: &mut Network) {
+        if self.is_paced(to) {
+            self.send_message(to, origin, &StreamMessage::Signal(signal), net);
+        }
+    }
+
+    /// Sends a message to a core broker, or to a leaf broker below. Returns the size of its encoding.
+    fn send_to_one(
+        &mut self,
+        to: BrokerId,
+        id: EventId,
+        (source, stream): Origin,
+        message: &StreamMessage,
+        net: &mut Network,
+    ) -> usize {
+        let (own, is_paced) = (net.cx.identity.id, self.is_paced(to));
+        if net.interest.uplink.is_some() {
+            let body = message.encode(stream, Some(to), is_paced && net.parent_supports(Capability::Signals));
+            let bytes = body.len();
+            net.interest.send_stream_frame_up(id, body, &mut net.cx);
+            return bytes;
+        }
+        let (leaves, has_route) = (&net.interest.leaves, net.router.topology().route(to).is_some());
+        let link = if has_route { None } else { leaves.link_to_source(to) };
+        let body = match link {
+            Some(link) => {
+                message.encode(stream, Some(to), is_paced && leaves.capabilities(link).supports(Capability::Signals))
+            }
+            None => message.encode(stream, (source != own && source != to).then_some(source), is_paced),
+        };
+        let bytes = body.len();
+        match link {
+            _ if to == own => self.loopback.push_back((id, body)),
+            Some(link) => leaves.send_to_child(link, id, body, &mut net.cx),
+            None if has_route => _ = net.router.send_to(smallvec![to], id, body, &mut net.cx),
             None => {}
         }
-    }
-
-    fn stop_pacing(&mut self, broker: BrokerId, net: &mut Network) {
-        if self.pacer.peers.remove(&broker).is_some() && net.interest.uplink.is_some() {
-            self.send_streams_upstream(net);
-        }
-    }
-
-    /// Starts afresh on a new route to a core broker. Without a route, the waiting messages are dropped too, and their
-    /// receivers fetch them again.
-    pub(crate) fn on_route_changed(&mut self, broker: BrokerId, net: &mut Network) {
-        for stream in Stream::ALL {
-            let Some(outbox) = self.pacer.outbox_mut((broker, stream)) else { return };
-            match net.router.topology().route(broker) {
-                Some(_) => outbox.window = SendWindow::default(),
-                None => *outbox = Outbox::default(),
-            }
-            self.release((broker, stream), net);
-        }
-    }
-
-    /// Sends the reliable events that wait for a window, because only this broker's memory has them.
-    pub(super) fn flush_reliable(&mut self, net: &mut Network) {
-        let destinations: Vec<Destination> = self.pacer.peers.keys().map(|to| (*to, Stream::Reliable)).collect();
-        for destination in destinations {
-            if let Some(outbox) = self.pacer.outbox_mut(destination) {
-                outbox.window.remove_limit();
-            }
-            self.release(destination, net);
-        }
+        bytes
     }
 
     /// Sends a message after the earlier ones of its flow. One with an event also waits for room in the window.
     pub(super) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
         let Outgoing { to, origin, flow, id, .. } = outgoing;
         let has_event = outgoing.message.event_mut().is_some_and(|event| !event.is_empty());
-        match self.pacer.outbox_mut((to, origin.1)) {
+        match self.outbox_mut((to, origin.1)) {
             Some(outbox) if outbox.has_queued(flow) || has_event && (outbox.is_busy() || !outbox.has_room()) => {
                 if let StreamMessage::Live { event, .. } = &mut outgoing.message {
                     // The bytes may be a slice of a much larger read buffer, which they would keep alive.
-                    *event = bytes::Bytes::copy_from_slice(event);
+                    *event = Bytes::copy_from_slice(event);
                 }
                 outbox.queues.entry(flow).or_default().push_back((outgoing, net.cx.now));
             }
@@ -247,14 +258,14 @@ impl Streams {
 
     /// Sends a probe if the window needs one ahead of its events.
     pub(super) fn measure_base(&mut self, destination: Destination, net: &mut Network) {
-        if self.pacer.outbox(destination).is_some_and(|outbox| outbox.window.needs_base()) {
+        if self.outbox(destination).is_some_and(|outbox| outbox.window.needs_base()) {
             self.send_probe(destination, net);
         }
     }
 
     /// Counts a message with a body of this size against the window.
     pub(super) fn count_sent(&mut self, destination: Destination, bytes: usize, net: &mut Network) {
-        let Some(outbox) = self.pacer.outbox_mut(destination) else { return };
+        let Some(outbox) = self.outbox_mut(destination) else { return };
         outbox.window.on_sent(bytes + FRAME_OVERHEAD_BYTES);
         if outbox.window.needs_probe() {
             self.send_probe(destination, net);
@@ -262,9 +273,9 @@ impl Streams {
     }
 
     fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) {
-        self.pacer.last_probe += 1;
-        let number = self.pacer.last_probe;
-        let Some(outbox) = self.pacer.outbox_mut((to, stream)) else { return };
+        self.last_probe += 1;
+        let number = self.last_probe;
+        let Some(outbox) = self.outbox_mut((to, stream)) else { return };
         let timeout = outbox.window.timeout(net.retry_delay(to, Duration::ZERO));
         if !outbox.window.has_probes() {
             net.cx.timers.set(Timer::Probe(to, stream), None);
@@ -275,14 +286,15 @@ impl Streams {
     }
 
     pub(super) fn on_probe(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
-        if let Some(peer) = self.pacer.peers.get_mut(&from) {
+        if let Some(peer) = self.peers.get_mut(&from) {
             peer.probed_at = Some(net.cx.now);
         }
         self.send_signal(from, net.cx.own_stream(stream), Signal::Echo(number), net);
     }
 
-    pub(super) fn on_echo(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
-        let Some(Outbox { window, .. }) = self.pacer.outbox_mut((from, stream)) else { return };
+    /// Handles an echo. Returns false if its sender is not paced.
+    pub(super) fn on_echo(&mut self, (from, stream): Destination, number: u64, net: &mut Network) -> bool {
+        let Some(Outbox { window, .. }) = self.outbox_mut((from, stream)) else { return false };
         window.on_echo(number, net.cx.now);
         let timeout = window.has_probes().then(|| window.timeout(net.retry_delay(from, Duration::ZERO)));
         net.cx.timers.set(Timer::Probe(from, stream), timeout.map(|timeout| net.cx.now + timeout));
@@ -290,66 +302,76 @@ impl Streams {
         if window.needs_probe() {
             self.send_probe((from, stream), net);
         }
-        self.release((from, stream), net);
+        true
     }
 
     /// Handles the timeout of a probe, which may have been lost with a link.
-    pub(crate) fn on_probe_due(&mut self, to: BrokerId, stream: Stream, net: &mut Network) {
-        let Some(peer) = self.pacer.peers.get_mut(&to) else { return };
+    pub(super) fn check_probe(&mut self, to: BrokerId, stream: Stream, net: &mut Network) -> Dropped {
+        let Some(peer) = self.peers.get_mut(&to) else { return Dropped::Nothing };
         let outbox = &mut peer.outboxes[stream as usize];
         let is_reachable = net.interest.has_path_to_core()
             || net.router.topology().route(to).is_some()
             || net.interest.leaves.link_to_source(to).is_some();
         if !is_reachable {
             *outbox = Outbox::default();
+            return Dropped::Outbox;
         } else if peer.assumed_until.is_some_and(|until| until <= net.cx.now) {
-            self.stop_pacing(to, net);
+            self.forget(to);
+            return Dropped::Peer;
         } else if outbox.window.has_probes() {
             outbox.window.on_timeout();
             self.send_probe((to, stream), net);
         }
+        Dropped::Nothing
     }
 
-    /// Sends the waiting messages of an outbox while its window has room. At a leaf broker, they take turns with the
-    /// new events of its own stream.
-    pub(super) fn release(&mut self, destination: Destination, net: &mut Network) {
-        let is_leaf = net.interest.uplink.is_some();
-        loop {
-            let has_released = self.release_one(destination, net);
-            let has_pushed = is_leaf && self.push_one(destination, net);
-            if !has_released && !has_pushed {
-                break;
-            }
+    /// Learns from the id of a control frame whether its sender echoes probes. Returns true if its pacing has ended.
+    pub(super) fn note_sender(&mut self, id: EventId) -> bool {
+        match Capabilities::of_control_frame(id).map(|sender| sender.supports(Capability::Signals)) {
+            Some(true) => self.peers.entry(id.origin).or_default().assumed_until = None,
+            Some(false) => return self.peers.remove(&id.origin).is_some(),
+            None => {}
         }
-        if is_leaf {
-            self.answer_barriers(destination.1, net);
+        false
+    }
+
+    pub(super) fn paced_brokers(&self) -> Vec<BrokerId> {
+        self.peers.keys().copied().collect()
+    }
+
+    /// Starts a new window. Without a route, the waiting messages are dropped too.
+    pub(super) fn restart_window(&mut self, destination: Destination, has_route: bool) {
+        match self.outbox_mut(destination) {
+            Some(outbox) if has_route => outbox.window = SendWindow::default(),
+            Some(outbox) => *outbox = Outbox::default(),
+            None => {}
         }
     }
 
-    fn release_one(&mut self, destination: Destination, net: &mut Network) -> bool {
-        let Some(outbox) = self.pacer.outbox_mut(destination).filter(|outbox| outbox.has_room()) else { return false };
-        let Some((mut outgoing, queued_at)) = outbox.pop() else { return false };
-        let drained = if outbox.has_queued(outgoing.flow) { None } else { outbox.paused.remove(&outgoing.flow) };
+    pub(super) fn remove_limit(&mut self, destination: Destination) {
+        if let Some(outbox) = self.outbox_mut(destination) {
+            outbox.window.remove_limit();
+        }
+    }
+
+    /// Sends the waiting message whose turn it is, if the window has room. Returns its flow, and whether that has
+    /// drained.
+    pub(super) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<(Flow, bool)> {
+        let outbox = self.outbox_mut(destination).filter(|outbox| outbox.has_room())?;
+        let (mut outgoing, queued_at) = outbox.pop()?;
+        let is_drained = !outbox.has_queued(outgoing.flow);
         outgoing.message.add_age(net.cx.now.since(queued_at));
         self.send_in_window(&outgoing, net);
-        if net.interest.uplink.is_some() {
-            self.extend_hold(destination.1, net);
-        }
-        if let Some(response) = drained {
-            self.on_response_drained(response, net);
-        }
-        true
+        Some((outgoing.flow, is_drained))
     }
 
-    /// Continues the work for a destination that was put off until now.
-    pub(crate) fn on_resume_due(&mut self, to: BrokerId, stream: Stream, net: &mut Network) {
-        if let Some(Outbox { queues, paused, .. }) = self.pacer.outbox_mut((to, stream)) {
-            let drained: Vec<_> = paused.extract_if(.., |flow, _| !queues.contains_key(flow)).collect();
-            for (_, response) in drained {
-                self.on_response_drained(response, net);
-            }
-        }
-        self.send_leaf_fetches((to, stream), net);
-        self.release((to, stream), net);
+    #[inline]
+    pub(super) fn has_own_messages(&self) -> bool {
+        !self.loopback.is_empty()
+    }
+
+    /// Takes the messages that this broker has sent to itself.
+    pub(super) fn take_own_messages(&mut self) -> VecDeque<(EventId, Bytes)> {
+        std::mem::take(&mut self.loopback)
     }
 }

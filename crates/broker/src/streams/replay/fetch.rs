@@ -5,10 +5,11 @@ use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::streams::leaf_proxy::barrier;
-use crate::streams::reader::Cursor;
+use crate::streams::base::{Base, Fetcher};
+use crate::streams::readers::Cursor;
+use crate::streams::shared::{event_id, gap_of};
 use crate::streams::signals::Incoming;
-use crate::streams::{Response, Streams, event_id, gap_of};
+use crate::streams::sources::{Response, barrier};
 use crate::{BrokerId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
@@ -53,42 +54,41 @@ impl Barrier {
     }
 }
 
-impl Streams {
+impl Replays {
     /// Adds a newly discovered source of durable events to all replays.
-    pub(in crate::streams) fn add_replay_source(&mut self, source: BrokerId, net: &mut Network) {
+    pub(crate) fn add_replay_source(&mut self, source: BrokerId, base: &mut Base, net: &mut Network) {
         let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
-        for replay in self.replays.replays.values_mut().filter(others) {
+        for replay in self.replays.values_mut().filter(others) {
             replay.sources.entry(source).or_insert(Progress::after(Position::default()));
         }
-        self.fetch_for_replays(source, net);
+        self.fetch_for_replays(source, base, net);
     }
 
     /// Lets all replays fetch from a source that may have become available.
-    pub(in crate::streams) fn fetch_for_replays(&mut self, source: BrokerId, net: &mut Network) {
-        let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
+    pub(crate) fn fetch_for_replays(&mut self, source: BrokerId, base: &mut Base, net: &mut Network) {
+        let keys: Vec<Key> = self.replays.keys().cloned().collect();
         for key in &keys {
-            self.fetch_for_replay(key, source, net);
+            self.fetch_for_replay(key, source, base, net);
         }
     }
 
     /// Fetches from all available sources, and checks whether the replay has caught up.
-    pub(in crate::streams) fn resume_replay(&mut self, key: &Key, net: &mut Network) {
-        let sources = self.replays.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
+    pub(super) fn resume_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        let sources = self.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
         let sources: Vec<BrokerId> = sources.unwrap_or_default();
         for source in sources {
-            self.fetch_for_replay(key, source, net);
+            self.fetch_for_replay(key, source, base, net);
         }
-        self.check_caught_up(key, net);
+        self.check_caught_up(key, base, net);
     }
 
-    pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
+    pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, base: &mut Base, net: &mut Network) {
         let origin = (source, Stream::Durable);
-        let proxy = self.proxy_or_source(origin);
-        let can_fetch = self.is_reachable(source, net)
-            && !self.cursors.get(&origin).is_some_and(Cursor::awaits_verdict)
+        let proxy = base.readers.proxy_or_source(origin);
+        let can_fetch = base.readers.is_reachable(source, base.sources, net)
+            && !base.readers.cursors().get(&origin).is_some_and(Cursor::awaits_verdict)
             && net.interest.can_fetch_from(proxy, &net.router, &net.cx);
-        let replays = &mut self.replays;
-        let Some(replay) = replays.replays.get_mut(key).filter(|replay| can_fetch && replay.window.has_room()) else {
+        let Some(replay) = self.replays.get_mut(key).filter(|replay| can_fetch && replay.window.has_room()) else {
             return;
         };
         let (window, is_feed) = (replay.window_length(net.cx.now), replay.target.is_feed());
@@ -96,10 +96,10 @@ impl Streams {
         let needs_barrier = proxy != source && !is_feed && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
-        replays.last_fetch += 1;
-        (progress.fetch_id, progress.downtime) = (Some(replays.last_fetch), Duration::ZERO);
-        replays.fetches.insert(replays.last_fetch, (key.clone(), source));
-        let (number, retry) = (replays.last_fetch, net.retry_delay(proxy, progress.retry.advance()));
+        let number = base.readers.next_fetch_number();
+        (progress.fetch_id, progress.downtime) = (Some(number), Duration::ZERO);
+        self.fetches.insert(number, (key.clone(), source));
+        let retry = net.retry_delay(proxy, progress.retry.advance());
         let margin = progress.margin.1.max(net.retry_delay(source, MIN_TRANSIT_MARGIN));
         (progress.incoming, progress.margin) = (Some(Incoming::default()), (net.cx.now, margin));
         progress.barrier = match progress.barrier {
@@ -114,76 +114,72 @@ impl Streams {
         let since = if is_feed || source == net.cx.identity.id { window } else { window + margin };
         let fetch_id = net.cx.own_position(number);
         match proxy == net.cx.identity.id {
-            true => self.begin_response(Response::new(proxy, origin, fetch_id, Some(filter), after), since, net),
-            false => {
-                self.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net)
-            }
+            true => base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net),
+            false => base.pacer.send_message(
+                proxy,
+                origin,
+                &StreamMessage::ReplayFetch { fetch_id, after, since, filter },
+                net,
+            ),
         }
     }
 
     /// Handles the timeout of a fetch. It is repeated only if its response cannot be on its way.
-    pub(crate) fn on_replay_due(&mut self, fetch_id: u64, net: &mut Network) {
-        let Some((source, &mut Progress { incoming, .. })) = self.replays.progress_of(fetch_id) else { return };
+    pub(crate) fn on_replay_due(&mut self, fetch_id: u64, base: &mut Base, net: &mut Network) {
+        let Some((source, &mut Progress { incoming, .. })) = self.progress_of(fetch_id) else { return };
         let (origin, request) = ((source, Stream::Durable), Request::Replay(net.cx.own_position(fetch_id)));
-        let proxy = self.proxy_or_source(origin);
+        let proxy = base.readers.proxy_or_source(origin);
         if let Some(until) = incoming.and_then(|incoming| incoming.progresses_until(proxy, net)) {
             return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(until));
         }
         let may_be_pending = match proxy == net.cx.identity.id {
-            true => self.is_answering(proxy, origin, request, net),
-            false => self.pacer.is_paced(proxy) && self.is_reachable(source, net),
+            true => base.is_responding_to(self, origin, request, net),
+            false => base.pacer.is_paced(proxy) && base.readers.is_reachable(source, base.sources, net),
         };
-        let Some((_, progress)) = self.replays.progress_of(fetch_id) else { return };
+        let Some((_, progress)) = self.progress_of(fetch_id) else { return };
         if incoming.is_none() || !may_be_pending || progress.barrier.has_expired(source, net) {
-            return self.repeat_fetch(fetch_id, net);
+            return self.repeat_fetch(fetch_id, base, net);
         }
         let retry = net.retry_delay(proxy, progress.retry.advance());
         net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + retry));
-        self.send_signal(proxy, origin, Signal::Query(request), net);
+        base.pacer.send_signal(proxy, origin, Signal::Query(request), net);
     }
 
     /// Handles the source's answer that no further message belongs to a fetch.
-    pub(in crate::streams) fn on_replay_fetch_ended(&mut self, id: Position, net: &mut Network) {
-        if id.incarnation == net.cx.identity.incarnation {
-            self.repeat_audit_fetch(id.number, net);
-        }
-        let is_open = self.replays.progress_of(id.number).is_some_and(|(_, progress)| progress.incoming.is_some());
+    pub(crate) fn on_replay_fetch_ended(&mut self, id: Position, base: &mut Base, net: &mut Network) {
+        let is_open = self.progress_of(id.number).is_some_and(|(_, progress)| progress.incoming.is_some());
         if is_open && id.incarnation == net.cx.identity.incarnation {
-            self.repeat_fetch(id.number, net);
+            self.repeat_fetch(id.number, base, net);
         }
     }
 
     /// Replaces a fetch with one that continues after the position reached.
-    fn repeat_fetch(&mut self, fetch_id: u64, net: &mut Network) {
-        let is_open = self.replays.progress_of(fetch_id).is_some_and(|(_, progress)| progress.incoming.is_some());
-        if let Some((key, source)) = self.replays.close_fetch(fetch_id, &mut net.cx) {
+    fn repeat_fetch(&mut self, fetch_id: u64, base: &mut Base, net: &mut Network) {
+        let is_open = self.progress_of(fetch_id).is_some_and(|(_, progress)| progress.incoming.is_some());
+        if let Some((key, source)) = self.close_fetch(fetch_id, &mut net.cx) {
             let origin = (source, Stream::Durable);
             if is_open {
-                self.cancel_fetch(origin, fetch_id, net);
+                base.readers.cancel_fetch(origin, fetch_id, base.sources, base.pacer, net);
             }
-            if self.proxy_or_source(origin) != source {
+            if base.readers.proxy_or_source(origin) != source {
                 // A former proxy reports its end only to a reader of the stream.
-                self.confirm_proxy(origin, net);
+                base.readers.confirm_proxy(origin, base.pacer, base.journal, net);
             }
-            self.replays.expire_barrier(&key, source, net);
-            self.fetch_for_replay(&key, source, net);
-            self.check_caught_up(&key, net);
+            self.expire_barrier(&key, source, net);
+            self.fetch_for_replay(&key, source, base, net);
+            self.check_caught_up(&key, base, net);
         }
     }
 
     /// Handles one message of a response to a replay's fetch.
-    pub(in crate::streams) fn on_replay_response(&mut self, part: FetchResponse, net: &mut Network) {
+    fn on_replay_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
         let Position { incarnation, number } = part.fetch_id;
-        if incarnation == net.cx.identity.incarnation && self.is_audit_fetch(number) {
-            return self.on_audit_response(&part, net);
-        }
-        let replays = &mut self.replays;
-        let Some((key, source)) = replays.fetches.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
+        let Some((key, source)) = self.fetches.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
         else {
             return;
         };
         let (key, source) = (key.clone(), *source);
-        let Some(replay) = replays.replays.get_mut(&key) else { return };
+        let Some(replay) = self.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         let is_relay = matches!(replay.target, Target::Relay(..));
@@ -195,8 +191,8 @@ impl Streams {
                 (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
                 // The barrier has measured the round trip to the leaf, which only its proxy knows otherwise.
                 progress.margin.1 = (2 * net.cx.now.since(progress.margin.0)).min(MAX_MEASURED_MARGIN);
-                self.replays.close_fetch(number, &mut net.cx);
-                self.fetch_for_replay(&key, source, net);
+                self.close_fetch(number, &mut net.cx);
+                self.fetch_for_replay(&key, source, base, net);
             } else {
                 progress.barrier = Barrier::Sent(net.cx.now);
             }
@@ -208,7 +204,7 @@ impl Streams {
         if has_margin && progress.offset == Position::default() && incoming.heard_at.is_none() && waited > margin {
             // The fetch may have arrived so late that the response begins after the start of the window.
             progress.margin.1 = 2 * waited;
-            return self.repeat_fetch(number, net);
+            return self.repeat_fetch(number, base, net);
         }
         incoming.note(&part, net.cx.now);
         let credit = if keeps_up { incoming.take_credit() } else { None };
@@ -218,7 +214,7 @@ impl Streams {
         }
         let before = progress.offset;
         if part.previous > before {
-            return self.repeat_fetch(number, net);
+            return self.repeat_fetch(number, base, net);
         }
         if part.follows(before) {
             (progress.offset, progress.retry) = (part.at, Backoff::INITIAL);
@@ -232,42 +228,51 @@ impl Streams {
                 // The event or the loss precedes the window.
             } else if part.status == FetchStatus::Gap && !is_known_loss {
                 let gap = *progress.last_gap.insert(gap_of(source, [before, part.at], part.lost));
-                if part.lost.is_some() {
-                    self.storage.note_loss_of_source(key.0, gap);
-                }
-                self.storage.note_age_of_loss(key.0, id, part.age, &net.cx);
-                self.replays.report_gap(&key, before, id, part.lost, part.age, net);
+                self.note_backfill_gap(key.0, id, part.lost.map(|_| gap), part.age, &net.cx);
+                self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
-                self.replays.send_mark(&key, id, Duration::ZERO);
+                self.send_mark(&key, id, Duration::ZERO);
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
-                && net.interest.is_authorized(self.proxy_or_source((source, Stream::Durable)), &event, &mut net.cx)
-                && self.replays.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
+                && net.interest.is_authorized(
+                    base.readers.proxy_or_source((source, Stream::Durable)),
+                    &event,
+                    &mut net.cx,
+                )
+                && self.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
             {
-                self.replays.deliver(&key, id, &event, true, age, net);
+                self.deliver(&key, id, &event, true, age, net);
                 delivered = Some((event, age));
             }
             if part.status != FetchStatus::Gap && source != net.cx.identity.id {
-                self.replays.keep_read_ahead(&key, before, id, delivered, &mut net.cx);
+                self.keep_read_ahead(&key, before, id, delivered, &mut net.cx);
             }
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
             // The leaf has no other way to learn that a source without new events is reachable.
-            self.replays.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO);
+            self.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO);
         }
         if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
-            self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, net);
+            self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, base, net);
         } else if let Some(size) = credit {
             let (origin, credit) = ((source, Stream::Durable), Signal::Credit(Request::Replay(part.fetch_id), size));
-            self.send_signal(self.proxy_or_source(origin), origin, credit, net);
+            base.pacer.send_signal(base.readers.proxy_or_source(origin), origin, credit, net);
         }
     }
 
     /// Handles the end of a response. If the source has sent all that it had, it becomes live, unless this broker's
     /// cursor has moved further meanwhile. In that case the replay fetches again after a delay.
-    fn on_replay_response_end(&mut self, key: &Key, source: BrokerId, fetch_id: u64, is_all: bool, net: &mut Network) {
-        let cursor = self.cursors.get(&(source, Stream::Durable));
+    fn on_replay_response_end(
+        &mut self,
+        key: &Key,
+        source: BrokerId,
+        fetch_id: u64,
+        is_all: bool,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let cursor = base.readers.cursors().get(&(source, Stream::Durable));
         let read = cursor.map_or(Position::default(), Cursor::offset);
-        let replay = self.replays.replays.get_mut(key);
+        let replay = self.replays.get_mut(key);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
             progress.incoming = None;
             // If the cursor has not moved since the previous response, the range up to it holds no event.
@@ -279,57 +284,68 @@ impl Streams {
             if is_all && !progress.is_live {
                 return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + progress.retry.delay()));
             }
-            self.replays.close_fetch(fetch_id, &mut net.cx);
-            self.fetch_for_replay(key, source, net);
-            self.check_caught_up(key, net);
+            self.close_fetch(fetch_id, &mut net.cx);
+            self.fetch_for_replay(key, source, base, net);
+            self.check_caught_up(key, base, net);
         }
     }
 
     /// Makes the live replays of a source fetch from it again, because this broker's cursor has crossed a gap. The
     /// source then reports to each replay what it lacks.
-    pub(in crate::streams) fn resume_live_replays(&mut self, source: BrokerId, read: Position, net: &mut Network) {
-        let until = self.cursors.get(&(source, Stream::Durable)).map_or(read, Cursor::offset);
+    pub(crate) fn resume_live_replays(&mut self, source: BrokerId, read: Position, base: &mut Base, net: &mut Network) {
+        let until = base.readers.cursors().get(&(source, Stream::Durable)).map_or(read, Cursor::offset);
         let mut ahead = Vec::new();
-        for (key, replay) in self.replays.replays.iter().filter(|_| until < read) {
+        for (key, replay) in self.replays.iter().filter(|_| until < read) {
             let progress = replay.sources.get(&source).filter(|it| it.is_live && it.passed == read);
             ahead.extend(progress.filter(|it| it.offset < read).map(|it| (key.clone(), it.offset)));
         }
         // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
-            self.replays.report_gap(&key, read, event_id(source, until), None, Duration::ZERO, net);
-            self.replays.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
+            self.report_gap(&key, read, event_id(source, until), None, Duration::ZERO, net);
+            self.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
         }
-        self.replays.suspend_live_replays(source, read);
-        self.fetch_for_replays(source, net);
+        self.suspend_live_replays(source, read);
+        self.fetch_for_replays(source, base, net);
     }
 
     /// Makes the replays read this broker's own log again after `head`, where it has recorded a loss.
-    pub(in crate::streams) fn refetch_own_replays(&mut self, head: Position, net: &mut Network) {
-        self.replays.suspend_live_replays(net.cx.identity.id, head);
-        self.add_replay_source(net.cx.identity.id, net);
+    pub(crate) fn refetch_own_replays(&mut self, head: Position, base: &mut Base, net: &mut Network) {
+        self.suspend_live_replays(net.cx.identity.id, head);
+        self.add_replay_source(net.cx.identity.id, base, net);
     }
 
     /// Makes the replays that are ahead of this broker's position `read` fetch from a restarted source again. The
     /// source may have lost the events in between, and it validates only the positions in fetches. Pending fetches are
     /// replaced if the source `was_known` in an earlier incarnation, whose responses may still arrive.
-    pub(in crate::streams) fn revalidate_replays(
+    pub(crate) fn revalidate_replays(
         &mut self,
         source: BrokerId,
         read: Position,
         was_known: bool,
+        base: &mut Base,
         net: &mut Network,
     ) {
-        let keys: Vec<Key> = self.replays.replays.keys().cloned().collect();
+        let keys: Vec<Key> = self.replays.keys().cloned().collect();
         for key in keys {
-            let replay = self.replays.replays.get_mut(&key);
+            let replay = self.replays.get_mut(&key);
             let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
             progress.is_live &= progress.offset <= read;
             progress.last_gap = None;
             if let Some(fetch_id) = progress.fetch_id.filter(|_| was_known) {
-                self.replays.close_fetch(fetch_id, &mut net.cx);
+                self.close_fetch(fetch_id, &mut net.cx);
             }
-            self.fetch_for_replay(&key, source, net);
+            self.fetch_for_replay(&key, source, base, net);
         }
+    }
+}
+
+impl Fetcher for Replays {
+    fn has_fetch(&self, number: u64) -> bool {
+        self.fetches.contains_key(&number)
+    }
+
+    fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
+        self.on_replay_response(part, base, net);
     }
 }

@@ -6,29 +6,40 @@
 //!
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
 //! source that is unreachable at that moment is first reported as a gap, unless the replay asks for none of its past.
-//! After a start or a failover, such a source first gets time to return. At a leaf broker, a [relay](super::relay) brings
+//! After a start or a failover, such a source first gets time to return. At a leaf broker, a [relay] brings
 //! the events of other sources. A source that is a leaf broker must first answer a
-//! [barrier](super::leaf_proxy::barrier).
+//! [barrier](super::sources::barrier).
 
+mod catch_up;
+mod feed;
 mod fetch;
 mod read_ahead;
+mod relay;
 mod resume;
+mod standby;
+#[cfg(test)]
+mod tests;
 
+pub(crate) use feed::{ACK_BATCH, ACK_BATCH_BYTES};
+pub(crate) use relay::{Relayed, is_relay};
+pub(crate) use resume::BackfillGap;
+
+use super::base::Base;
 use super::pacing::{Flow, Outgoing};
-use super::relay::Relay;
+use super::shared::{FOREVER, event_id, gap_of};
 use super::signals::Incoming;
-use super::{FOREVER, Streams, event_id, gap_of};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
 use crate::output::Output;
-use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use read_ahead::ReadAhead;
+use relay::{Relay, Relays};
+use standby::Standby;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,28 +50,48 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A client, and its name for the replay.
 pub(super) type Key = (ClientId, Arc<str>);
 
+/// The events that a replay asks for.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) filter: Filter,
+    /// The length of the time window, for the sources without a position.
+    pub(crate) since: Duration,
+    pub(crate) after: Vec<(BrokerId, Position)>,
+}
+
+impl Selection {
+    pub(crate) fn after_events(filter: Filter, since: Duration, after: Vec<EventId>) -> Selection {
+        Selection { filter, since, after: after.into_iter().map(|id| (id.origin, id.into())).collect() }
+    }
+}
+
 /// All replays of this broker.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
-    pub(super) index: FilterIndex<Key>,
-    pub(super) replays: BTreeMap<Key, Replay>,
+    index: FilterIndex<Key>,
+    replays: BTreeMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
     waiting: BTreeSet<Key>,
     /// The pending fetches, by number.
     fetches: BTreeMap<u64, (Key, BrokerId)>,
-    last_fetch: u64,
     /// The messages of feeds and relays that go to their outboxes at the end of the current input.
-    pub(super) unsent: Vec<Outgoing>,
-    pub(super) read_ahead: ReadAhead,
+    unsent: Vec<Outgoing>,
+    read_ahead: ReadAhead,
+    relays: Relays,
+    standby: Standby,
+    /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
+    backfills: u64,
+    /// The details of the gaps that have been output for backfills, until those take them.
+    backfill_gaps: Vec<BackfillGap>,
 }
 
 /// The receiver of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Client,
-    /// The durable subscriptions of a leaf broker, through this [feed](super::feed).
+    /// The durable subscriptions of a leaf broker, through this [feed].
     Feed(BrokerId, Position),
-    /// A client of a leaf broker, through this [relay](super::relay).
+    /// A client of a leaf broker, through this [relay].
     Relay(BrokerId, Position),
 }
 
@@ -82,23 +113,23 @@ impl Target {
 pub(super) struct Replay {
     target: Target,
     /// Set at a leaf broker.
-    pub(super) relay: Option<Relay>,
-    pub(super) filter: Arc<Filter>,
+    relay: Option<Relay>,
+    filter: Arc<Filter>,
     /// The same filter, if it comes from a leaf broker.
     leaf_filter: Option<PeerFilter>,
     /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
-    /// The number of its question to the leaves on [standby](super::standby), or 0 for a feed.
+    /// The number of its question to the leaves on [standby], or 0 for a feed.
     question: u64,
     /// The progress of delivery for each source.
     sources: BTreeMap<BrokerId, Progress>,
     /// The last event that the client has received from each run. A restored source can lead the replay back.
     trails: BTreeMap<BrokerId, Trail>,
-    pub(super) window: Window,
+    window: Window,
     /// The number of messages delivered so far.
     delivered: u64,
-    pub(super) is_caught_up: bool,
+    is_caught_up: bool,
     /// The downtime that was last announced to the leaf.
     downtime: Duration,
     /// Events that were dropped while a relay held them back, and have not been reported yet.
@@ -155,7 +186,7 @@ struct Progress {
     barrier: Barrier,
 }
 
-/// The state of the [barrier](super::leaf_proxy::barrier) that precedes the first fetch from a leaf broker's stream.
+/// The state of the [barrier](super::sources::barrier) that precedes the first fetch from a leaf broker's stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Barrier {
     #[default]
@@ -172,7 +203,7 @@ impl Progress {
 }
 
 impl Replays {
-    pub(super) fn check_replay_soon(&mut self, key: &Key, cx: &mut Context) {
+    fn check_replay_soon(&mut self, key: &Key, cx: &mut Context) {
         self.waiting.insert(key.clone());
         cx.timers.start(Timer::CheckReplays, cx.now + CHECK_INTERVAL);
     }
@@ -188,36 +219,19 @@ impl Replays {
 
     /// Counts events that a replay has no room for and cannot fetch later. The driver gets them together, and
     /// counts them for the client.
-    pub(super) fn count_dropped(&mut self, key: &Key, events: u64, cx: &mut Context) {
+    fn count_dropped(&mut self, key: &Key, events: u64, cx: &mut Context) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         replay.dropped += events;
         self.check_replay_soon(key, cx);
     }
 
-    pub(super) fn next_fetch_number(&mut self) -> u64 {
-        self.last_fetch += 1;
-        self.last_fetch
-    }
-
-    pub(super) fn has_fetch(&self, number: u64) -> bool {
-        self.fetches.contains_key(&number)
-    }
-
-    pub(crate) fn has_replays(&self) -> bool {
+    pub(super) fn has_replays(&self) -> bool {
         !self.index.is_empty()
     }
 
     /// Delivers one replayed event. Only a durable one counts against the replay's window. The others cannot wait in a
     /// log, so the driver queues them for a slow client as it does for a plain subscription.
-    pub(super) fn deliver(
-        &mut self,
-        key: &Key,
-        id: EventId,
-        event: &Event,
-        durable: bool,
-        age: Age,
-        net: &mut Network,
-    ) {
+    fn deliver(&mut self, key: &Key, id: EventId, event: &Event, durable: bool, age: Age, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         let event = event.as_bytes().clone();
         if replay.target != Target::Client {
@@ -242,7 +256,7 @@ impl Replays {
     }
 
     /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
-    pub(super) fn send_to_feed(
+    fn send_to_feed(
         &mut self,
         key: &Key,
         id: EventId,
@@ -349,45 +363,40 @@ impl Replays {
         net.cx.out.push(Output::Gap { client: key.0, gap: gap_of(until.origin, [after, until.into()], lost) });
     }
 
-    pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
+    fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
         let from_first = self.replays.range((client, "".into())..);
         from_first.map(|(key, _)| key).take_while(move |key| key.0 == client)
     }
-}
 
-impl Streams {
     /// Starts a client's replay, and confirms it when its filter has propagated.
-    pub(crate) fn on_replay(
+    pub(super) fn on_replay(
         &mut self,
         key: Key,
         request: RequestId,
-        filter: Filter,
-        since: Duration,
-        after: Vec<EventId>,
+        selection: Selection,
+        base: &mut Base,
         net: &mut Network,
     ) {
-        let after = after.into_iter().map(|id| (id.origin, id.into())).collect();
-        let filter = self.begin_replay(&key, Target::Client, filter, since, after, net);
+        let filter = self.begin_replay(&key, Target::Client, selection, base, net);
         net.interest.await_propagation(Requester::Client(key.0, request), filter, &net.router, &mut net.cx);
         self.request_relay(&key, net);
-        self.resume_replay(&key, net);
+        self.resume_replay(&key, base, net);
     }
 
     /// Registers a replay, a feed or a relay, in place of any previous one with the same key.
-    pub(super) fn begin_replay(
+    fn begin_replay(
         &mut self,
         key: &Key,
         target: Target,
-        filter: Filter,
-        since: Duration,
-        after: Vec<(BrokerId, Position)>,
+        Selection { filter, since, after }: Selection,
+        base: &mut Base,
         net: &mut Network,
     ) -> Arc<Filter> {
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
         let replaced = match target {
-            Target::Client => self.replays.index.insert(id, key.clone(), &filter),
-            Target::Feed(..) | Target::Relay(..) => self.replays.index.insert_for_peer(id, key.clone(), &filter),
+            Target::Client => self.index.insert(id, key.clone(), &filter),
+            Target::Feed(..) | Target::Relay(..) => self.index.insert_for_peer(id, key.clone(), &filter),
         };
         // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources
         // know its filter.
@@ -399,8 +408,11 @@ impl Streams {
                 &mut net.cx,
             );
         }
-        let mut sources: BTreeMap<BrokerId, Progress> =
-            self.durable_sources(&net.cx).map(|source| (source, Progress::after(Position::default()))).collect();
+        let mut sources: BTreeMap<BrokerId, Progress> = base
+            .readers
+            .durable_sources(base.sources, base.journal, &net.cx)
+            .map(|source| (source, Progress::after(Position::default())))
+            .collect();
         sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
         // A leaf broker already has its own events.
         if let Some((leaf, _)) = target.leaf() {
@@ -418,7 +430,7 @@ impl Streams {
             leaf_filter: target.leaf().map(|_| PeerFilter::new(filter.clone())),
             since: since.min(FOREVER),
             created: net.cx.now,
-            question: if target.is_feed() { 0 } else { self.ask_standby_leaves(net) },
+            question: if target.is_feed() { 0 } else { self.ask_standby_leaves(base.pacer, net) },
             sources,
             trails: BTreeMap::new(),
             window: Window::default(),
@@ -427,108 +439,14 @@ impl Streams {
             downtime: Duration::ZERO,
             dropped: 0,
         };
-        if let Some(replaced) = self.replays.replays.insert(key.clone(), replay) {
-            self.discard_replay(key, replaced, net);
+        if let Some(replaced) = self.replays.insert(key.clone(), replay) {
+            self.discard_replay(key, replaced, base, net);
         }
         filter
     }
 
-    /// The known sources of durable events.
-    pub(super) fn durable_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        let own = self.sources[cx.own_stream(Stream::Durable)].evicted.map(|_| cx.identity.id);
-        let others = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable);
-        let is_unmet = |source: &BrokerId| !self.cursors.contains_key(&(*source, Stream::Durable));
-        let others = others.map(|(source, _)| *source).chain(self.storage.remembered_sources(cx).filter(is_unmet));
-        own.into_iter().chain(others.filter(|source| *source != cx.identity.id && !self.is_source_retired(*source, cx)))
-    }
-
-    fn is_reachable(&self, source: BrokerId, net: &Network) -> bool {
-        let proxy = self.proxy_or_source((source, Stream::Durable));
-        if proxy != net.cx.identity.id {
-            return net.router.topology().route(proxy).is_some();
-        }
-        // A leaf broker's stream may still have to be offered here.
-        source == proxy || self.sources[(source, Stream::Durable)].evicted.is_some()
-    }
-
-    /// Whether a replay lacks a known source that may only be reconnecting, after this broker's start or a failover.
-    fn awaits_returning_source(&self, replay: &Replay, net: &Network) -> bool {
-        let is_missing = |source| replay.sources.get(&source).is_some_and(|progress| !progress.is_live);
-        let has_just_started = net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
-        let is_failing_over =
-            || net.cx.now < replay.created + FAILOVER_TIMEOUT && net.router.failing_over(&net.cx).next().is_some();
-        self.durable_sources(&net.cx).any(is_missing) && (has_just_started || is_failing_over())
-    }
-
-    /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
-    pub(super) fn check_caught_up(&mut self, key: &Key, net: &mut Network) {
-        let Some(replay) = self.replays.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
-        let lags = |(source, progress): (&BrokerId, &Progress)| !progress.is_live && self.is_reachable(*source, net);
-        if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
-            return;
-        }
-        if net.cx.now < replay.created + net.cx.config.subscribe_wait
-            && net.interest.may_discover_sources(&net.router, &net.cx)
-        {
-            return self.replays.check_replay_soon(key, &mut net.cx);
-        }
-        let target = replay.target;
-        if !target.is_feed() && self.awaits_returning_source(replay, net) {
-            return self.replays.check_replay_soon(key, &mut net.cx);
-        }
-        let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
-        let silent: Vec<_> = self.standby.silent(replay.question, replay.created, net).filter(is_other).collect();
-        if silent.iter().any(|(_, until)| net.cx.now < *until) {
-            return self.replays.check_replay_soon(key, &mut net.cx);
-        }
-        let Some(replay) = self.replays.replays.get_mut(key) else { return };
-        for (leaf, _) in silent {
-            replay.sources.entry(leaf).or_insert(Progress::after(Position::default()));
-        }
-        // Durable subscriptions wait for a source until it is given up.
-        let is_given_up = |source| self.cursors.get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up);
-        // So does a replay that starts now, which lacks no history.
-        let starts_now = replay.since.is_zero() && !self.storage.is_backfill(key.0);
-        let waits = |progress: &Progress| target.is_feed() || starts_now && progress.offset == Position::default();
-        let missing = replay.sources.iter().filter(|(source, it)| !it.is_live && (!waits(it) || is_given_up(**source)));
-        let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
-        for source in missing {
-            self.replays.report_unreachable(key, source, net);
-            if !target.is_feed() {
-                self.count_outage((source, Stream::Durable), &mut net.cx);
-            }
-        }
-        if let Some(replay) = self.replays.replays.get_mut(key) {
-            replay.is_caught_up = true;
-        }
-        match target {
-            Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
-            Target::Feed(leaf, _) => self.replays.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
-            Target::Relay(..) => self.send_relay_status(key, true, net),
-        }
-    }
-
-    /// Checks the waiting replays of clients without delay, because a publisher has acknowledged their filters.
-    pub(super) fn check_waiting_replays(&mut self, net: &mut Network) {
-        let Replays { replays, waiting, .. } = &self.replays;
-        let has_client = |key: &&Key| replays.get(*key).is_some_and(|replay| !replay.target.is_feed());
-        let keys: Vec<Key> = waiting.iter().filter(has_client).cloned().collect();
-        for key in keys {
-            self.check_caught_up(&key, net);
-        }
-    }
-
-    pub(crate) fn on_replays_due(&mut self, net: &mut Network) {
-        for key in std::mem::take(&mut self.replays.waiting) {
-            self.check_relay(&key, net);
-            self.check_caught_up(&key, net);
-            let dropped = self.replays.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
-            self.report_replay_drops(key.0, dropped.unwrap_or(0), &mut net.cx);
-        }
-    }
-
     fn report_replay_drops(&self, client: ClientId, events: u64, cx: &mut Context) {
-        if events > 0 && !self.storage.is_backfill(client) {
+        if events > 0 && !self.is_backfill(client) {
             cx.out.push(Output::Dropped { client, events });
         }
     }
@@ -541,15 +459,16 @@ impl Streams {
         stream: Option<Stream>,
         event: &Event,
         age: Age,
+        base: &mut Base,
         net: &mut Network,
     ) -> usize {
-        let mut keys = self.replays.index.matches(event);
-        let replays = &self.replays.replays;
+        let mut keys = self.index.matches(event);
+        let replays = &self.replays;
         let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
         keys.retain(|key| replays.get(key).is_some_and(|replay| replay.target.leaf().is_none_or(feeds_other)));
-        let (mut late, unsent_before) = (Vec::new(), self.replays.unsent.len());
+        let (mut late, unsent_before) = (Vec::new(), self.unsent.len());
         for key in &keys {
-            let Some(replay) = self.replays.replays.get_mut(key) else { continue };
+            let Some(replay) = self.replays.get_mut(key) else { continue };
             let is_durable = stream == Some(Stream::Durable);
             let has_room = !is_durable || replay.window.has_room();
             if is_durable {
@@ -567,71 +486,71 @@ impl Streams {
                 }
             }
             if has_room {
-                self.replays.deliver(key, id, event, is_durable, age, net);
+                self.deliver(key, id, event, is_durable, age, net);
             }
         }
-        if self.replays.unsent.len() > unsent_before {
-            self.share_plain_copies(id, net);
+        if self.unsent.len() > unsent_before {
+            self.share_plain_copies(id, base.pacer, net);
         }
         for key in late {
-            self.fetch_for_replay(key, id.origin, net);
+            self.fetch_for_replay(key, id.origin, base, net);
         }
         keys.len()
     }
 
     /// Handles the acknowledgement of a replay's deliveries up to a position. Returns false if there is no such replay.
-    pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
-        let Some(replay) = self.replays.replays.get_mut(key) else { return false };
+    pub(super) fn acknowledge_replay(&mut self, key: &Key, upto: Position, base: &mut Base, net: &mut Network) -> bool {
+        let Some(replay) = self.replays.get_mut(key) else { return false };
         let mut upto = upto;
         if let Some((leaf, feed)) = replay.target.leaf() {
             // A leaf cannot have the messages that still wait in its outbox.
-            let outbox = self.pacer.outbox((leaf, Stream::Durable));
+            let outbox = base.pacer.outbox((leaf, Stream::Durable));
             let queued = outbox.map_or(0, |outbox| outbox.queued(Flow::Feed(feed)).count());
             upto.number = upto.number.min(replay.delivered.saturating_sub(queued as u64));
         }
         replay.window.acknowledge(upto);
         self.acknowledge_relay(key, net);
-        self.resume_replay(key, net);
+        self.resume_replay(key, base, net);
         true
     }
 
-    pub(crate) fn has_replay(&self, key: &Key) -> bool {
-        self.replays.replays.contains_key(key)
+    pub(super) fn has_replay(&self, key: &Key) -> bool {
+        self.replays.contains_key(key)
     }
 
     /// Ends a replay. Returns false if there is no such replay.
-    pub(crate) fn end_replay(&mut self, key: &Key, net: &mut Network) -> bool {
-        let removed = self.replays.index.remove(key);
-        let Some(replay) = self.replays.replays.remove(key) else { return false };
+    pub(super) fn end_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) -> bool {
+        let removed = self.index.remove(key);
+        let Some(replay) = self.replays.remove(key) else { return false };
         if !replay.target.is_feed() {
             net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
         }
-        self.discard_replay(key, replay, net);
+        self.discard_replay(key, replay, base, net);
         true
     }
 
     /// Cancels the requests of a replay that has ended or has been replaced.
-    fn discard_replay(&mut self, key: &Key, replay: Replay, net: &mut Network) {
+    fn discard_replay(&mut self, key: &Key, replay: Replay, base: &mut Base, net: &mut Network) {
         self.report_replay_drops(key.0, replay.dropped, &mut net.cx);
         if let Some(relay) = &replay.relay {
             self.end_relay(relay, net);
         }
         if let Some((leaf, feed)) = replay.target.leaf() {
-            self.replays.unsent.retain(|outgoing| (outgoing.to, outgoing.flow) != (leaf, Flow::Feed(feed)));
-            self.pacer.drop_flow((leaf, Stream::Durable), Flow::Feed(feed));
+            self.unsent.retain(|outgoing| (outgoing.to, outgoing.flow) != (leaf, Flow::Feed(feed)));
+            base.pacer.drop_flow((leaf, Stream::Durable), Flow::Feed(feed));
         }
         for (source, progress) in replay.sources {
             let Some(fetch_id) = progress.fetch_id else { continue };
-            self.replays.fetches.remove(&fetch_id);
+            self.fetches.remove(&fetch_id);
             net.cx.timers.set(Timer::RetryReplay(fetch_id), None);
-            self.cancel_fetch((source, Stream::Durable), fetch_id, net);
+            base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
         }
     }
 
-    pub(crate) fn end_replays(&mut self, client: ClientId, net: &mut Network) {
-        let keys: Vec<Key> = self.replays.replays_of(client).cloned().collect();
+    pub(super) fn end_replays(&mut self, client: ClientId, base: &mut Base, net: &mut Network) {
+        let keys: Vec<Key> = self.replays_of(client).cloned().collect();
         for key in &keys {
-            self.end_replay(key, net);
+            self.end_replay(key, base, net);
         }
     }
 }

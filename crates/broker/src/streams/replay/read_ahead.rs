@@ -1,4 +1,4 @@
-//! The events that a core broker has fetched for the [feed](crate::streams::feed) of a leaf, until the leaf has them.
+//! The events that a core broker has fetched for the [feed](super::feed) of a leaf, until the leaf has them.
 //!
 //! A feed reads far ahead of a slow uplink, and ends with that link. The leaf's next feed starts with the events that
 //! are kept here, so they do not cross the core again after each outage.
@@ -19,7 +19,7 @@ const MAX_BYTES: usize = 64 << 20;
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
-pub(in crate::streams) struct ReadAhead {
+pub(super) struct ReadAhead {
     by_leaf: BTreeMap<BrokerId, Fetched>,
     bytes: usize,
 }
@@ -50,14 +50,14 @@ impl Item {
 
 impl ReadAhead {
     /// Drops the items that a leaf has acknowledged.
-    pub(in crate::streams) fn acknowledge(&mut self, leaf: BrokerId, number: u64) {
+    pub(super) fn acknowledge(&mut self, leaf: BrokerId, number: u64) {
         let Some(Fetched { items, .. }) = self.by_leaf.get_mut(&leaf) else { return };
         while let Some(item) = items.pop_front_if(|item| item.number <= number) {
             self.bytes -= item.bytes();
         }
     }
 
-    pub(in crate::streams) fn forget(&mut self, leaf: BrokerId, cx: &mut Context) {
+    pub(super) fn forget(&mut self, leaf: BrokerId, cx: &mut Context) {
         self.take(leaf, cx);
     }
 
@@ -94,7 +94,7 @@ impl Replays {
     }
 
     /// Sends a new feed the events that were fetched for the previous one, as far as they follow its positions.
-    pub(in crate::streams) fn resend_read_ahead(&mut self, key: &Key, leaf: BrokerId, net: &mut Network) {
+    pub(super) fn resend_read_ahead(&mut self, key: &Key, leaf: BrokerId, net: &mut Network) {
         let Some(Fetched { filter, items }) = self.read_ahead.take(leaf, &mut net.cx) else { return };
         for Item { previous, id, event, arrived_at, .. } in items {
             let replay = self.replays.get_mut(key).filter(|replay| replay.filter == filter);

@@ -1,35 +1,92 @@
 //! Replays that the core runs for itself, and the positions after which it resumes them.
 
-use super::{Key, Target};
+use super::{Key, Replays, Selection, Target};
 use crate::context::Context;
 use crate::envelope::Stream;
+use crate::envelope::reserved::LAST_BACKFILL_CLIENT;
 use crate::interest::Network;
-use crate::streams::{FOREVER, Streams};
-use crate::{BrokerId, EventId, Position};
+use crate::streams::base::Base;
+use crate::streams::journal::Journal;
+use crate::streams::readers::Readers;
+use crate::streams::shared::FOREVER;
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-impl Streams {
+/// The details of a gap from which a backfill can tell whether it has missed anything.
+#[derive(Debug)]
+pub(crate) struct BackfillGap {
+    pub(crate) client: ClientId,
+    /// The position at which the replay continues.
+    pub(crate) until: EventId,
+    /// The latest time at which the lost events were published.
+    pub(crate) latest: Time,
+    /// The gap, if damage or a restore has caused it, and not retention.
+    pub(crate) loss: Option<Gap>,
+}
+
+impl Replays {
+    /// Allocates the client id for the replay of a backfill.
+    pub(crate) fn new_backfill_client(&mut self) -> ClientId {
+        let client = ClientId(LAST_BACKFILL_CLIENT - self.backfills);
+        self.backfills += 1;
+        client
+    }
+
+    pub(super) fn is_backfill(&self, client: ClientId) -> bool {
+        LAST_BACKFILL_CLIENT - client.0 < self.backfills
+    }
+
+    pub(super) fn note_backfill_gap(
+        &mut self,
+        client: ClientId,
+        until: EventId,
+        loss: Option<Gap>,
+        age: Duration,
+        cx: &Context,
+    ) {
+        if self.is_backfill(client) {
+            self.backfill_gaps.push(BackfillGap { client, until, latest: cx.latest_publish_time(age), loss });
+        }
+    }
+
+    pub(crate) fn take_backfill_gaps(&mut self) -> Vec<BackfillGap> {
+        std::mem::take(&mut self.backfill_gaps)
+    }
+
     /// Starts a replay at a leaf broker that requests nothing from the parent, and so reads only the leaf's own log.
-    pub(crate) fn replay_without_relay(&mut self, key: &Key, filter: Filter, after: Vec<EventId>, net: &mut Network) {
-        let after = after.into_iter().map(|id| (id.origin, id.into())).collect();
-        self.begin_replay(key, Target::Client, filter, FOREVER, after, net);
-        if let Some(replay) = self.replays.replays.get_mut(key) {
+    pub(crate) fn replay_without_relay(
+        &mut self,
+        key: &Key,
+        filter: Filter,
+        after: Vec<EventId>,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        self.begin_replay(key, Target::Client, Selection::after_events(filter, FOREVER, after), base, net);
+        if let Some(replay) = self.replays.get_mut(key) {
             replay.relay = None;
         }
-        self.resume_replay(key, net);
+        self.resume_replay(key, base, net);
     }
 
     /// The position in each source up to which a replay has delivered all matching events. Unlike the id of the last
     /// delivery, it advances while no event matches.
-    pub(crate) fn replay_positions(&self, key: &Key, cx: &Context) -> BTreeMap<BrokerId, Position> {
-        let sources = self.replays.replays.get(key).into_iter().flat_map(|replay| &replay.sources);
+    pub(crate) fn replay_positions(
+        &self,
+        key: &Key,
+        readers: &Readers,
+        journal: &Journal,
+        cx: &Context,
+    ) -> BTreeMap<BrokerId, Position> {
+        let sources = self.replays.get(key).into_iter().flat_map(|replay| &replay.sources);
         let positions = sources.map(|(&source, progress)| {
             let read = match source == cx.identity.id {
-                true => Some(self.storage.last_stored()),
+                true => Some(journal.last_stored()),
                 // A cursor that has not moved since the last response may be at a position that the source has lost.
                 false => {
-                    let cursor = self.cursors.get(&(source, Stream::Durable));
+                    let cursor = readers.cursors().get(&(source, Stream::Durable));
                     cursor.map(|cursor| cursor.offset()).filter(|read| *read != progress.passed)
                 }
             };
@@ -40,11 +97,6 @@ impl Streams {
 
     /// Whether a replay has delivered all events of this broker's own log. `None` if the log has none.
     pub(crate) fn has_replayed_own_log(&self, key: &Key, cx: &Context) -> Option<bool> {
-        Some(self.replays.replays.get(key)?.sources.get(&cx.identity.id)?.is_live)
-    }
-
-    /// Whether a broker is known to have durable events.
-    pub(crate) fn is_durable_source(&self, broker: BrokerId, cx: &Context) -> bool {
-        self.durable_sources(cx).any(|source| source == broker)
+        Some(self.replays.get(key)?.sources.get(&cx.identity.id)?.is_live)
     }
 }

@@ -2,17 +2,16 @@
 //!
 //! Both sessions may have queued the same events, and a queue lists only positions. An **inventory** therefore reads
 //! the ids and ages of the queued events first. New events are appended to the log as for a backfill, and join the queue
-//! as in an [adoption](super::adopt), so every release that has sessions can read these entries.
+//! as in an adoption, so every release that has sessions can read these entries.
 
-use super::queue::{Body, READ_BYTES};
-use super::table::{SessionRecord, Step};
+use super::SessionStore;
+use super::queue::Body;
 use crate::context::Context;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::session::{Change, SessionDelivery};
 use crate::interest::Network;
-use crate::streams::durable::acked::before;
-use crate::streams::durable::{LogRecord, OnCommit, ReadPurpose, Storage};
-use crate::{After, BrokerId, EventId, Position, Refusal, Time};
+use crate::streams::journal::{Journal, LogRecord, OnCommit, SessionRecord, Step};
+use crate::{BrokerId, EventId, Position, Time};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,15 +44,15 @@ fn publication_order(mut events: Vec<(i128, EventId, Position)>) -> Vec<Position
     events.iter().filter_map(|(_, id, _)| Some(by_origin.get_mut(&id.origin)?.pop()?.1)).collect()
 }
 
-impl Storage {
+impl SessionStore {
     /// Brings a session's inventory up to date. After `false`, the session is reported as ready when it can continue.
-    pub(crate) fn take_inventory(&mut self, name: &Arc<str>, cx: &mut Context) -> bool {
-        let (now, is_logging) = (self.session_clock(cx).as_micros().cast_signed(), self.is_logging());
-        let mut inventory = self.sessions.queues.inventories.remove(name).unwrap_or_default();
+    pub(crate) fn take_inventory(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) -> bool {
+        let (now, is_logging) = (journal.session_clock(cx).as_micros().cast_signed(), journal.is_logging());
+        let mut inventory = self.queues.inventories.remove(name).unwrap_or_default();
         let mut missing = None;
-        while let Some((sequence, at)) = self.session(name).and_then(|it| it.first_from(inventory.examined + 1)) {
-            if let Some(body) = self.sessions.queues.cached(at) {
-                let age = body.age + self.age_with_downtime(at, body.stored, cx);
+        while let Some((sequence, at)) = journal.session(name).and_then(|it| it.first_from(inventory.examined + 1)) {
+            if let Some(body) = self.queues.cached(at) {
+                let age = body.age + journal.age_with_downtime(at, body.stored, cx);
                 inventory.events.insert(body.id, (at, now - age.as_micros().cast_signed()));
             } else if is_logging {
                 missing = Some(at);
@@ -62,62 +61,58 @@ impl Storage {
             inventory.examined = sequence;
         }
         if let Some(at) = missing {
-            if at > self.stored {
-                self.sessions.queues.wake_when_stored(name);
+            if at > journal.last_stored() {
+                self.queues.wake_when_stored(name);
             } else if !std::mem::replace(&mut inventory.is_reading, true) {
-                self.fetch_bytes(ReadPurpose::Session(name.clone(), at), After::Position(before(at)), READ_BYTES, cx);
+                self.read_queued(name, at, journal, cx);
             }
         }
-        self.sessions.queues.inventories.insert(name.clone(), inventory);
+        self.queues.inventories.insert(name.clone(), inventory);
         missing.is_none()
     }
 
     pub(crate) fn drop_inventory(&mut self, name: &str) {
-        self.sessions.queues.inventories.remove(name);
+        self.queues.inventories.remove(name);
     }
 
     /// Queues the events that the session's complete inventory lacks. The queue's limit does not apply if there is a
     /// log, because the events have been accepted for the client already.
-    pub(crate) fn merge_events(
+    pub(super) fn queue_merged(
         &mut self,
         name: &Arc<str>,
         mut events: Vec<SessionDelivery>,
+        journal: &mut Journal,
         net: &mut Network,
-    ) -> Result<(), Refusal> {
+    ) {
         let cx = &mut net.cx;
-        if self.has_log {
-            self.check_storage(0, cx)?;
-            self.check_retention(events.iter().map(|it| it.event.as_bytes().len()).sum(), cx)?;
-        }
-        let Some(inventory) = self.sessions.queues.inventories.get_mut(name) else { return Ok(()) };
+        let Some(inventory) = self.queues.inventories.get_mut(name) else { return };
         events.retain(|event| !inventory.events.contains_key(&event.id));
         inventory.is_unsorted |= !events.is_empty();
         let (mut positions, mut bodies) = (Vec::new(), Vec::new());
         for SessionDelivery { id, event, age, is_durable, .. } in events {
             let body = Body { id, event: event.unshared(), stored: cx.uptime(), age, is_durable };
-            if self.has_log {
+            if journal.has_log() {
                 let record = LogRecord::Backfilled { name: format!("{SESSION_NAME_PREFIX}{name}").into(), id, age };
-                self.append(&record, Some(&event), OnCommit::Nothing, cx);
-                positions.push(self.appended());
+                journal.append(&record, Some(&event), OnCommit::Nothing, cx);
+                positions.push(journal.last_appended());
                 bodies.push(body);
             } else {
-                self.enqueue(std::slice::from_ref(name), None, &body, cx);
+                self.enqueue(std::slice::from_ref(name), None, &body, journal, cx);
             }
         }
-        self.requeue(name, Vec::new(), positions.clone(), net);
-        if self.has_log {
-            self.sessions.queues.trim_cache();
+        self.requeue(name, Vec::new(), positions.clone(), journal, net);
+        if journal.has_log() {
+            self.queues.trim_cache();
         }
         for (at, body) in positions.into_iter().zip(bodies) {
-            self.sessions.queues.cache(at, body);
+            self.queues.cache(at, body);
         }
-        Ok(())
     }
 
     /// Sorts the events that no holder has received by their time of publication. The inventory must be complete.
-    pub(crate) fn sort_merged(&mut self, name: &Arc<str>, net: &mut Network) {
-        let (is_logging, queues) = (self.is_logging(), &mut self.sessions.queues);
-        let Some(session) = self.ledger.sessions.sessions.get(name) else { return };
+    pub(crate) fn sort_merged(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) {
+        let (is_logging, queues) = (journal.is_logging(), &mut self.queues);
+        let Some(session) = journal.ledger().sessions.sessions.get(name) else { return };
         let sent = session.sent.max(queues.cursor(name).unwrap_or(0));
         let Some(inventory) = queues.inventories.get_mut(name) else { return };
         // Without a log, an event would be gone as soon as it has left the queue.
@@ -135,17 +130,24 @@ impl Storage {
         let sorted = publication_order(unsent.iter().map(|(_, at)| known[at]).collect());
         let in_place = unsent.iter().zip(&sorted).take_while(|((_, at), wanted)| at == *wanted).count();
         let moved = unsent[in_place..].iter().map(|(sequence, _)| *sequence).collect();
-        self.requeue(name, moved, sorted[in_place..].to_vec(), net);
+        self.requeue(name, moved, sorted[in_place..].to_vec(), journal, net);
     }
 
     /// Removes events from a queue by their sequence numbers and adds others by their positions, in one entry.
-    fn requeue(&mut self, name: &Arc<str>, ack: Vec<u64>, events: Vec<Position>, net: &mut Network) {
+    pub(crate) fn requeue(
+        &mut self,
+        name: &Arc<str>,
+        ack: Vec<u64>,
+        events: Vec<Position>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
         if !events.is_empty() {
             let (step, change) =
                 (Step::Adopt { subscriptions: Vec::new(), events }, Change { ack, ..Change::default() });
             let record = SessionRecord::Changed { name: name.clone(), step, change };
-            self.apply_session(&record, Time(0), net);
-            self.append_session(record, &mut net.cx);
+            self.apply_session(&record, Time(0), journal, net);
+            journal.append_session(record, &mut net.cx);
         }
     }
 }

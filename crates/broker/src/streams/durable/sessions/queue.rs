@@ -7,8 +7,8 @@
 //! An event that a session wants but does not queue **passes**: it waits in memory at its place in the order, and only
 //! while the session has a holder.
 
+use super::SessionStore;
 use super::merge::Inventory;
-use super::table::{Session, SessionRecord, Step};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -16,9 +16,7 @@ use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::reserved::attribute::MQTT_QOS;
 use crate::envelope::session::{Change, SessionDelivery};
 use crate::output::Output;
-use crate::streams::durable::acked::before;
-use crate::streams::durable::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
-use crate::streams::durable::{Entry, LogRecord, ReadPurpose, ReadResult, Storage};
+use crate::streams::journal::{Entry, Journal, LogRecord, ReadResult, Session, SessionRecord, Step, before};
 use crate::{After, EventId, Position, Problem, Time};
 use enroute_filter::Event;
 use std::collections::btree_map::Entry as MapEntry;
@@ -33,7 +31,7 @@ const CACHE_BYTES: usize = 16 << 20;
 /// The size of the cache at a broker without a log, where it holds the only copy of each event.
 const MEMORY_BYTES: usize = 256 << 20;
 /// The size of one read from the log.
-pub(super) const READ_BYTES: usize = 64 << 10;
+const READ_BYTES: usize = 64 << 10;
 /// The most bytes of passing events for one session, and for all. Beyond the latter, each session keeps a few.
 const MAX_PASSING_BYTES: usize = 16 << 20;
 const MAX_TOTAL_PASSING_BYTES: usize = 192 << 20;
@@ -192,19 +190,19 @@ impl Queues {
 }
 
 /// Filling queues.
-impl Storage {
+impl SessionStore {
     /// The sessions that want an event which was published no later than `latest`.
-    pub(crate) fn audience(&mut self, event: &Event, is_durable: bool, latest: Time) -> Audience {
+    pub(crate) fn audience(&mut self, event: &Event, is_durable: bool, latest: Time, journal: &Journal) -> Audience {
         let mut audience = Audience::default();
-        if !self.sessions.has_filters() {
+        if !self.has_filters() {
             return audience;
         }
-        let mut matches = self.sessions.filters.matches(event);
+        let mut matches = self.filters.matches(event);
         matches.sort_unstable();
         let may_queue = is_durable || event.get(MQTT_QOS).is_some();
         for same in matches.chunk_by(|a, b| a.0 == b.0) {
             let name = &same[0].0;
-            let Some(session) = self.session(name) else { continue };
+            let Some(session) = journal.session(name) else { continue };
             let subscriptions = || same.iter().filter_map(|(_, key)| session.get(key));
             let older = || subscriptions().filter(|it| it.subscribed_at <= latest);
             if may_queue && older().any(|it| it.value.is_queued) {
@@ -214,7 +212,7 @@ impl Storage {
             if may_queue && subscriptions().any(|it| it.value.is_queued) {
                 audience.excluded.push(format!("{SESSION_NAME_PREFIX}{name}").into());
             }
-            if older().next().is_some() && self.sessions.queues.readers.contains_key(name) {
+            if older().next().is_some() && self.queues.readers.contains_key(name) {
                 audience.passing.push(name.clone());
             }
         }
@@ -222,10 +220,16 @@ impl Storage {
     }
 
     /// Adds the event at a position to queues that have room. Returns the last session that has none, and their number.
-    fn push_to_queues(&mut self, names: &[Arc<str>], at: Position, has_room: bool) -> Option<(Arc<str>, u64)> {
-        let (queues, mut full) = (&mut self.sessions.queues, None);
+    fn push_to_queues(
+        &mut self,
+        names: &[Arc<str>],
+        at: Position,
+        has_room: bool,
+        journal: &mut Journal,
+    ) -> Option<(Arc<str>, u64)> {
+        let (queues, mut full) = (&mut self.queues, None);
         for name in names {
-            let Some(session) = self.ledger.sessions.sessions.get_mut(name) else { continue };
+            let Some(session) = journal.sessions_mut().sessions.get_mut(name) else { continue };
             if has_room && session.queue.len() < session.max_queued as usize && queues.total < MAX_TOTAL_QUEUED {
                 queues.push(name, session, at);
             } else {
@@ -237,29 +241,36 @@ impl Storage {
     }
 
     /// Queues an event that has just been appended at a position, or without one an event that stays in memory.
-    pub(crate) fn enqueue(&mut self, names: &[Arc<str>], at: Option<Position>, body: &Body, cx: &mut Context) {
+    pub(crate) fn enqueue(
+        &mut self,
+        names: &[Arc<str>],
+        at: Option<Position>,
+        body: &Body,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
         if names.is_empty() {
             return;
         }
-        let has_room = at.is_some() || self.sessions.queues.cached_bytes + body.size() <= MEMORY_BYTES;
+        let has_room = at.is_some() || self.queues.cached_bytes + body.size() <= MEMORY_BYTES;
         if at.is_some() {
-            self.sessions.queues.trim_cache();
+            self.queues.trim_cache();
         }
         let at = at.unwrap_or_else(|| cx.next_event_id().into());
-        if let Some((name, count)) = self.push_to_queues(names, at, has_room) {
+        if let Some((name, count)) = self.push_to_queues(names, at, has_room, journal) {
             self.note_session_loss(&name, count, "its queue is full", cx);
         }
-        self.sessions.queues.cache(at, Body { event: body.event.unshared(), ..*body });
+        self.queues.cache(at, Body { event: body.event.unshared(), ..*body });
     }
 
     /// Passes an event to sessions with holders, once the log is stored up to `at`. A full buffer drops its oldest.
-    pub(crate) fn pass(&mut self, names: &[Arc<str>], at: Position, body: &Body, cx: &mut Context) {
+    pub(crate) fn pass(&mut self, names: &[Arc<str>], at: Position, body: &Body, journal: &Journal, cx: &mut Context) {
         if names.is_empty() {
             return;
         }
-        let (body, queues) = (Body { event: body.event.unshared(), ..*body }, &mut self.sessions.queues);
+        let (body, queues) = (Body { event: body.event.unshared(), ..*body }, &mut self.queues);
         for name in names {
-            let session = self.ledger.sessions.sessions.get(name);
+            let session = journal.ledger().sessions.sessions.get(name);
             let Some((reader, session)) = queues.readers.get_mut(name).zip(session) else { continue };
             let is_crowded = queues.passing_bytes > MAX_TOTAL_PASSING_BYTES;
             while reader.passing_bytes > if is_crowded { GUARANTEED_PASSING_BYTES } else { MAX_PASSING_BYTES }
@@ -277,18 +288,18 @@ impl Storage {
     }
 
     /// Offers the sessions a durable event of this broker that has just been appended.
-    pub(crate) fn offer_published(&mut self, at: Position, event: &Event, cx: &mut Context) {
-        let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX));
+    pub(crate) fn offer_published(&mut self, at: Position, event: &Event, journal: &mut Journal, cx: &mut Context) {
+        let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX), journal);
         if !queued.is_empty() || !passing.is_empty() {
             let (id, event) = (cx.own_id(at), event.clone());
             let body = Body { id, event, stored: cx.uptime(), age: Duration::ZERO, is_durable: true };
-            self.enqueue(&queued, Some(at), &body, cx);
-            self.pass(&passing, at, &body, cx);
+            self.enqueue(&queued, Some(at), &body, journal, cx);
+            self.pass(&passing, at, &body, journal, cx);
         }
     }
 
     /// Repeats the queueing of an entry's event during recovery.
-    pub(crate) fn recover_queued(&mut self, at: Position, record: &LogRecord, event: &Event) {
+    pub(crate) fn recover_queued(&mut self, at: Position, record: &LogRecord, event: &Event, journal: &mut Journal) {
         let (is_durable, excluded) = match record {
             LogRecord::Received { stream, excluded, .. } | LogRecord::ReceivedLate { stream, excluded, .. } => {
                 (*stream == Some(Stream::Durable), &excluded[..])
@@ -297,9 +308,9 @@ impl Storage {
             _ => return,
         };
         let excluded: BTreeSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();
-        let mut names = self.audience(event, is_durable, Time(u64::MAX)).queued;
+        let mut names = self.audience(event, is_durable, Time(u64::MAX), journal).queued;
         names.retain(|name| !excluded.contains(&**name));
-        self.push_to_queues(&names, at, true);
+        self.push_to_queues(&names, at, true, journal);
     }
 
     /// Counts events that sessions have lost, and warns the operator. `name` is one of the sessions.
@@ -314,14 +325,14 @@ impl Storage {
 
     /// Warns the operator of lost events that sessions may have wanted. MQTT has no way to tell the clients.
     pub(crate) fn note_session_gap(&mut self, gap: crate::Gap, cx: &mut Context) {
-        if self.sessions.has_filters() && gap != crate::Gap::unreachable(gap.after) {
+        if self.has_filters() && gap != crate::Gap::unreachable(gap.after) {
             let origin = gap.after.origin;
             self.warn_of_loss(format!("sessions may lack messages, because events of broker {origin} are lost"), cx);
         }
     }
 
     fn warn_of_loss(&mut self, warning: String, cx: &mut Context) {
-        let last_loss = &mut self.sessions.queues.last_loss;
+        let last_loss = &mut self.queues.last_loss;
         if last_loss.as_ref().is_none_or(|(at, _)| *at + WARNING_INTERVAL <= cx.now) {
             *last_loss = Some((cx.now, warning.clone()));
             cx.out.push(Output::Warning(warning));
@@ -330,20 +341,28 @@ impl Storage {
 
     /// Whether a queue lists an event up to this position.
     pub(crate) fn has_queued_upto(&self, upto: Position) -> bool {
-        self.sessions.queues.references.first_key_value().is_some_and(|(first, _)| *first <= upto)
+        self.queues.references.first_key_value().is_some_and(|(first, _)| *first <= upto)
     }
 
     /// Removes the events that retention is about to delete from all queues.
-    pub(crate) fn evict_queued(&mut self, upto: Position, cx: &mut Context) {
+    pub(crate) fn evict_queued(&mut self, upto: Position, journal: &mut Journal, cx: &mut Context) {
         if self.has_queued_upto(upto) {
-            self.drop_queued(None, Position::default(), upto, "retention has deleted them", cx);
+            self.drop_queued(None, Position::default(), upto, "retention has deleted them", journal, cx);
         }
     }
 
-    fn drop_queued(&mut self, name: Option<&Arc<str>>, after: Position, upto: Position, cause: &str, cx: &mut Context) {
-        if let Some((loser, count)) = self.apply_drop(name, after, upto) {
+    fn drop_queued(
+        &mut self,
+        name: Option<&Arc<str>>,
+        after: Position,
+        upto: Position,
+        cause: &str,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        if let Some((loser, count)) = self.apply_drop(name, after, upto, journal) {
             self.note_session_loss(&loser, count, cause, cx);
-            self.append_session(SessionRecord::Dropped { name: name.cloned(), after, upto }, cx);
+            journal.append_session(SessionRecord::Dropped { name: name.cloned(), after, upto }, cx);
         }
     }
 
@@ -353,9 +372,10 @@ impl Storage {
         name: Option<&Arc<str>>,
         after: Position,
         upto: Position,
+        journal: &mut Journal,
     ) -> Option<(Arc<str>, u64)> {
-        let (queues, mut loss) = (&mut self.sessions.queues, None);
-        let sessions = self.ledger.sessions.sessions.range_mut(name.cloned().unwrap_or_default()..);
+        let (queues, mut loss) = (&mut self.queues, None);
+        let sessions = journal.sessions_mut().sessions.range_mut(name.cloned().unwrap_or_default()..);
         for (name, session) in sessions.take_while(|(it, _)| name.is_none_or(|name| name == *it)) {
             let length = session.queue.len();
             session.queue.retain(|(_, at)| {
@@ -377,79 +397,79 @@ impl Storage {
 }
 
 /// Delivering from queues.
-impl Storage {
+impl SessionStore {
     /// Starts to deliver a session's events from the oldest, unless that is under way.
     pub(crate) fn start_delivering(&mut self, name: &Arc<str>) {
-        self.sessions.queues.readers.entry(name.clone()).or_default();
-        self.sessions.queues.wake(name);
+        self.queues.readers.entry(name.clone()).or_default();
+        self.queues.wake(name);
     }
 
     /// Stops delivering, and returns the highest sequence number that was delivered.
     pub(crate) fn stop_delivering(&mut self, name: &str) -> u64 {
-        let reader = self.sessions.queues.readers.remove(name).unwrap_or_default();
-        self.sessions.queues.passing_bytes -= reader.passing_bytes;
+        let reader = self.queues.readers.remove(name).unwrap_or_default();
+        self.queues.passing_bytes -= reader.passing_bytes;
         reader.cursor
     }
 
     /// Whether every event of a session's queue has been delivered.
-    pub(crate) fn has_delivered_all(&self, name: &str) -> bool {
-        let cursor = self.sessions.queues.cursor(name).unwrap_or(0);
-        self.session(name).is_none_or(|session| session.first_from(cursor + 1).is_none())
+    pub(crate) fn has_delivered_all(&self, name: &str, journal: &Journal) -> bool {
+        let cursor = self.queues.cursor(name).unwrap_or(0);
+        journal.session(name).is_none_or(|session| session.first_from(cursor + 1).is_none())
     }
 
     /// Delivers again the events that a departed holder has not acknowledged.
     pub(crate) fn return_deliveries(&mut self, name: &Arc<str>, sequences: BTreeSet<u64>) {
-        if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
+        if let Some(reader) = self.queues.readers.get_mut(name) {
             reader.returned.extend(sequences);
         }
         self.wake_session(name);
     }
 
-    /// Reports a session by [`Storage::take_ready_session`], because its holders have room again.
+    /// Reports a session by [`SessionStore::take_ready_session`], because its holders have room again.
     pub(crate) fn wake_session(&mut self, name: &Arc<str>) {
-        self.sessions.queues.wake(name);
-    }
-
-    /// Whether a session has an event to deliver or an adoption to finish.
-    #[inline]
-    pub(crate) fn has_session_work(&self) -> bool {
-        !self.sessions.queues.ready.is_empty() || self.sessions.adoptions.has_news
+        self.queues.wake(name);
     }
 
     pub(crate) fn take_ready_session(&mut self) -> Option<Arc<str>> {
-        self.sessions.queues.ready.pop_first()
+        self.queues.ready.pop_first()
     }
 
     /// Wakes the sessions whose next event waited for the log, which has made progress or has failed.
     pub(crate) fn wake_unstored_sessions(&mut self) {
-        self.sessions.unstored_bytes = 0;
-        let queues = &mut self.sessions.queues;
+        self.unstored_bytes = 0;
+        let queues = &mut self.queues;
         queues.ready.extend(std::mem::take(&mut queues.unstored));
     }
 
     /// The next event for a session's holders. After `None`, the session is reported as ready when it has another.
-    pub(crate) fn next_delivery(&mut self, name: &Arc<str>, cx: &mut Context) -> Option<SessionDelivery> {
+    pub(crate) fn next_delivery(
+        &mut self,
+        name: &Arc<str>,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Option<SessionDelivery> {
         let mut expired = Vec::new();
-        let mut next = self.take_next(name, cx);
+        let mut next = self.take_next(name, journal, cx);
         while let Some(delivery) = next.take_if(|it| is_expired(&it.event, it.age)) {
             expired.extend(Some(delivery.sequence).filter(|sequence| *sequence > 0));
-            next = self.take_next(name, cx);
+            next = self.take_next(name, journal, cx);
         }
         if !expired.is_empty() {
             cx.counters_ext.expired += expired.len() as u64;
-            let session = self.ledger.sessions.sessions.get_mut(name)?;
+            let session = journal.sessions_mut().sessions.get_mut(name)?;
             for at in expired.iter().filter_map(|sequence| session.acknowledge(*sequence)) {
-                self.sessions.queues.release(at);
+                self.queues.release(at);
             }
             let change = Change { ack: expired, ..Change::default() };
-            self.append_session(SessionRecord::Changed { name: name.clone(), step: Step::Update, change }, cx);
+            journal.append_session(SessionRecord::Changed { name: name.clone(), step: Step::Update, change }, cx);
         }
         next
     }
 
-    fn take_next(&mut self, name: &Arc<str>, cx: &mut Context) -> Option<SessionDelivery> {
-        let stored = if self.is_logging() { self.stored } else { Position { incarnation: u64::MAX, number: 0 } };
-        let (queues, session) = (&mut self.sessions.queues, self.ledger.sessions.sessions.get(name)?);
+    fn take_next(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) -> Option<SessionDelivery> {
+        let stored =
+            if journal.is_logging() { journal.last_stored() } else { Position { incarnation: u64::MAX, number: 0 } };
+        let (queues, session) = (&mut self.queues, journal.ledger().sessions.sessions.get(name)?);
         let reader = queues.readers.get_mut(name)?;
         while let Some(&first) = reader.returned.first()
             && session.first_from(first).is_none_or(|(sequence, _)| sequence != first)
@@ -472,14 +492,28 @@ impl Storage {
         }
         let Some(Body { id, event, stored, age, is_durable }) = queues.cache.get(&at).cloned() else {
             if !std::mem::replace(&mut reader.is_reading, true) {
-                self.fetch_bytes(ReadPurpose::Session(name.clone(), at), After::Position(before(at)), READ_BYTES, cx);
+                self.read_queued(name, at, journal, cx);
             }
             return None;
         };
         let is_redelivery = reader.returned.remove(&sequence) || sequence <= session.sent;
         reader.cursor = reader.cursor.max(sequence);
-        let age = age + self.age_with_downtime(at, stored, cx);
+        let age = age + journal.age_with_downtime(at, stored, cx);
         Some(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery })
+    }
+
+    pub(super) fn read_queued(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
+        self.reads.insert(journal.start_read(After::Position(before(at)), READ_BYTES, cx), (name.clone(), at));
+    }
+
+    /// Ends a read, and returns its session and the position that it was for.
+    pub(crate) fn take_session_read(&mut self, read: u64) -> Option<(Arc<str>, Position)> {
+        self.reads.remove(&read)
+    }
+
+    #[inline]
+    pub(crate) fn has_ready_session(&self) -> bool {
+        !self.queues.ready.is_empty()
     }
 
     /// Caches the result of a read for the event at `needed`.
@@ -488,17 +522,14 @@ impl Storage {
         name: &Arc<str>,
         needed: Position,
         found: ReadResult,
+        journal: &mut Journal,
         cx: &mut Context,
     ) {
         let lost = found.lost.map(|(lost, _)| lost);
-        if found.entries.is_empty() && lost.is_none() {
-            // The disk does not return the entries at the moment.
-            return self.schedule(cx.now + DISK_RETRY_DELAY, name, ScheduledTask::SessionRead, cx);
+        if journal.is_logging() {
+            self.queues.trim_cache();
         }
-        if self.is_logging() {
-            self.sessions.queues.trim_cache();
-        }
-        let queues = &mut self.sessions.queues;
+        let queues = &mut self.queues;
         for entry in &found.entries {
             if queues.references.contains_key(&entry.at)
                 && let Some(body) = Body::of_entry(entry, cx)
@@ -508,16 +539,16 @@ impl Storage {
         }
         if queues.references.contains_key(&needed) && !queues.cache.contains_key(&needed) {
             let upto = lost.unwrap_or(needed).max(needed);
-            self.drop_queued(Some(name), before(needed), upto, "a part of the log is unreadable", cx);
+            self.drop_queued(Some(name), before(needed), upto, "a part of the log is unreadable", journal, cx);
         }
         self.end_session_read(name);
     }
 
     pub(crate) fn end_session_read(&mut self, name: &Arc<str>) {
-        if let Some(reader) = self.sessions.queues.readers.get_mut(name) {
+        if let Some(reader) = self.queues.readers.get_mut(name) {
             reader.is_reading = false;
         }
-        if let Some(inventory) = self.sessions.queues.inventories.get_mut(name) {
+        if let Some(inventory) = self.queues.inventories.get_mut(name) {
             inventory.is_reading = false;
         }
         self.wake_session(name);

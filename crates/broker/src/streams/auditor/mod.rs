@@ -1,0 +1,383 @@
+//! The core broker's side of an audit for a [leaf](super::leaf): one fetch for each source, which ends at the
+//! first matching event.
+//!
+//! 1. An unreachable source is asked when it returns, if this broker has read from it since the outage began.
+//! 2. If the outage began before this broker's start, each source that it meets later is asked too.
+//! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
+
+#[cfg(test)]
+mod tests;
+
+use super::base::{Base, Fetcher};
+use super::pacing::Pacer;
+use super::readers::Readers;
+use super::shared::{FOREVER, before, gap_of};
+use super::signals::RESPONSE_SILENCE;
+use super::sources::Response;
+use crate::capabilities::Capability;
+use crate::common::{Backoff, PeerFilter};
+use crate::context::{Context, Timer};
+use crate::envelope::{
+    FeedRequest, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage,
+    has_reserved_constraint,
+};
+use crate::interest::Network;
+use crate::{BrokerId, Gap, Position, Time};
+use enroute_filter::Event;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A reachable source that does not answer within this time is reported as a gap.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The audits that this core broker runs for its leaves.
+#[derive(Debug, Default)]
+pub(crate) struct Auditor {
+    /// The pending fetches, by number.
+    fetches: BTreeMap<u64, AuditFetch>,
+    /// The latest audit of each attached leaf.
+    latest: BTreeMap<(BrokerId, Stream), Progress>,
+    /// The gaps for the attached leaves, each with the latest time at which its events were published.
+    gaps: Vec<(Stream, Gap, Time)>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    audit: Arc<Audit>,
+    id: Position,
+    /// The number of its fetches.
+    pending: usize,
+}
+
+/// A leaf's request.
+#[derive(Debug)]
+struct Audit {
+    leaf: BrokerId,
+    filter: PeerFilter,
+    positions: BTreeMap<BrokerId, Position>,
+    /// The sources that were asked before this broker had read them to their ends.
+    asked_early: Vec<Origin>,
+    requested_at: Time,
+    /// The age of the outage at that time. It can exceed the range of this broker's clock.
+    since: Duration,
+}
+
+impl Audit {
+    fn start(&self) -> Time {
+        before(self.requested_at, self.since)
+    }
+
+    fn age(&self, cx: &Context) -> Duration {
+        self.since + cx.now.since(self.requested_at)
+    }
+}
+
+#[derive(Clone, Debug)]
+struct AuditFetch {
+    audit: Arc<Audit>,
+    origin: Origin,
+    /// The leaf has the events up to here.
+    after: Position,
+    /// The position that the response has reached without a match.
+    scanned: Position,
+    /// The end of the range that the source has reported as lost.
+    lost_until: Position,
+    /// Whether the leaf has been sent all events that are younger than this broker.
+    has_recent: bool,
+    retry: Backoff,
+    deadline: Time,
+}
+
+impl AuditFetch {
+    fn new(audit: &Arc<Audit>, origin: Origin, cx: &Context) -> AuditFetch {
+        let after = audit.positions.get(&origin.0).copied().unwrap_or_default();
+        AuditFetch {
+            audit: audit.clone(),
+            origin,
+            after,
+            scanned: after,
+            lost_until: Position::default(),
+            has_recent: false,
+            retry: Backoff::INITIAL,
+            deadline: cx.now + AUDIT_TIMEOUT,
+        }
+    }
+}
+
+impl Auditor {
+    /// Starts an audit, in place of the leaf's previous one.
+    pub(super) fn audit_for_leaf(
+        &mut self,
+        leaf: BrokerId,
+        stream: Stream,
+        request: &FeedRequest,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        self.end_audit(leaf, stream, base, net);
+        if request.filter.conjunctions().iter().any(has_reserved_constraint) {
+            return;
+        }
+        let own = Some(net.cx.own_stream(stream)).filter(|own| base.sources.serves(*own));
+        let start = before(net.cx.now, request.since);
+        let may_have_passed = |it: &Origin| {
+            base.readers.is_source_reachable(*it, base.sources, net)
+                || base.readers.cursors()[it].is_active_since(start)
+        };
+        let others = base.readers.cursors().keys().copied().filter(|it| it.1 == stream && may_have_passed(it));
+        let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
+        let audit = Arc::new(Audit {
+            leaf,
+            filter: PeerFilter::new(Arc::new(request.filter.clone())),
+            positions: request.after.iter().copied().collect(),
+            asked_early: origins
+                .iter()
+                .copied()
+                .filter(|it| base.readers.cursors().get(it).is_some_and(|it| !it.has_caught_up()))
+                .collect(),
+            requested_at: net.cx.now,
+            since: request.since.min(FOREVER),
+        });
+        self.latest.insert((leaf, stream), Progress { audit: audit.clone(), id: request.feed, pending: 0 });
+        let register = |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, &net.cx), base.readers);
+        let numbers: Vec<u64> = origins.into_iter().map(register).collect();
+        if numbers.is_empty() {
+            base.pacer.send_signal(leaf, (leaf, stream), Signal::Audited(request.feed), net);
+        }
+        // This broker answers itself immediately, and the audit must not end with that answer.
+        for number in numbers {
+            self.send_audit_fetch(number, base, net);
+        }
+    }
+
+    /// Looks for the next match after an event that the leaf has.
+    pub(super) fn continue_audit(
+        &mut self,
+        leaf: BrokerId,
+        origin: Origin,
+        id: Position,
+        after: Position,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let is_known = origin.0 == net.cx.identity.id || base.readers.cursors().contains_key(&origin);
+        let progress = self.latest.get_mut(&(leaf, origin.1));
+        let Some(progress) = progress.filter(|it| is_known && it.pending <= 2 * base.readers.cursors().len()) else {
+            return;
+        };
+        progress.id = id;
+        let fetch = AuditFetch { after, scanned: after, ..AuditFetch::new(&progress.audit, origin, &net.cx) };
+        let number = self.register_audit_fetch(fetch, base.readers);
+        self.send_audit_fetch(number, base, net);
+    }
+
+    /// Extends the audits to a stream that this run has read to its end for the first time.
+    pub(super) fn audit_new_stream(&mut self, origin: Origin, was_known: bool, base: &mut Base, net: &mut Network) {
+        // A first fetch brings the recent events, unless an earlier run has stored a position.
+        let may_lack = |audit: &Audit| {
+            audit.start() <= net.cx.started_at
+                && !audit.asked_early.contains(&origin)
+                && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
+        };
+        let open = self.latest.iter().map(|(key, progress)| (key, &progress.audit));
+        let open = open.filter(|((leaf, stream), audit)| *stream == origin.1 && *leaf != origin.0 && may_lack(audit));
+        for audit in open.map(|(_, audit)| audit.clone()).collect::<Vec<_>>() {
+            let fetch = AuditFetch { has_recent: !was_known, ..AuditFetch::new(&audit, origin, &net.cx) };
+            let number = self.register_audit_fetch(fetch, base.readers);
+            self.send_audit_fetch(number, base, net);
+        }
+    }
+
+    fn register_audit_fetch(&mut self, fetch: AuditFetch, readers: &mut Readers) -> u64 {
+        let number = readers.next_fetch_number();
+        if let Some(progress) = self.latest.get_mut(&(fetch.audit.leaf, fetch.origin.1)) {
+            progress.pending += 1;
+        }
+        self.fetches.insert(number, fetch);
+        number
+    }
+
+    /// Schedules the next check of a fetch, and returns the fetch if its source can be asked now. Reports a gap instead
+    /// if this broker has had one itself, or if the source takes too long.
+    fn check_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) -> Option<AuditFetch> {
+        let fetch = self.fetches.get_mut(&number)?;
+        let (delay, fetch) = (fetch.retry.advance().max(RESPONSE_SILENCE), fetch.clone());
+        let is_reachable =
+            fetch.origin.0 == net.cx.identity.id || base.readers.is_source_reachable(fetch.origin, base.sources, net);
+        if loss_during(&fetch, base.readers).is_some() || is_reachable && net.cx.now >= fetch.deadline {
+            self.report_missed(number, None, base, net);
+            return None;
+        }
+        if !is_reachable {
+            // This broker has a gap itself when it gives the source up.
+            self.fetches.get_mut(&number)?.deadline = net.cx.now + AUDIT_TIMEOUT;
+        }
+        let delay = net.retry_delay(base.readers.proxy_or_source(fetch.origin), delay);
+        net.cx.timers.set(Timer::CheckAudit(number), Some(net.cx.now + delay));
+        is_reachable.then_some(fetch)
+    }
+
+    fn send_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
+        let Some(AuditFetch { origin, audit, scanned: after, .. }) = self.check_audit_fetch(number, base, net) else {
+            return;
+        };
+        let (proxy, fetch_id) = (base.readers.proxy_or_source(origin), net.cx.own_position(number));
+        let (since, filter) = (audit.age(&net.cx), audit.filter.requested.clone());
+        if proxy == net.cx.identity.id {
+            base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net);
+        } else {
+            base.pacer.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net);
+        }
+    }
+
+    /// Handles a message of the response to an audit's fetch.
+    fn on_audit_response(&mut self, part: &FetchResponse, base: &mut Base, net: &mut Network) {
+        let number = part.fetch_id.number;
+        let Some(fetch) = self.fetches.get_mut(&number) else { return };
+        if part.downtime().is_some() {
+            return;
+        } else if part.previous > fetch.scanned {
+            return self.repeat_audit_fetch(number, base, net);
+        }
+        (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
+        let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
+        let is_match = event.is_some_and(|event| fetch.audit.filter.may_match(&event));
+        // A position is more exact than a time, because an event can reach the core long after its publication.
+        let is_recent = fetch.after != Position::default() || part.age <= fetch.audit.age(&net.cx);
+        match part.status {
+            FetchStatus::Gap if is_recent => {
+                let gap = gap_of(fetch.origin.0, [part.previous, part.at], part.lost);
+                fetch.after = fetch.after.min(gap.after.into()).min(part.at);
+                fetch.lost_until = gap.until.into();
+                self.report_missed(number, None, base, net);
+            }
+            FetchStatus::Continues
+                if is_match && fetch.has_recent && part.age < net.cx.now.since(net.cx.started_at) =>
+            {
+                let origin = fetch.origin;
+                base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
+                self.close_audit_fetch(number, base.pacer, net);
+            }
+            FetchStatus::Continues if is_match && is_recent => self.report_missed(number, Some(part.at), base, net),
+            FetchStatus::Continues | FetchStatus::Gap => {}
+            FetchStatus::HasMore => self.repeat_audit_fetch(number, base, net),
+            FetchStatus::CaughtUp if loss_during(&self.fetches[&number], base.readers).is_some() => {
+                self.report_missed(number, None, base, net)
+            }
+            FetchStatus::CaughtUp => self.close_audit_fetch(number, base.pacer, net),
+        }
+    }
+
+    /// Replaces a fetch with one that continues after the position reached.
+    pub(super) fn repeat_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
+        if let Some(fetch) = self.fetches.get(&number).cloned() {
+            let next = self.register_audit_fetch(fetch, base.readers);
+            self.close_audit_fetch(number, base.pacer, net);
+            self.send_audit_fetch(next, base, net);
+        }
+    }
+
+    /// Asks whether a fetch is still being answered.
+    pub(super) fn on_audit_due(&mut self, number: u64, base: &mut Base, net: &mut Network) {
+        let Some(AuditFetch { origin, .. }) = self.check_audit_fetch(number, base, net) else { return };
+        let (proxy, request) = (base.readers.proxy_or_source(origin), Request::Replay(net.cx.own_position(number)));
+        if proxy != net.cx.identity.id {
+            base.pacer.send_signal(proxy, origin, Signal::Query(request), net);
+        } else if !base.is_responding_to(self, origin, request, net) {
+            self.repeat_audit_fetch(number, base, net);
+        }
+    }
+
+    /// Tells the leaf that it may have missed events from `first` on. Only the broker that serves the stream knows
+    /// where they end. Any other reports the rest of the source's incarnation.
+    fn report_missed(&mut self, number: u64, first: Option<Position>, base: &mut Base, net: &mut Network) {
+        let Some(fetch) = self.fetches.get(&number) else { return };
+        let (&AuditFetch { origin, after, lost_until, .. }, loss) = (fetch, loss_during(fetch, base.readers));
+        let Audit { leaf, requested_at, .. } = *fetch.audit;
+        let first = first.filter(|_| loss.is_none());
+        let after = match first {
+            Some(first) => Position { number: first.number.saturating_sub(1), ..first },
+            // A restored log may continue below the leaf's position.
+            None if loss.is_some() && origin.1 == Stream::Durable => Position::default(),
+            None => after,
+        };
+        let until = match base.readers.cursors().get(&origin) {
+            Some(cursor) if !base.sources.serves(origin) => {
+                Position { incarnation: cursor.invitation().incarnation.saturating_add(1), number: 0 }
+            }
+            _ => base.sources.head(origin),
+        };
+        let (first, age) = (first.unwrap_or_default(), net.cx.now.since(requested_at));
+        let until = until.max(first).max(lost_until).max(loss.unwrap_or_default());
+        let missed = Missed { source: origin.0, after, until, first, age };
+        base.pacer.send_signal(leaf, (leaf, origin.1), Signal::Missed(missed), net);
+        base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
+        self.close_audit_fetch(number, base.pacer, net);
+    }
+
+    fn close_audit_fetch(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {
+        net.cx.timers.set(Timer::CheckAudit(number), None);
+        let Some(AuditFetch { audit, origin, .. }) = self.fetches.remove(&number) else { return };
+        let leaf = audit.leaf;
+        let Some(progress) = self.latest.get_mut(&(leaf, origin.1)) else { return };
+        progress.pending -= 1;
+        if let Progress { id, pending: 0, .. } = *progress {
+            pacer.send_signal(leaf, (leaf, origin.1), Signal::Audited(id), net);
+        }
+    }
+
+    pub(super) fn end_audit(&mut self, leaf: BrokerId, stream: Stream, base: &mut Base, net: &mut Network) {
+        if self.latest.remove(&(leaf, stream)).is_none_or(|progress| progress.pending == 0) {
+            return;
+        }
+        let ended = self.fetches.extract_if(.., |_, fetch| (fetch.audit.leaf, fetch.origin.1) == (leaf, stream));
+        for (number, fetch) in ended.collect::<Vec<_>>() {
+            net.cx.timers.set(Timer::CheckAudit(number), None);
+            base.readers.cancel_fetch(fetch.origin, number, base.sources, base.pacer, net);
+        }
+    }
+
+    /// Queues a gap of this broker for its leaves.
+    pub(super) fn queue_gap(&mut self, stream: Stream, gap: Gap, latest: Time) {
+        self.gaps.push((stream, gap, latest));
+    }
+
+    #[inline]
+    pub(super) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    /// Sends this broker's new gaps to its leaves.
+    pub(super) fn send_gaps_to_leaves(&mut self, net: &mut Network) {
+        for (stream, gap, latest) in std::mem::take(&mut self.gaps) {
+            let (source, after, until) = (gap.until.origin, gap.after.into(), gap.until.into());
+            let missed = Missed { source, after, until, first: Position::default(), age: net.cx.now.since(latest) };
+            send_to_leaves(stream, missed, net);
+        }
+    }
+}
+
+impl Fetcher for Auditor {
+    fn has_fetch(&self, number: u64) -> bool {
+        self.fetches.contains_key(&number)
+    }
+
+    fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
+        self.on_audit_response(&part, base, net);
+    }
+}
+
+pub(super) fn send_to_leaves(stream: Stream, missed: Missed, net: &mut Network) {
+    let (leaves, body) = (&net.interest.leaves, StreamMessage::Signal(Signal::Missed(missed)).to_bytes(stream, None));
+    for (link, _, filters) in leaves.interests() {
+        if leaves.capabilities(link).supports(Capability::Signals) && filters.iter().next().is_some() {
+            leaves.send_to_child(link, net.cx.next_control_id(), body.clone(), &mut net.cx);
+        }
+    }
+}
+
+/// The end of the gaps that this broker has had in a fetch's stream since the leaf's outage began.
+fn loss_during(fetch: &AuditFetch, readers: &Readers) -> Option<Position> {
+    readers.cursors().get(&fetch.origin)?.lost_since(fetch.audit.start())
+}

@@ -1,0 +1,113 @@
+//! The four lowest owners together, because a fetch with a filter needs all of them.
+
+use super::journal::Journal;
+use super::pacing::Pacer;
+use super::readers::Readers;
+use super::sources::{LocalRequester, Outlets, Response, Sources};
+use crate::envelope::{FetchResponse, Origin, Request};
+use crate::interest::Network;
+use std::time::Duration;
+
+/// The owners that replays and audits borrow.
+pub(crate) struct Base<'a> {
+    pub(crate) journal: &'a mut Journal,
+    pub(crate) pacer: &'a mut Pacer,
+    pub(crate) sources: &'a mut Sources,
+    pub(crate) readers: &'a mut Readers,
+}
+
+/// Borrows a [`Base`] from the fields of a struct. Unlike a method, it leaves the other fields available.
+macro_rules! base {
+    ($owners:ident) => {
+        &mut $crate::streams::base::Base {
+            journal: &mut $owners.journal,
+            pacer: &mut $owners.pacer,
+            sources: &mut $owners.sources,
+            readers: &mut $owners.readers,
+        }
+    };
+}
+pub(super) use base;
+
+/// An owner that sends fetches with a filter.
+pub(crate) trait Fetcher {
+    fn has_fetch(&self, number: u64) -> bool;
+
+    /// Handles one message of the response to such a fetch.
+    fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network);
+}
+
+/// Lets a fetcher receive the responses of this broker's own sources.
+pub(crate) struct LocalFetcher<'a, F> {
+    pub(crate) fetcher: &'a mut F,
+    pub(crate) readers: &'a mut Readers,
+}
+
+impl<F: Fetcher> LocalRequester for LocalFetcher<'_, F> {
+    fn is_waiting(&self, fetch: u64) -> bool {
+        self.fetcher.has_fetch(fetch)
+    }
+
+    fn on_response(
+        &mut self,
+        part: FetchResponse,
+        sources: &mut Sources,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        self.fetcher.on_response(part, &mut Base { journal, pacer, sources, readers: self.readers }, net);
+    }
+}
+
+impl Base<'_> {
+    /// Begins the response to a fetch from a stream that this broker serves itself.
+    pub(crate) fn respond_to(
+        &mut self,
+        fetcher: &mut impl Fetcher,
+        response: Response,
+        since: Duration,
+        net: &mut Network,
+    ) {
+        let Base { journal, pacer, sources, readers } = self;
+        let requester = &mut LocalFetcher { fetcher, readers };
+        sources.begin_response(response, since, &mut Outlets { journal, pacer, requester }, net);
+    }
+
+    /// Whether such a fetch is still being answered.
+    pub(crate) fn is_responding_to(
+        &mut self,
+        fetcher: &mut impl Fetcher,
+        origin: Origin,
+        request: Request,
+        net: &mut Network,
+    ) -> bool {
+        let Base { journal, pacer, sources, readers } = self;
+        let requester = &mut LocalFetcher { fetcher, readers };
+        sources.is_answering(net.cx.identity.id, origin, request, &mut Outlets { journal, pacer, requester }, net)
+    }
+}
+
+/// The same owners by value, for the tests of higher ones.
+#[cfg(test)]
+#[derive(Default)]
+pub(super) struct OwnedBase {
+    pub(super) journal: Journal,
+    pub(super) pacer: Pacer,
+    pub(super) sources: Sources,
+    pub(super) readers: Readers,
+}
+
+#[cfg(test)]
+impl OwnedBase {
+    /// Owners that have published durable events. The attribute `n` of each is its sequence number.
+    pub(super) fn with_events(events: i64, fetcher: &mut impl Fetcher, net: &mut Network) -> OwnedBase {
+        let mut owners = OwnedBase::default();
+        let OwnedBase { journal, pacer, sources, readers } = &mut owners;
+        let outlets = &mut Outlets { journal, pacer, requester: &mut LocalFetcher { fetcher, readers } };
+        for event in (1..=events).map(super::fixtures::event) {
+            sources.publish_in_stream(crate::envelope::Stream::Durable, net.cx.next_event_id(), &event, outlets, net);
+        }
+        owners
+    }
+}

@@ -1,0 +1,231 @@
+//! The commands, notifications and queries of higher layers. Most go to one owner, with the lower ones that it needs.
+
+use super::{Streams, lower, outlets};
+use crate::context::Context;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::base::base;
+use crate::streams::journal::Step;
+use crate::streams::replay::{Key, Selection};
+use crate::streams::statements::state_if_needed;
+use crate::{
+    BrokerId, ClientId, CommandExt, EventId, Portion, Position, Problem, Refusal, ReliableStatus, Reply, RequestId,
+    Time,
+};
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+impl Streams {
+    /// Passes an acknowledgement to the replay, group or durable subscription of that name.
+    pub(crate) fn on_acknowledge(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: &Arc<str>,
+        upto: Position,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let is_here = self.replays.acknowledge_replay(&(client, name.clone()), upto, base!(self), net)
+            || local.groups.acknowledge_assignment(client, name, upto, &mut local.requests, net);
+        if is_here {
+            return net.cx.reply(client, request, Reply::Stored);
+        }
+        self.durables.on_consumer_ack(client, request, name, upto, &mut self.journal, net);
+    }
+
+    pub(crate) fn reliable_status(&self, net: &Network) -> ReliableStatus {
+        ReliableStatus { asking: self.readers.count_fetching(net), ..self.sources.own_status(net) }
+    }
+
+    /// The known sources whose durable events may not all have arrived. `None` while the sources are not known.
+    pub(crate) fn unread_sources(&self, net: &Network) -> Option<BTreeSet<BrokerId>> {
+        if net.interest.uplink.is_some() {
+            return (net.interest.has_path_to_core() && !self.leaf_streams.is_feed_behind(&self.pacer, net))
+                .then(Default::default);
+        }
+        self.readers.incomplete_sources(&self.sources, &self.journal, net)
+    }
+
+    pub(crate) fn note_purge(&mut self) {
+        self.sources.note_purge();
+    }
+
+    pub(crate) fn on_stopping(&mut self, net: &mut Network) {
+        self.sources.on_stopping(outlets!(self), net);
+    }
+
+    pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {
+        self.sources.backlog_problem(&self.pacer, net)
+    }
+
+    pub(crate) fn send_streams_upstream(&mut self, net: &mut Network) {
+        self.sources.send_streams_upstream(outlets!(self), net);
+    }
+
+    pub(crate) fn next_reminder(&self) -> Option<Time> {
+        self.sources.next_reminder()
+    }
+
+    pub(crate) fn retains_events(&self, cx: &Context) -> bool {
+        self.sources.retains_events(cx)
+    }
+
+    pub(crate) fn invite(&mut self, broker: BrokerId, net: &mut Network) {
+        self.sources.invite(broker, &mut self.pacer, net);
+    }
+
+    pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
+        self.sources.remove_reader(broker, &mut self.pacer);
+    }
+
+    pub(crate) fn remove_readers(&mut self, net: &mut Network) {
+        self.sources.remove_readers(&mut self.pacer, net);
+    }
+
+    pub(crate) fn remind_readers(&mut self, net: &mut Network) {
+        self.sources.remind_readers(&mut self.pacer, net);
+    }
+
+    pub(crate) fn on_route_changed(&mut self, broker: BrokerId, net: &mut Network) {
+        self.sources.on_route_changed(broker, outlets!(self), net);
+    }
+
+    pub(crate) fn queued_publications(&self) -> usize {
+        self.sources.queued_publications()
+    }
+
+    pub(crate) fn watch_stored_sources(&self, net: &mut Network) {
+        self.readers.watch_stored_sources(net);
+    }
+
+    pub(crate) fn expect_invitation(&self, source: BrokerId, net: &mut Network) {
+        self.readers.expect_invitation(source, &self.journal, net);
+    }
+
+    pub(crate) fn is_durable_source(&self, broker: BrokerId, cx: &Context) -> bool {
+        self.readers.is_durable_source(broker, &self.sources, &self.journal, cx)
+    }
+
+    pub(crate) fn on_replay(&mut self, key: Key, request: RequestId, selection: Selection, net: &mut Network) {
+        self.replays.on_replay(key, request, selection, base!(self), net);
+    }
+
+    pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
+        self.replays.acknowledge_replay(key, upto, base!(self), net)
+    }
+
+    pub(crate) fn has_replay(&self, key: &Key) -> bool {
+        self.replays.has_replay(key)
+    }
+
+    pub(crate) fn end_replay(&mut self, key: &Key, net: &mut Network) -> bool {
+        self.replays.end_replay(key, base!(self), net)
+    }
+
+    pub(crate) fn end_replays(&mut self, client: ClientId, net: &mut Network) {
+        self.replays.end_replays(client, base!(self), net);
+    }
+
+    pub(crate) fn replay_without_relay(&mut self, key: &Key, filter: Filter, after: Vec<EventId>, net: &mut Network) {
+        self.replays.replay_without_relay(key, filter, after, base!(self), net);
+    }
+
+    pub(crate) fn replay_positions(&self, key: &Key, cx: &Context) -> BTreeMap<BrokerId, Position> {
+        self.replays.replay_positions(key, &self.readers, &self.journal, cx)
+    }
+
+    pub(crate) fn has_replayed_own_log(&self, key: &Key, cx: &Context) -> Option<bool> {
+        self.replays.has_replayed_own_log(key, cx)
+    }
+
+    pub(crate) fn on_path_lost(&mut self, net: &Network) {
+        self.leaf_streams.on_path_lost(net);
+    }
+
+    pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {
+        self.leaf_streams.release_feed_requests(net);
+    }
+
+    pub(crate) fn on_command_ext(
+        &mut self,
+        caller: (ClientId, RequestId),
+        command: CommandExt,
+        readable: Option<&Filter>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        self.durables.on_command_ext(caller, command, readable, lower!(self), local, net)
+    }
+
+    pub(crate) fn take_backfill_outputs(&mut self, net: &mut Network) -> bool {
+        self.durables.take_backfill_outputs(lower!(self), net)
+    }
+
+    pub(crate) fn on_claim_producer(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: Arc<str>,
+        net: &mut Network,
+    ) {
+        self.durables.on_claim_producer(client, request, name, lower!(self), net);
+    }
+
+    pub(crate) fn publish_durably(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        number: Option<u64>,
+        event: &Event,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        self.durables.publish_durably(client, request, number, event, lower!(self), net)
+    }
+
+    pub(crate) fn on_retention_due(&mut self, upto: Position, is_over_size: bool, net: &mut Network) {
+        self.durables.on_retention_due(upto, is_over_size, lower!(self), net);
+    }
+
+    pub(crate) fn on_disk_room(&mut self, bytes: u64, net: &mut Network) {
+        self.durables.on_disk_room(bytes, lower!(self), net);
+    }
+
+    pub(crate) fn on_subscribe_durably(
+        &mut self,
+        caller: (ClientId, RequestId),
+        name: &Arc<str>,
+        filter: Filter,
+        shared: Option<Portion>,
+        net: &mut Network,
+    ) {
+        self.durables.on_subscribe_durably(caller, name, filter, shared, lower!(self), net);
+    }
+
+    pub(crate) fn on_delete_durable(
+        &mut self,
+        client: ClientId,
+        request: RequestId,
+        name: &Arc<str>,
+        net: &mut Network,
+    ) {
+        self.durables.on_delete_durable(client, request, name, lower!(self), net);
+    }
+
+    pub(crate) fn collect_backlogs(&mut self, names: &[Arc<str>], net: &mut Network) -> bool {
+        self.durables.collect_backlogs(names, lower!(self), net)
+    }
+
+    pub(crate) fn adopt(&mut self, names: &[Arc<str>], net: &mut Network) -> Result<Step, Refusal> {
+        self.durables.adopt(names, lower!(self), net)
+    }
+
+    pub(crate) fn on_log_gap(&mut self, after: Position, until: Position, net: &mut Network) {
+        self.durables.on_log_gap(after, until, lower!(self), net);
+    }
+
+    pub(crate) fn state_if_needed(&mut self, to: BrokerId, net: &mut Network) {
+        state_if_needed(to, &mut self.pacer, net);
+    }
+}

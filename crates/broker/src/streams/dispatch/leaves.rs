@@ -1,0 +1,264 @@
+//! The messages between leaf brokers and their parents, and the changes of their paths.
+
+use super::{Streams, lower, outlets};
+use crate::capabilities::{Capabilities, Capability};
+use crate::context::Context;
+use crate::envelope::{Missed, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
+use crate::interest::Network;
+use crate::output::Output;
+use crate::recipients::Recipients;
+use crate::streams::auditor::send_to_leaves;
+use crate::streams::base::base;
+use crate::streams::replay::{Relayed, is_relay};
+use crate::streams::shared::core_of;
+use crate::streams::sources::Response;
+use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
+use crate::{BrokerId, ClientId, EventFrame, LinkId, Position};
+use enroute_filter::Event;
+
+impl Streams {
+    /// Offers the streams and requests the feed and the relays on a new path to the core.
+    pub(crate) fn on_new_path(&mut self, net: &mut Network) {
+        self.sources.forget_path(&mut self.pacer, &net.cx);
+        self.leaf_streams.drop_feed_requests();
+        state_capabilities(net);
+        self.sources.send_streams_upstream(outlets!(self), net);
+        self.sources.announce_standby(&mut self.pacer, &self.journal, net);
+        self.durables.restart_feed(lower!(self), net);
+        self.replays.request_relays(net);
+        self.leaf_streams.schedule_audits(net);
+    }
+
+    /// Requests the audits whose interest the parent has acknowledged.
+    pub(crate) fn request_audits(&mut self, local: &Recipients, net: &mut Network) {
+        let durable_filter = |cx: &Context| self.durables.durable_filter(&self.journal, cx);
+        self.leaf_streams.send_audit_requests(durable_filter, &mut self.pacer, local, net);
+    }
+
+    /// Handles a stream message from the parent. It is addressed to this leaf or to one below it, or is a live event.
+    pub(crate) fn on_message_from_parent(
+        &mut self,
+        frame: EventFrame,
+        envelope: StreamEnvelope,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let from = frame.id.origin;
+        let StreamEnvelope { stream, named, message } = envelope;
+        if let Some(leaf) = named.filter(|leaf| *leaf != net.cx.identity.id) {
+            let leaves = &net.interest.leaves;
+            let is_readable = !is_packed(&frame.event)
+                || leaves.link_to_source(leaf).is_none_or(|it| leaves.capabilities(it).supports(Capability::Signals));
+            let body = if is_readable { frame.event } else { message.to_bytes(stream, named) };
+            return leaves.send_down(leaf, frame.id, body, &mut net.cx);
+        }
+        if from == core_of(net) {
+            self.sources.note_release_of_sender(frame.id, outlets!(self), net);
+        }
+        let own = net.cx.own_stream(stream);
+        let message = match message {
+            StreamMessage::SharedFeedEvent { feed, number, age, event } => {
+                self.on_copy_from_parent(stream, frame.id, event.clone(), local, net);
+                StreamMessage::FeedEvent { feed, number, age, event }
+            }
+            other => other,
+        };
+        match message {
+            StreamMessage::Live { event, .. } if named.is_none() => {
+                self.on_copy_from_parent(stream, frame.id, event, local, net)
+            }
+            StreamMessage::FeedEvent { feed, number, age, event } if is_relay(feed) => {
+                self.replays.on_relayed(
+                    feed,
+                    number,
+                    Relayed::FeedEvent { id: frame.id, age, event },
+                    base!(self),
+                    net,
+                );
+            }
+            StreamMessage::FeedGap { feed, number, after, age, lost } if is_relay(feed) => {
+                self.replays.on_relayed(
+                    feed,
+                    number,
+                    Relayed::FeedGap { after, until: frame.id, age, lost },
+                    base!(self),
+                    net,
+                );
+            }
+            StreamMessage::RelayStatus { feed, number, is_caught_up } => {
+                self.replays.on_relayed(feed, number, Relayed::Status { is_caught_up }, base!(self), net);
+            }
+            StreamMessage::FeedEvent { feed, number, age, event } => {
+                self.durables.on_feed_event(frame.id, (feed, number), age, event, lower!(self), net);
+            }
+            StreamMessage::FeedGap { feed, number, after, lost, .. } => {
+                self.durables.on_feed_gap((feed, number), after, frame.id, lost, lower!(self), net)
+            }
+            StreamMessage::Fetch { .. } if stream == Stream::Durable => {
+                self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
+                self.sources.send_stream_upstream(stream, outlets!(self), net);
+            }
+            StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
+                self.sources.on_fetch_from_proxy(
+                    Response::new(from, own, fetch_id, Some(filter), after),
+                    since,
+                    outlets!(self),
+                    net,
+                );
+            }
+            StreamMessage::Signal(Signal::Missed(missed)) if named.is_none() => {
+                self.on_gap_from_parent(stream, missed, local, net);
+            }
+            StreamMessage::Signal(signal) => self.on_signal(from, [own; 2], signal, local, net),
+            _ => net.cx.counters.strays += 1,
+        }
+    }
+
+    /// Reports missed events to the subscribers of this leaf.
+    pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
+        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
+        let cx = &mut net.cx;
+        let clients = local.clients.subscribed_by(latest);
+        let mut is_reported = !clients.is_empty();
+        cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
+        if stream == Stream::Reliable {
+            is_reported |= self.replays.report_reliable_gap(gap, latest, cx);
+            is_reported |= self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);
+        }
+        cx.counters.gaps += u64::from(is_reported);
+    }
+
+    /// Handles a gap of the core broker, which concerns the lower leaves too.
+    fn on_gap_from_parent(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
+        send_to_leaves(stream, missed, net);
+        self.on_missed(stream, missed, local, net);
+    }
+
+    /// Handles a stream message from a leaf broker.
+    pub(crate) fn on_message_from_leaf(
+        &mut self,
+        link: LinkId,
+        mut frame: EventFrame,
+        envelope: StreamEnvelope,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let leaf = frame.id.origin;
+        let of_core =
+            leaf == net.cx.identity.id || net.interest.uplink.is_none() && net.router.topology().route(leaf).is_some();
+        let StreamEnvelope { stream, named, message } = envelope;
+        // The limit keeps forged leaf ids from using up memory.
+        let links = &net.interest.leaves.sources;
+        let is_too_many = links.len() >= net.cx.config.brokers && !links.contains_key(&leaf);
+        if of_core || is_too_many || net.interest.leaves.control_capable_leaf(link).is_none() {
+            net.cx.counters.strays += 1;
+            return;
+        }
+        match (&message, named) {
+            (StreamMessage::ProxyEnded { .. }, Some(leaf))
+                if net.interest.leaves.link_to_source(leaf) == Some(link) =>
+            {
+                self.stop_proxy(leaf, net)
+            }
+            (StreamMessage::ProxyEnded { .. }, _) => return,
+            _ => _ = net.interest.leaves.sources.insert(leaf, link),
+        }
+        if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities }) = message {
+            return on_statement_from_leaf(link, &frame, hop, capabilities, net);
+        }
+        if net.interest.uplink.is_some() {
+            if is_packed(&frame.event) && !net.parent_supports(Capability::Signals) {
+                frame.event = message.to_bytes(stream, named);
+            }
+            return self.forward_upstream(link, frame, stream, &message, local, net);
+        }
+        let origin = (leaf, stream);
+        if !matches!(message, StreamMessage::ProxyEnded { .. }) {
+            self.sources.note_release_of_sender(frame.id, outlets!(self), net);
+        }
+        if matches!(message, StreamMessage::Live { .. } | StreamMessage::ReplayResponse(_)) {
+            self.sources.note_leaf_activity(origin, net.cx.now);
+        }
+        match message {
+            StreamMessage::Offer { invitation, head } => {
+                if stream == Stream::Durable {
+                    self.replays.end_standby(leaf);
+                }
+                self.sources.start_proxy(origin, invitation, head, outlets!(self), net);
+            }
+            StreamMessage::Live { previous, event } if event.is_empty() && self.sources.serves(origin) => {
+                self.sources.on_leaf_position(origin, previous, frame.id.into(), &mut self.pacer, net)
+            }
+            StreamMessage::Live { previous, event } => {
+                if let Some(event) = self.sources.on_leaf_event(origin, frame.id, previous, event, &mut self.pacer, net)
+                {
+                    local.groups.assign(frame.id, &event, &mut local.requests, net);
+                }
+            }
+            StreamMessage::FetchResponse(part) => self.sources.on_leaf_delay(origin, part.at, part.age),
+            StreamMessage::ReplayResponse(part) if named == Some(net.cx.identity.id) => {
+                self.sources.on_leaf_response(origin, frame.id.incarnation, part, outlets!(self), net)
+            }
+            StreamMessage::Feed(request) => self.replays.feed_leaf(leaf, request, base!(self), net),
+            StreamMessage::Relay(request) => self.replays.relay_to_leaf(leaf, request, base!(self), net),
+            StreamMessage::RelayAck { feed, number } => self.replays.on_relay_ack(leaf, feed, number, base!(self), net),
+            StreamMessage::Ack { upto } => self.replays.on_feed_ack(leaf, upto, base!(self), net),
+            StreamMessage::Signal(signal) => self.on_signal(leaf, [origin; 2], signal, local, net),
+            _ => {}
+        }
+    }
+
+    fn forward_upstream(
+        &mut self,
+        link: LinkId,
+        frame: EventFrame,
+        stream: Stream,
+        message: &StreamMessage,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
+        if let StreamMessage::Feed(request) = message {
+            return self.leaf_streams.send_feed_request(frame.id, hop_limit, request.clone(), net);
+        } else if let StreamMessage::Signal(Signal::Audit(request)) = message {
+            return self.leaf_streams.forward_audit(EventFrame { hop_limit, ..frame }, stream, request.clone(), net);
+        } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
+            return;
+        }
+        if let StreamMessage::Live { event, previous } = message
+            && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
+        {
+            if self.leaf_streams.accept_in_transit(frame.id, stream, *previous, net) {
+                self.deliver_at_leaf(frame.id, stream, &event, Some(link), local, net);
+            }
+            if net.interest.has_old_parent() {
+                net.interest.send_event_up(frame.id, hop_limit, &event, &mut net.cx);
+            }
+        }
+        net.interest.forward_up(EventFrame { hop_limit, ..frame }, &mut net.cx);
+    }
+
+    /// Ends the streams of all leaf brokers that were reached over a link that has closed.
+    pub(crate) fn end_leaf_streams(&mut self, link: LinkId, net: &mut Network) {
+        let links = net.interest.leaves.sources.iter();
+        let leaves: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
+        for leaf in leaves {
+            self.stop_proxy(leaf, net);
+            let away = StreamMessage::ProxyEnded { invitation: Position::default() };
+            net.interest.send_stream_message_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
+        }
+    }
+
+    fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
+        net.interest.leaves.sources.remove(&leaf);
+        self.leaf_streams.forget_leaf(leaf);
+        self.replays.end_standby(leaf);
+        net.cx.statements.set(leaf, Capabilities::NONE);
+        self.replays.end_replays(ClientId(leaf.0), base!(self), net);
+        self.sources.forget_peer(leaf, &mut self.pacer);
+        for stream in Stream::ALL {
+            self.auditor.end_audit(leaf, stream, base!(self), net);
+            self.sources.stop_serving((leaf, stream), outlets!(self), net);
+        }
+    }
+}

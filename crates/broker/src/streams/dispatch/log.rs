@@ -1,0 +1,95 @@
+//! The driver's reports about the log: recovery, commits and reads.
+
+use super::{Streams, lower, outlets};
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::base::base;
+use crate::streams::durable::Durables;
+use crate::streams::journal::{Journal, OnCommit};
+use crate::streams::signals::send_verdict;
+use crate::{Fetched, Position, ReadFilter, Recovered};
+use enroute_filter::Filter;
+
+impl Streams {
+    /// Restores the state from the log's last checkpoint and the entries after it.
+    pub(crate) fn on_recovered(&mut self, recovered: Recovered, net: &mut Network) {
+        let Recovered { checkpoint, entries, stored, ran, away: downtime } = recovered;
+        let Some(journal) = Journal::open(&checkpoint, stored) else {
+            let reason = "the log's checkpoint is of a newer version".to_owned();
+            return self.durables.on_storage_failed(reason, &mut self.journal, &mut net.cx);
+        };
+        net.cx.earlier_uptime = ran;
+        (self.journal, self.durables) = (journal, Durables::default());
+        self.durables.recover(entries, downtime, &mut self.journal, net);
+        self.readers.restore_cursors(&self.journal);
+        if self.durables.has_durable_subscriptions() {
+            self.journal.note_old_subscriptions(&mut net.cx);
+        }
+        if self.journal.ledger().publishes {
+            self.sources.resume_after(stored, &net.cx);
+            // The scope of the stored events is unknown, so other brokers must announce all their filters.
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+        }
+        self.sources.report_lost_reliable_events(&self.journal, net);
+        self.durables.recount_all(lower!(self), net);
+        self.durables.schedule_backfills(&self.journal, &mut net.cx);
+    }
+
+    /// Handles the report that the log is stored up to a position. `is_full` asks for a checkpoint.
+    pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
+        self.commit_upto(upto, local, net);
+        self.durables.sessions.wake_unstored_sessions();
+        self.leaf_streams.acknowledge_feed(&self.journal, net);
+        self.durables.acknowledge_backfills(lower!(self), net);
+        self.journal.record_sources(&mut net.cx);
+        self.journal.expire_keys(&net.cx);
+        if is_full {
+            self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
+            self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);
+        }
+    }
+
+    /// Runs the actions that waited for the log to be stored up to a position.
+    fn commit_upto(&mut self, upto: Position, local: &mut Recipients, net: &mut Network) {
+        while let Some((at, action)) = self.journal.commit_next(upto) {
+            match action {
+                OnCommit::Publish(client, request, event, names) => {
+                    self.publish_stored(at, Some((client, request)), &event, &names, local, net);
+                }
+                OnCommit::DeadLetter(event, names) => self.publish_stored(at, None, &event, &names, local, net),
+                OnCommit::Respond => self.sources.on_fence_stored(outlets!(self), net),
+                OnCommit::Verdict(to, verdict) => {
+                    send_verdict(to, net.cx.own_stream(Stream::Durable), *verdict, &mut self.pacer, net)
+                }
+                OnCommit::Milestone(loss) => {
+                    if let Some(head) = self.sources.on_milestone(at, outlets!(self), net)
+                        && loss.is_some()
+                    {
+                        self.replays.refetch_own_replays(head, base!(self), net);
+                    }
+                }
+                OnCommit::Marker => self.publish_queued(local, net),
+                other => self.durables.run_on_commit(at, other, lower!(self), net),
+            }
+        }
+    }
+
+    /// Handles the result of a read.
+    pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, net: &mut Network) {
+        match self.sources.take_reading_response(read) {
+            Some(response) => {
+                let found = self.journal.decode_read(fetched, &mut net.cx);
+                self.sources.on_read_for_response(response, &found, outlets!(self), net);
+            }
+            None => self.durables.on_read(read, fetched, lower!(self), net),
+        }
+    }
+
+    /// The filter of a pending read, unless the read needs all events.
+    pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
+        let of_subscription = || Some((self.durables.filter_of_read(read, &self.journal)?, false));
+        let (filter, is_optional) = self.sources.filter_of_response(read).or_else(of_subscription)?;
+        (is_optional || *filter.requested != Filter::always()).then_some(ReadFilter { filter, is_optional })
+    }
+}

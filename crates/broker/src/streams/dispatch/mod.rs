@@ -1,0 +1,302 @@
+//! The dispatcher: it passes each input to its owner, and the results to the higher owners.
+
+mod calls;
+mod leaves;
+mod log;
+mod publish;
+mod reading;
+#[cfg(test)]
+mod tests;
+
+use super::auditor::Auditor;
+use super::base::{Base, Fetcher, base};
+use super::durable::Durables;
+use super::journal::{Deferral, Journal, OnCommit};
+use super::leaf::LeafStreams;
+use super::pacing::Pacer;
+use super::readers::Readers;
+use super::replay::Replays;
+use super::signals::send_verdict;
+use super::sources::{Response, Sources};
+use super::statements::{on_statement_from_core, on_statement_from_peer};
+use crate::context::Timer;
+use crate::envelope::{FetchResponse, Origin, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness};
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::{BrokerId, EventId};
+
+/// The owners of this layer, lowest first. It has no state of its own.
+#[derive(Debug, Default)]
+pub(crate) struct Streams {
+    pub(crate) journal: Journal,
+    pacer: Pacer,
+    sources: Sources,
+    readers: Readers,
+    replays: Replays,
+    auditor: Auditor,
+    leaf_streams: LeafStreams,
+    pub(crate) durables: Durables,
+}
+
+/// Borrows the [`Outlets`](super::sources::Outlets) of the sources.
+macro_rules! outlets {
+    ($streams:ident) => {
+        &mut $crate::streams::sources::Outlets {
+            journal: &mut $streams.journal,
+            pacer: &mut $streams.pacer,
+            requester: &mut $crate::streams::base::LocalFetcher {
+                fetcher: &mut $crate::streams::dispatch::Fetchers(&mut $streams.replays, &mut $streams.auditor),
+                readers: &mut $streams.readers,
+            },
+        }
+    };
+}
+use outlets;
+
+/// Borrows the owners below [`Durables`].
+macro_rules! lower {
+    ($streams:ident) => {
+        &mut $crate::streams::durable::Lower {
+            journal: &mut $streams.journal,
+            pacer: &mut $streams.pacer,
+            sources: &mut $streams.sources,
+            readers: &mut $streams.readers,
+            replays: &mut $streams.replays,
+            leaf_streams: &mut $streams.leaf_streams,
+        }
+    };
+}
+use lower;
+
+/// Passes the response to a fetch with a filter to the owner that has sent the fetch.
+struct Fetchers<'a>(&'a mut Replays, &'a mut Auditor);
+
+impl Fetcher for Fetchers<'_> {
+    fn has_fetch(&self, number: u64) -> bool {
+        self.0.has_fetch(number) || self.1.has_fetch(number)
+    }
+
+    fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
+        let Fetchers(replays, auditor) = self;
+        match part.fetch_id.incarnation == net.cx.identity.incarnation && auditor.has_fetch(part.fetch_id.number) {
+            true => auditor.on_response(part, base, net),
+            false => replays.on_response(part, base, net),
+        }
+    }
+}
+
+impl Streams {
+    /// Handles a timer of this layer.
+    pub(crate) fn on_timer(&mut self, timer: Timer, local: &mut Recipients, net: &mut Network) {
+        match timer {
+            Timer::EvictEvents(origin) => self.sources.on_eviction_due(origin, &mut self.pacer, net),
+            Timer::StreamBufferDeadline => self.publish_queued(local, net),
+            Timer::RetryFetch(broker, stream) => {
+                self.readers.on_fetch_due((broker, stream), &mut self.pacer, &self.journal, net)
+            }
+            Timer::Probe(broker, stream) => self.sources.on_probe_due(broker, stream, outlets!(self), net),
+            Timer::Resume(broker, stream) => self.sources.on_resume_due(broker, stream, outlets!(self), net),
+            Timer::Invitation(source) => self.readers.on_invitation_due(source, &mut self.pacer, &self.journal, net),
+            Timer::CheckAudit(fetch) => self.auditor.on_audit_due(fetch, base!(self), net),
+            Timer::SendAck(broker, stream) => self.readers.on_ack_due((broker, stream), &mut self.pacer, net),
+            Timer::RetryReplay(fetch) => self.replays.on_replay_due(fetch, base!(self), net),
+            Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
+            Timer::SourceUnreachable(origin) => self.on_give_up_due(origin, local, net),
+            Timer::RequestFeed => self.durables.restart_feed(lower!(self), net),
+            Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
+            Timer::RecordContacts => self.durables.record_contacts(lower!(self), net),
+            Timer::StoreOffsets => self.durables.on_store_cursors_due(&self.readers, &mut self.journal, &mut net.cx),
+            Timer::LookupDeadline => self.durables.lookups.on_lookup_due(&mut self.journal, net),
+            Timer::Redelivery => self.durables.on_tasks_due(lower!(self), net),
+            _ => {}
+        }
+    }
+
+    /// Handles a stream message from a core broker. A message about a leaf broker's stream names that leaf.
+    pub(crate) fn on_message(
+        &mut self,
+        id: EventId,
+        StreamEnvelope { stream, named, message }: StreamEnvelope,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let from = id.origin;
+        if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
+            self.sources.note_release_of_sender(id, outlets!(self), net);
+            if let StreamMessage::Invite { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
+                net.cx.statements.set(from, stated);
+            }
+        }
+        let theirs = (named.unwrap_or(from), stream);
+        let requested = (named.unwrap_or(net.cx.identity.id), stream);
+        let is_request = matches!(
+            message,
+            StreamMessage::Fetch { .. } | StreamMessage::Ack { .. } | StreamMessage::ReplayFetch { .. }
+        );
+        if is_request && named.is_some() && !self.sources.serves(requested) {
+            if let StreamMessage::Fetch { invitation, .. } = message {
+                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { invitation }, net);
+            }
+            return;
+        }
+        if matches!(message, StreamMessage::Fetch { .. }) && requested == net.cx.own_stream(Stream::Durable) {
+            // The reader knows a stream that this log does not: it was restored from before the stream's first event.
+            self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
+        }
+        match message {
+            StreamMessage::Invite { invitation, .. } => self.on_invitation(theirs, from, invitation, local, net),
+            StreamMessage::Fetch { invitation, fetch_id, after, since, .. } => {
+                self.sources.on_fetch(
+                    Response::new(from, requested, fetch_id, None, after),
+                    invitation,
+                    since,
+                    outlets!(self),
+                    net,
+                );
+            }
+            StreamMessage::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
+            StreamMessage::FetchResponse(part) => self.on_fetch_response(theirs, part, local, net),
+            StreamMessage::Ack { upto } => {
+                if self.sources.on_ack(from, requested, upto, &self.pacer) {
+                    self.publish_queued(local, net);
+                }
+            }
+            StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
+                self.sources.begin_response(
+                    Response::new(from, requested, fetch_id, Some(filter), after),
+                    since,
+                    outlets!(self),
+                    net,
+                );
+            }
+            StreamMessage::ReplayResponse(part) => {
+                Fetchers(&mut self.replays, &mut self.auditor).on_response(part, base!(self), net)
+            }
+            StreamMessage::ProxyEnded { invitation } => {
+                if self.readers.on_proxy_ended(theirs, invitation, net) {
+                    self.replays.check_replays_soon(&mut net.cx);
+                }
+            }
+            StreamMessage::Signal(signal) => self.on_signal(from, [requested, theirs], signal, local, net),
+            // These travel only between leaf brokers and their parents.
+            StreamMessage::Offer { .. }
+            | StreamMessage::Feed(_)
+            | StreamMessage::FeedEvent { .. }
+            | StreamMessage::SharedFeedEvent { .. }
+            | StreamMessage::FeedGap { .. }
+            | StreamMessage::Relay(_)
+            | StreamMessage::RelayAck { .. }
+            | StreamMessage::RelayStatus { .. } => net.cx.counters.strays += 1,
+        }
+    }
+
+    /// Handles a signal. One from a requester concerns the stream `requested`, and one from a source `theirs`.
+    fn on_signal(
+        &mut self,
+        from: BrokerId,
+        [requested, theirs]: [Origin; 2],
+        signal: Signal,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let (stream, is_leaf) = (requested.1, net.interest.uplink.is_some());
+        let is_from_leaf = !is_leaf && net.interest.leaves.link_to_source(from).is_some();
+        match signal {
+            Signal::Probe(number) => self.pacer.on_probe((from, stream), number, net),
+            Signal::Echo(number) => {
+                if self.pacer.on_echo((from, stream), number, net) {
+                    self.sources.release((from, stream), outlets!(self), net);
+                }
+                if is_leaf {
+                    self.publish_queued(local, net);
+                }
+            }
+            Signal::Query(Request::Relay(feed)) if is_from_leaf => {
+                self.replays.on_relay_query(from, feed, &mut self.pacer, net)
+            }
+            Signal::Query(request) => self.sources.on_query(from, requested, request, outlets!(self), net),
+            Signal::Cancel(request) => self.sources.cancel_response(from, requested, request, &mut self.pacer, net),
+            Signal::Credit(request, size) => {
+                self.sources.on_credit(from, requested, request, size, outlets!(self), net)
+            }
+            Signal::Ended(Request::Fetch(id)) => {
+                self.readers.on_fetch_ended(theirs, id, &mut self.pacer, &self.journal, net)
+            }
+            Signal::Ended(Request::Replay(id)) if is_from_leaf => {
+                self.sources.on_leaf_fetch_ended(theirs, id, &mut self.pacer, net)
+            }
+            Signal::Ended(Request::Replay(id)) => {
+                if id.incarnation == net.cx.identity.incarnation {
+                    self.auditor.repeat_audit_fetch(id.number, base!(self), net);
+                }
+                self.replays.on_replay_fetch_ended(id, base!(self), net);
+            }
+            Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
+            Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
+            Signal::Audit(request) if is_from_leaf => {
+                self.auditor.audit_for_leaf(from, stream, &request, base!(self), net)
+            }
+            Signal::ContinueAudit { id, source, after } if is_from_leaf => {
+                self.auditor.continue_audit(from, (source, stream), id, after, base!(self), net)
+            }
+            Signal::Missed(missed) if is_leaf => self.on_missed(stream, missed, local, net),
+            Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, &net.cx),
+            Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
+            Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
+            Signal::Capabilities { capabilities, .. } if is_leaf => on_statement_from_core(from, capabilities, net),
+            Signal::Capabilities { capabilities, .. } => {
+                on_statement_from_peer(from, capabilities, &mut self.pacer, net)
+            }
+            Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, net),
+            Signal::Verdict(verdict) if is_from_leaf => {
+                send_verdict(verdict.reader, theirs, verdict, &mut self.pacer, net)
+            }
+            Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),
+            Signal::Hold(_)
+            | Signal::Standby(_)
+            | Signal::Audit(_)
+            | Signal::ContinueAudit { .. }
+            | Signal::Missed(_)
+            | Signal::Audited(_)
+            | Signal::Witness(_) => net.cx.counters.strays += 1,
+        }
+    }
+
+    fn on_witness(&mut self, from: BrokerId, origin: Origin, witness: Witness, net: &mut Network) {
+        let Some((verdict, branch)) =
+            self.sources.examine_witness(from, origin, witness, &mut self.pacer, &self.journal, net)
+        else {
+            return;
+        };
+        if let Some(branch) = branch {
+            self.durables.record_branch(branch, &mut self.journal, &mut net.cx);
+        }
+        // A deposed leader must not take the entries of its successor for an abandoned branch.
+        if let Deferral::Ready(_) =
+            self.journal.queue_until_stored(OnCommit::Verdict(from, Box::new(verdict)), &mut net.cx)
+        {
+            send_verdict(from, origin, verdict, &mut self.pacer, net);
+        }
+    }
+
+    /// Whether this broker has messages to itself, or to its leaves, waiting for the end of the current input.
+    #[inline]
+    pub(crate) fn has_loopback(&self) -> bool {
+        self.pacer.has_own_messages() || self.replays.has_unsent() || self.auditor.has_gaps()
+    }
+
+    /// Handles or sends those messages. Returns whether there were any.
+    pub(crate) fn take_loopback(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
+        if !self.has_loopback() {
+            return false;
+        }
+        self.replays.send_unsent(&mut self.pacer, net);
+        self.auditor.send_gaps_to_leaves(net);
+        for (id, body) in self.pacer.take_own_messages() {
+            if let Some(message) = StreamMessage::read(&body) {
+                self.on_message(id, message, local, net);
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,264 @@
+//! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
+
+use super::Streams;
+use crate::context::Context;
+use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, Verdict, is_same_run};
+use crate::interest::Network;
+use crate::output::Output;
+use crate::recipients::Recipients;
+use crate::streams::base::base;
+use crate::streams::durable::Arrival;
+use crate::streams::readers::{FollowUp, GivenUp, Invited, Moved, Skipped};
+use crate::streams::shared::{event_id, gap_of};
+use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
+use bytes::Bytes;
+use enroute_filter::Event;
+
+impl Streams {
+    /// Handles an invitation from a source or its proxy. A new invitation means that the sender has lost its state for
+    /// this reader.
+    pub(super) fn on_invitation(
+        &mut self,
+        origin: Origin,
+        proxy: BrokerId,
+        invitation: Position,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        let present = net.router.topology().incarnation(origin.0);
+        // The invitation can arrive before the link state that announces the new incarnation.
+        self.end_reliable_stream(origin.0, invitation.incarnation, local, &mut net.cx);
+        let Some(is_new) = self.readers.admit_source(origin, proxy, &mut self.journal, net) else { return };
+        if origin.1 == Stream::Durable && is_new {
+            self.replays.add_replay_source(origin.0, base!(self), net);
+        }
+        let (known, read) =
+            match self.readers.accept_invitation(origin, proxy, invitation, &mut self.pacer, &self.journal, net) {
+                Invited::Already => return,
+                Invited::TooLate(skipped) => return self.report_gap(origin, skipped, local, &mut net.cx),
+                Invited::Newly { known, read } => (known, read),
+            };
+        if proxy != origin.0 {
+            self.replays.fetch_for_replays(origin.0, base!(self), net);
+        }
+        if origin.1 == Stream::Durable && known.incarnation != invitation.incarnation {
+            self.replays.revalidate_replays(origin.0, read, known.number > 0, base!(self), net);
+        }
+        if !self.readers.is_source_reachable(origin, &self.sources, net) {
+            // The route has vanished while the invitation was on its way.
+            self.readers.watch_source(origin, net);
+        }
+        match present.filter(|&present| invitation.incarnation < present) {
+            Some(present) => self.end_reliable_stream(origin.0, present, local, &mut net.cx),
+            None => self.readers.fetch(origin, &mut self.pacer, &self.journal, net),
+        }
+    }
+
+    /// Ends a source's reliable stream, because the source has a new incarnation. Events that have not arrived are
+    /// reported as a gap. The durable stream continues.
+    pub(crate) fn end_reliable_stream(
+        &mut self,
+        source: BrokerId,
+        incarnation: u64,
+        local: &Recipients,
+        cx: &mut Context,
+    ) {
+        if let Some(skipped) = self.readers.end_reliable(source, incarnation, cx.now) {
+            self.report_gap((source, Stream::Reliable), skipped, local, cx);
+        }
+    }
+
+    /// Resyncs all streams that a broker serves. Events may have been missed, because a subscription was confirmed
+    /// without that broker or the path to it broke.
+    pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
+        for origin in self.readers.streams_served_by(proxy) {
+            self.readers.resync(origin, &mut self.pacer, &self.journal, net);
+            self.readers.watch_source(origin, net);
+        }
+        self.replays.check_replays_soon(&mut net.cx);
+    }
+
+    /// Sends the fetches that were waiting for a broker to acknowledge this broker's filters.
+    pub(crate) fn fetch_pending_streams(&mut self, proxy: BrokerId, net: &mut Network) {
+        for origin in self.readers.streams_served_by(proxy) {
+            self.readers.fetch(origin, &mut self.pacer, &self.journal, net);
+            if origin.1 == Stream::Durable {
+                self.replays.fetch_for_replays(origin.0, base!(self), net);
+            }
+        }
+        self.readers.expect_invitation(proxy, &self.journal, net);
+        self.replays.check_waiting_replays(base!(self), net);
+    }
+
+    pub(super) fn on_live_event(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        previous: Position,
+        event: Bytes,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let (origin, step) = ((id.origin, stream), [previous, id.into()]);
+        let accepted = self.readers.accept_live(origin, step, event.len(), &mut self.pacer, &mut self.journal, net);
+        let Some(follow_up) = accepted else { return };
+        self.deliver_fetched(id, stream, event, None, local, net);
+        self.readers.follow_up(origin, follow_up, &mut self.pacer, &self.journal, net);
+    }
+
+    /// Handles one message of a response, or a reminder of the last position.
+    pub(super) fn on_fetch_response(
+        &mut self,
+        origin: Origin,
+        part: FetchResponse,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let (source, stream) = origin;
+        let Some((moved, follow_up)) = self.readers.accept_response(origin, &part, &self.journal, &net.cx) else {
+            return;
+        };
+        if let Some(Moved { from, age, skipped, has_left_run }) = moved {
+            if let Some(skipped) = skipped {
+                self.report_gap(origin, skipped, local, &mut net.cx);
+            }
+            if part.status == FetchStatus::Gap && stream == Stream::Durable {
+                self.replays.resume_live_replays(source, from, base!(self), net);
+            }
+            if has_left_run {
+                self.readers.store_cursor_trail(origin, &mut self.journal, &mut net.cx);
+            }
+            if !part.event.is_empty() {
+                self.deliver_fetched(event_id(source, part.at), stream, part.event, Some(age), local, net);
+            }
+        }
+        if follow_up == FollowUp::GoLive {
+            self.on_caught_up(origin, net);
+        }
+        self.readers.follow_up(origin, follow_up, &mut self.pacer, &self.journal, net);
+    }
+
+    /// Marks a cursor as caught up.
+    fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
+        let first = self.readers.mark_caught_up(origin);
+        if first.in_this_run {
+            self.auditor.audit_new_stream(origin, !first.ever, base!(self), net);
+        }
+        if first.ever && self.durables.has_durable_subscriptions() {
+            // Without a stored position, a crash would make this broker fetch all events of the source.
+            self.readers.store_cursors(&mut self.journal, &mut net.cx);
+        }
+    }
+
+    /// Handles the source's verdict on the trail, and begins to fetch.
+    pub(super) fn on_verdict(
+        &mut self,
+        from: BrokerId,
+        origin: Origin,
+        verdict: Verdict,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        if !self.readers.accept_verdict(from, origin, &verdict, net.cx.now) {
+            return;
+        }
+        if let Some(resume) = verdict.resume {
+            if let Some(until) = verdict.lost_until {
+                // Runs between the two positions may belong to yet another branch.
+                let after = if is_same_run(resume, verdict.at) { verdict.at } else { verdict.at.min(resume) };
+                let lost = Some(LostRange { after, until });
+                let skipped = Skipped { between: [verdict.at, resume], lost, latest: net.cx.now };
+                self.report_gap(origin, skipped, local, &mut net.cx);
+            }
+            self.readers.store_cursor_trail(origin, &mut self.journal, &mut net.cx);
+            self.replays.resume_live_replays(origin.0, verdict.at, base!(self), net);
+        }
+        self.readers.fetch(origin, &mut self.pacer, &self.journal, net);
+        self.replays.fetch_for_replays(origin.0, base!(self), net);
+    }
+
+    pub(super) fn on_give_up_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
+        let Some(GivenUp { offset, is_from_log }) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
+        else {
+            return;
+        };
+        let gap = Gap::unreachable(event_id(origin.0, offset));
+        let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
+        if !is_from_log {
+            self.auditor.queue_gap(origin.1, gap, net.cx.now);
+        }
+        let mut is_reported = !clients.is_empty();
+        net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
+        is_reported |= match origin.1 {
+            Stream::Durable => self.replays.report_given_up(origin.0, offset, net),
+            Stream::Reliable => !is_from_log && self.replays.report_reliable_gap(gap, net.cx.now, &mut net.cx),
+        };
+        if !(is_from_log && self.journal.log_history().was_unreachable(gap.after)) {
+            is_reported |= self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, &mut net.cx);
+        }
+        if is_reported {
+            self.readers.count_outage(origin, &mut net.cx);
+        }
+    }
+
+    /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
+    /// broker's start goes only to durable subscriptions, unless it is very recent: leaf brokers may have received it
+    /// before, and their duplicate detection is short. A live event has no `age`.
+    fn deliver_fetched(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        event: Bytes,
+        age: Option<Age>,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let latest = age.map_or(Time(u64::MAX), |age| net.cx.latest_publish_time(age.running));
+        let age = age.unwrap_or_default();
+        let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
+        let origin = (id.origin, stream);
+        let proxy = self.readers.proxy_or_source(origin);
+        match Event::from_bytes(event, &net.cx.config.limits) {
+            // The cursor has moved past it, so it is not fetched again.
+            Ok(event) if !net.interest.is_authorized(proxy, &event, &mut net.cx) => {}
+            Ok(event) => {
+                let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
+                let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
+                let counts =
+                    (!is_old).then(|| local.clients.deliver_published_by(id, Some(stream), &event, from, latest, net));
+                let arrival = Arrival { id, stream: Some(stream), event: &event, latest, age: age.total() };
+                let mut durable = self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx);
+                durable += self.replays.deliver_to_replays(id, Some(stream), &event, age, base!(self), net);
+                if let Some(mut counts) = counts {
+                    counts.durable = durable;
+                    net.cx.count_arrival(counts.total());
+                }
+            }
+            Err(error) => {
+                let what = format!("event {id}: {error}");
+                net.cx.out.push(Output::Notice(Notice::Unreadable { broker: id.origin, what }));
+            }
+        }
+    }
+
+    /// Reports lost events to the subscribers that may have wanted them.
+    fn report_gap(
+        &mut self,
+        (origin, stream): Origin,
+        Skipped { between, lost, latest }: Skipped,
+        local: &Recipients,
+        cx: &mut Context,
+    ) {
+        let gap = gap_of(origin, between, lost);
+        self.readers.note_gap((origin, stream), gap, cx);
+        let concerned = local.clients.subscribed_by(latest);
+        cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
+        if stream == Stream::Reliable {
+            self.replays.report_reliable_gap(gap, latest, cx);
+        } else {
+            self.durables.note_rewind(origin, between, &mut self.journal, cx);
+        }
+        self.auditor.queue_gap(stream, gap, latest);
+        self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);
+    }
+}

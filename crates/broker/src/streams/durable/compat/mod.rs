@@ -1,0 +1,74 @@
+//! Supports the subscriptions and logs that earlier releases have stored.
+
+mod adopt;
+
+pub(crate) use adopt::{AdoptionScan, Adoptions};
+
+use super::Durables;
+use crate::context::Context;
+use crate::streams::journal::Journal;
+use crate::{Attachment, FilterChange};
+use enroute_covering::filter_covers;
+use enroute_filter::{Filter, Limits};
+use enroute_protocol::rights::{guard_read, guard_unseen, is_guarded};
+use std::sync::Arc;
+
+impl Durables {
+    /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not
+    /// read. Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
+    pub(super) fn only_adds_guards(
+        &self,
+        name: &str,
+        attachment: &Attachment,
+        readable: &Filter,
+        journal: &Journal,
+        cx: &Context,
+    ) -> bool {
+        let Some((new, old)) = attachment.filter.as_ref().zip(journal.ledger().subscriptions.get(name)) else {
+            return false;
+        };
+        let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
+        let is_idle = self.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
+        is_plain && is_idle && *new != *old.filter && keeps_readable(new, &old.filter, readable, &cx.config.limits)
+    }
+
+    /// Reports the losses after a subscription's new cursor that have no entry for it to read. Release 0.1.2 stored
+    /// such an entry only while it had a subscription.
+    pub(super) fn report_unannounced_losses(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) {
+        let Some(cursor) = journal.ledger().subscriptions.get(name).map(|it| it.cursor()) else { return };
+        let read_from = cursor.max(journal.ledger().last_missing).max(journal.ledger().evicted_upto);
+        let losses: Vec<_> = journal.positions(cx).losses().filter(|loss| read_from < loss.until).collect();
+        for loss in losses {
+            self.record_gap(name, loss.range.to_gap(cx.identity.id), journal, cx);
+        }
+    }
+}
+
+/// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.
+fn keeps_readable(new: &Filter, old: &Filter, readable: &Filter, limits: &Limits) -> bool {
+    old.and(&guard_read(readable), limits).is_ok_and(|kept| filter_covers(new, &kept))
+}
+
+/// Whether `new` is `old` with a right's guards against objects and hidden values. Filters that release 0.1.2 stored
+/// lack those guards, and their consumers must still be able to resume.
+pub(super) fn only_guards_unseen(new: &Filter, old: &Filter) -> bool {
+    is_guarded(new) && !is_guarded(old) && filter_covers(old, new) && {
+        let kept = guard_unseen(old);
+        kept != Filter::never() && filter_covers(new, &kept)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adding_the_guards_of_a_rule_keeps_every_readable_event() {
+        let rule = Filter::parse("secret IS NULL").unwrap();
+        let limits = Limits::default();
+        let guarded = guard_read(&rule);
+        assert!(keeps_readable(&guarded, &rule, &rule, &limits));
+        let narrower = guarded.and(&Filter::parse("n > 0").unwrap(), &limits).unwrap();
+        assert!(!keeps_readable(&narrower, &rule, &rule, &limits));
+    }
+}

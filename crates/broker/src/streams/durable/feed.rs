@@ -1,0 +1,101 @@
+//! Connects the durable subscriptions of a leaf broker to its feed.
+
+use super::intake::Arrival;
+use super::{Durables, Lower};
+use crate::envelope::{LostRange, Stream};
+use crate::interest::Network;
+use crate::streams::leaf::FeedOrder;
+use crate::streams::shared::{event_id, gap_of};
+use crate::{EventId, Gap, Position};
+use bytes::Bytes;
+use enroute_filter::Event;
+use std::time::Duration;
+
+impl Durables {
+    /// Adapts the feed to changed subscriptions.
+    pub(crate) fn update_feed(&self, lower: &mut Lower, net: &mut Network) {
+        if lower.leaf_streams.adapt_feed(self.has_durable_subscriptions(), net) {
+            self.restart_feed(lower, net);
+        }
+    }
+
+    pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
+        let filter = self.durable_filter(lower.journal, &net.cx);
+        lower.leaf_streams.request_feed(filter, lower.readers, lower.journal, net);
+    }
+
+    /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
+    fn is_next(&self, feed: Position, number: u64, lower: &mut Lower, net: &mut Network) -> bool {
+        let order = lower.leaf_streams.accept_in_feed(feed, number, &net.cx);
+        if order == FeedOrder::Broken {
+            self.restart_feed(lower, net);
+        }
+        order == FeedOrder::Next
+    }
+
+    /// Handles a feed message with an event or a position.
+    pub(crate) fn on_feed_event(
+        &mut self,
+        id: EventId,
+        (feed, number): (Position, u64),
+        age: Duration,
+        event: Bytes,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) {
+        if !self.is_next(feed, number, lower, net) {
+            return;
+        }
+        if let Some(total_age) =
+            lower.leaf_streams.apply_feed_event(id, age, event.len(), lower.readers, lower.journal, &mut net.cx)
+        {
+            let origin = (id.origin, Stream::Durable);
+            // A message without an event carries only a position. A restored source can lead the feed back too far.
+            if !lower.readers.cursors()[&origin].is_rereading()
+                && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
+            {
+                let latest = net.cx.latest_publish_time(age);
+                let arrival = Arrival { id, stream: Some(Stream::Durable), event: &event, latest, age: total_age };
+                self.store_for_durable(arrival, lower.journal, &mut net.cx);
+            }
+            if self.has_durable_subscriptions() {
+                lower.journal.store_new_stream(origin, id.into(), &mut net.cx);
+            }
+        }
+        lower.leaf_streams.acknowledge_feed(lower.journal, net);
+    }
+
+    /// Handles a feed message that reports lost events or an unreachable source.
+    pub(crate) fn on_feed_gap(
+        &mut self,
+        (feed, number): (Position, u64),
+        after: Position,
+        until: EventId,
+        lost: Option<LostRange>,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) {
+        if !self.is_next(feed, number, lower, net) {
+            return;
+        }
+        let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
+        let gap = if resume == Position::default() {
+            let offset = lower.readers.cursors().get(&origin).map(|cursor| cursor.offset());
+            let gap = Gap::unreachable(event_id(origin.0, offset.unwrap_or_default()));
+            // Every new feed repeats the report.
+            Some(gap).filter(|gap| !lower.journal.log_history().was_unreachable(gap.after))
+        } else if resume < after {
+            lower.readers.move_feed_cursor(origin, resume, lower.journal, &mut net.cx);
+            self.note_rewind(origin.0, [after, resume], lower.journal, &mut net.cx);
+            Some(gap_of(origin.0, [after, resume], lost))
+        } else {
+            let is_new = lower.readers.advance(origin, resume, lower.journal, &mut net.cx);
+            is_new.then(|| gap_of(origin.0, [after, resume], lost))
+        };
+        if let Some(gap) = gap {
+            net.cx.counters.gaps += 1;
+            self.store_gap_and_cursors(gap, lower.readers, lower.journal, &mut net.cx);
+        }
+        lower.leaf_streams.acknowledge_feed(lower.journal, net);
+    }
+}

@@ -1,0 +1,169 @@
+//! Appends events and gaps for the subscriptions and sessions that want them.
+
+use super::Durables;
+use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
+use super::sessions::Body;
+use crate::context::Context;
+use crate::envelope::Stream;
+use crate::output::Output;
+use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::readers::Readers;
+use crate::{EventId, Gap, Position, Time};
+use enroute_filter::Event;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// An event that is offered to the durable subscriptions and the stored sessions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival<'a> {
+    pub(crate) id: EventId,
+    /// The stream in which a cursor tracks it, if any.
+    pub(crate) stream: Option<Stream>,
+    pub(crate) event: &'a Event,
+    /// The latest possible time of publication. Subscriptions that were created later do not get it.
+    pub(crate) latest: Time,
+    /// The age that counts towards its time to live.
+    pub(crate) age: Duration,
+}
+
+impl Durables {
+    /// Appends a durable event of this broker.
+    pub(super) fn append_published(
+        &mut self,
+        record: &LogRecord,
+        event: &Event,
+        action: OnCommit,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        journal.begin_incarnation(cx);
+        // The map's entry goes first, so that no crash can leave an acknowledged message without it.
+        self.retained.retain_local(event, journal, cx);
+        journal.append(record, Some(event), action, cx);
+        if journal.failure().is_none() {
+            self.collect_appended(journal);
+            self.sessions.offer_published(journal.last_appended(), event, journal, cx);
+        }
+    }
+
+    /// Stores an incoming event for the matching durable subscriptions and sessions, and returns their number.
+    pub(crate) fn store_for_durable(
+        &mut self,
+        Arrival { id, stream, event, latest, age }: Arrival,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> usize {
+        let is_durable = stream == Some(Stream::Durable);
+        let mut sessions = self.sessions.audience(event, is_durable, latest, journal);
+        let body = Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };
+        self.sessions.pass(&sessions.passing, Position::default(), &body, journal, cx);
+        let mut in_memory = sessions.passing.len();
+        if !journal.is_logging() {
+            in_memory += sessions.queued.len();
+            self.sessions.enqueue(&std::mem::take(&mut sessions.queued), None, &body, journal, cx);
+        }
+        let matching = self.subscriptions.matches(event);
+        let is_excluded = |name: &Arc<str>| {
+            let subscription = journal.ledger().subscriptions.get(name);
+            self.created.get(name).is_some_and(|created| *created > latest)
+                || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
+        };
+        let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
+        if names.is_empty() && sessions.queued.is_empty() {
+            return in_memory;
+        }
+        if is_durable {
+            self.exclude_backfills(&mut excluded);
+        }
+        excluded.append(&mut sessions.excluded);
+        // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
+        let has_room = journal.check_storage(event.as_bytes().len(), cx).is_ok() && !journal.holds_back_sources();
+        if !has_room && stream != Some(Stream::Durable) {
+            cx.counters.lost_overflow += 1;
+            self.note_dropped(id, journal, cx);
+            if let Some(name) = sessions.queued.first() {
+                self.sessions.note_session_loss(name, sessions.queued.len() as u64, "the log has no room", cx);
+            }
+            return in_memory;
+        }
+        if journal.failure().is_some() {
+            return in_memory;
+        }
+        self.report_dropped(journal, cx);
+        let record = match age {
+            Duration::ZERO => LogRecord::Received { id, stream, excluded },
+            _ => LogRecord::ReceivedLate { id, stream, excluded, age },
+        };
+        let count = in_memory + names.len() + sessions.queued.len();
+        self.append_for(names, &record, (id, age), event, journal, cx);
+        self.sessions.enqueue(&sessions.queued, Some(journal.last_appended()), &body, journal, cx);
+        count
+    }
+
+    /// Appends an event to the backlogs of some subscriptions.
+    pub(super) fn append_for(
+        &mut self,
+        names: Vec<Arc<str>>,
+        record: &LogRecord,
+        (id, age): (EventId, Duration),
+        event: &Event,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        journal.count_waiting(&names, None, cx);
+        journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), names), cx);
+        self.collect_appended(journal);
+    }
+
+    /// Reports the first event of an origin that is dropped for lack of room. Later ones are reported together.
+    pub(super) fn note_dropped(&mut self, id: EventId, journal: &mut Journal, cx: &mut Context) {
+        if let Some(gap) = self.dropped.get_mut(&id.origin) {
+            gap.until = id;
+            return;
+        }
+        self.dropped.insert(id.origin, Gap { after: id, until: id });
+        cx.counters.gaps += 1;
+        self.store_gap(
+            Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id },
+            journal,
+            cx,
+        );
+        self.schedule(cx.now + DISK_RETRY_DELAY, &"".into(), ScheduledTask::Dropped, cx);
+    }
+
+    /// Stores a gap for the events that were dropped after the first one.
+    pub(super) fn report_dropped(&mut self, journal: &mut Journal, cx: &mut Context) {
+        for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
+            cx.counters.gaps += 1;
+            self.store_gap(gap, journal, cx);
+        }
+    }
+
+    /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers are notified.
+    pub(super) fn store_gap(&mut self, gap: Gap, journal: &mut Journal, cx: &mut Context) {
+        self.sessions.note_session_gap(gap, cx);
+        if journal.failure().is_some() {
+            let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
+            cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
+        } else if !self.subscriptions.is_empty() {
+            journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
+        }
+    }
+
+    /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.
+    /// Returns whether there are any such subscriptions.
+    pub(crate) fn store_gap_and_cursors(
+        &mut self,
+        gap: Gap,
+        readers: &Readers,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> bool {
+        let is_wanted = self.has_durable_subscriptions();
+        if is_wanted {
+            self.store_gap(gap, journal, cx);
+            readers.store_cursors(journal, cx);
+        }
+        is_wanted
+    }
+}

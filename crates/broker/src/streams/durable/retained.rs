@@ -1,0 +1,313 @@
+//! The stored map of retained messages: which message wins a topic, and what happens at the limits. The layer
+//! [`retained`](crate::retained) fills it with the messages of other brokers.
+//!
+//! Each topic is a last-writer-wins register. Its **version** is a hybrid logical clock in microseconds since 1970:
+//!
+//! 1. A message that is published here gets the time that it states, but always a higher version than the message that
+//!    it replaces. A publisher therefore sees its own message, whatever the clocks say.
+//! 2. A live or replayed event of another broker gets the time that it states, so all brokers give it the same version.
+//!    If it states none, or one in the future, the version is estimated from its age.
+//! 3. A copy from another broker's map keeps its version. Brokers that gave one event different versions thus agree on
+//!    the highest.
+//!
+//! A deletion leaves a tombstone, which has no age limit. At a limit, tombstones are evicted first. After that a local
+//! publication is refused, and a message of another broker is dropped. All three are counted and logged. Without a log
+//! the map works in the same way, in memory.
+
+use crate::context::Context;
+use crate::envelope::max_event_bytes;
+use crate::output::Output;
+use crate::streams::journal::{
+    Journal, LogRecord, OnCommit, RetainedRecord, fingerprint, is_deletion, retained_topic, stated_time,
+};
+use crate::{BrokerId, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
+use enroute_filter::Event;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The microseconds by which another broker's clock may plausibly be ahead of this one.
+const MAX_CLOCK_SKEW: u64 = 60_000_000;
+/// A copy whose version is further in the future, about 2,000 years, is ignored. No version can then overflow.
+const MAX_VERSION_LEAD: u64 = 1 << 56;
+/// The shortest time between two warnings of one kind.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The time for which a refusal makes the broker degraded.
+const REFUSAL_ALERT_TIME: Duration = Duration::from_secs(600);
+
+/// How soon other brokers must hear of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    /// They have very probably made the same change, from the same event.
+    Routine,
+    Urgent,
+}
+
+/// The effects of a full map.
+#[derive(Clone, Copy, Debug)]
+enum Overflow {
+    Refused,
+    Dropped,
+    EvictedTombstone,
+}
+
+/// The state of the map that ends with the incarnation.
+#[derive(Debug, Default)]
+pub(crate) struct RetainedStore {
+    /// Whether the map follows the network. An inactive map is only carried from checkpoint to checkpoint.
+    is_active: bool,
+    /// The most urgent change that the layer above has not taken yet.
+    change: Option<Urgency>,
+    /// The last version that was estimated for each source, so that events of equal age stay in order.
+    estimates: BTreeMap<BrokerId, u64>,
+    /// The positions and sizes of the entries that may still wait for the disk, and the sum of the sizes.
+    unstored: VecDeque<(Position, usize)>,
+    unstored_bytes: usize,
+    counts: RetainedStatus,
+    /// The time of the last warning for each [`Overflow`].
+    warned_at: [Option<Time>; 3],
+}
+
+/// The stated time of an event, unless it is in the future. Such a time would make the message irreplaceable.
+fn plausible_time(event: &Event, cx: &Context) -> Option<u64> {
+    stated_time(event).filter(|time| *time <= cx.unix_micros().saturating_add(MAX_CLOCK_SKEW))
+}
+
+impl RetainedStore {
+    #[inline]
+    pub(crate) fn keeps_retained(&self) -> bool {
+        self.is_active
+    }
+
+    /// Starts to record local publications. Messages that an earlier run had to drop are requested again.
+    pub(crate) fn activate_retained(&mut self, journal: &mut Journal, cx: &mut Context) {
+        self.is_active = true;
+        if journal.retained().progress.is_incomplete {
+            self.record_retained(RetainedRecord::Restarted, None, journal, cx);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn take_retained_change(&mut self) -> Option<Urgency> {
+        self.change.take()
+    }
+
+    /// Refuses a retained message for which the map has no room. Returns whether the map would record the event.
+    #[inline]
+    pub(crate) fn check_retained(
+        &mut self,
+        event: &Event,
+        journal: &Journal,
+        cx: &mut Context,
+    ) -> Result<bool, Refusal> {
+        let Some(topic) = self.keeps_retained().then(|| retained_topic(event)).flatten() else { return Ok(false) };
+        if !is_deletion(event) {
+            plan_room(topic, event, journal, cx).inspect_err(|_| self.note_overflow(Overflow::Refused, topic, cx))?;
+        }
+        Ok(true)
+    }
+
+    /// Records an event that is published here, if it is a retained message.
+    #[inline]
+    pub(crate) fn retain_local(&mut self, event: &Event, journal: &mut Journal, cx: &mut Context) {
+        if !self.keeps_retained() {
+            return;
+        }
+        let Some(topic) = retained_topic(event) else { return };
+        let stated = plausible_time(event, cx);
+        let version = stated.unwrap_or(cx.unix_micros()).max(next_version(topic, journal));
+        let urgency = if stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };
+        self.put_retained(topic, version, event, urgency, journal, cx);
+    }
+
+    /// Records an event of a stream, if it is a retained message and the latest of its topic. A live event has no age.
+    pub(crate) fn retain_event(
+        &mut self,
+        source: BrokerId,
+        event: &Event,
+        age: Duration,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        let Some(topic) = retained_topic(event) else { return };
+        if journal.retained().get(topic).is_some_and(|current| current.event == *event) {
+            return;
+        }
+        let (now, next, stated) = (cx.unix_micros(), next_version(topic, journal), plausible_time(event, cx));
+        let mut version = stated.unwrap_or_else(|| {
+            if self.estimates.len() > cx.config.brokers {
+                self.estimates.clear();
+            }
+            let last = self.estimates.entry(source).or_default();
+            *last = now.saturating_sub(age.as_micros().try_into().unwrap_or(u64::MAX)).max(*last + 1);
+            *last
+        });
+        // Where a time is missing or wrong, the order of arrival is the best evidence.
+        if age.is_zero() && (stated.is_none() || next > now.saturating_add(MAX_CLOCK_SKEW)) {
+            version = version.max(next);
+        }
+        let urgency = if age.is_zero() && stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };
+        self.merge_retained(topic, version, event, urgency, journal, cx);
+    }
+
+    /// Records an entry of another broker's map, if it is the latest of its topic.
+    pub(crate) fn retain_copy(&mut self, version: u64, event: &Event, journal: &mut Journal, cx: &mut Context) {
+        let is_plausible = version <= cx.unix_micros().saturating_add(MAX_VERSION_LEAD);
+        if let Some(topic) = retained_topic(event).filter(|_| is_plausible) {
+            self.merge_retained(topic, version, event, Urgency::Urgent, journal, cx);
+        }
+    }
+
+    fn merge_retained(
+        &mut self,
+        topic: &str,
+        version: u64,
+        event: &Event,
+        urgency: Urgency,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        let current = journal.retained().get(topic).map(|current| (current.version, current.fingerprint));
+        if current < Some((version, fingerprint(version, event))) {
+            self.put_retained(topic, version, event, urgency, journal, cx);
+        }
+    }
+
+    fn put_retained(
+        &mut self,
+        topic: &str,
+        version: u64,
+        event: &Event,
+        urgency: Urgency,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        let Ok(evicted) = plan_room(topic, event, journal, cx) else {
+            // The previous message is outdated, and serving none is better than serving that one.
+            if journal.retained().get(topic).is_some() {
+                self.record_retained(RetainedRecord::Removed { topic: topic.to_owned() }, None, journal, cx);
+            }
+            if is_deletion(event) {
+                return self.note_overflow(Overflow::EvictedTombstone, topic, cx);
+            }
+            self.mark_incomplete(journal, cx);
+            return self.note_overflow(Overflow::Dropped, topic, cx);
+        };
+        for topic in evicted {
+            self.note_overflow(Overflow::EvictedTombstone, &topic, cx);
+            self.record_retained(RetainedRecord::Removed { topic }, None, journal, cx);
+        }
+        let head = journal.retained().head();
+        let changed = cx.own_position(1).max(Position { number: head.number + 1, ..head });
+        self.record_retained(RetainedRecord::Put { version, changed }, Some(event), journal, cx);
+        self.change = self.change.max(Some(urgency));
+    }
+
+    /// Applies a record, and appends it if there is a log.
+    ///
+    /// Nothing slows down the publishers at other brokers, so the entries that wait for the disk are limited here.
+    /// Beyond that limit a change is made in memory only, and the next checkpoint stores it. The limit exceeds that of
+    /// durable events, so an acknowledged local message is not affected.
+    pub(crate) fn record_retained(
+        &mut self,
+        record: RetainedRecord,
+        event: Option<&Event>,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        while let Some((_, bytes)) = self.unstored.pop_front_if(|(at, _)| *at <= journal.last_stored()) {
+            self.unstored_bytes -= bytes;
+        }
+        let is_disk_behind = event.is_some() && self.unstored_bytes > 2 * cx.config.stream_bytes;
+        if journal.check_log().is_err() || is_disk_behind {
+            journal.retain_in_memory(&record, event);
+        } else {
+            journal.append(&LogRecord::Retained(record), event, OnCommit::Nothing, cx);
+            if let Some(event) = event {
+                self.unstored.push_back((journal.last_appended(), event.as_bytes().len()));
+                self.unstored_bytes += event.as_bytes().len();
+            }
+        }
+        if is_disk_behind {
+            self.mark_incomplete(journal, cx);
+        }
+    }
+
+    fn mark_incomplete(&mut self, journal: &mut Journal, cx: &mut Context) {
+        if !journal.retained().progress.is_incomplete {
+            self.record_retained(RetainedRecord::Incomplete, None, journal, cx);
+        }
+    }
+
+    fn note_overflow(&mut self, overflow: Overflow, topic: &str, cx: &mut Context) {
+        let RetainedStore { counts, warned_at, .. } = self;
+        let (count, action) = match overflow {
+            Overflow::Refused => (&mut counts.refused, "refused the message"),
+            Overflow::Dropped => (&mut counts.dropped, "dropped the message"),
+            Overflow::EvictedTombstone => (&mut counts.evicted_tombstones, "evicted the tombstone"),
+        };
+        *count += 1;
+        let warned_at = &mut warned_at[overflow as usize];
+        if warned_at.is_none_or(|at| cx.now.since(at) >= WARNING_INTERVAL) {
+            *warned_at = Some(cx.now);
+            let topic = &topic[..topic.floor_char_boundary(200)];
+            cx.out.push(Output::Warning(format!(
+                "retained messages have reached max_retained_messages or max_retained_size: {action} of the topic \
+                 {topic:?} ({count} since the start)"
+            )));
+        }
+    }
+
+    pub(crate) fn add_retained_status(&self, status: &mut StatusExt, journal: &Journal, cx: &Context) {
+        if !self.keeps_retained() {
+            return;
+        }
+        let map = journal.retained();
+        let tombstones = map.tombstone_count(cx.unix_micros());
+        status.retained = self.counts;
+        status.retained.messages = (map.len() - tombstones) as u64;
+        (status.retained.tombstones, status.retained.bytes) = (tombstones as u64, map.bytes() as u64);
+        let refused_at = self.warned_at[Overflow::Refused as usize];
+        if self.counts.dropped > 0 || refused_at.is_some_and(|at| cx.now.since(at) < REFUSAL_ALERT_TIME) {
+            let RetainedStatus { refused, dropped, .. } = self.counts;
+            status.problems.push(Problem::new(
+                "retained_full",
+                format!("retained messages have reached a limit: {refused} were refused and {dropped} dropped"),
+                "raise max_retained_messages or max_retained_size, or delete retained messages; then restart the broker",
+            ));
+        }
+    }
+}
+
+/// The lowest version that replaces a topic's entry.
+fn next_version(topic: &str, journal: &Journal) -> u64 {
+    journal.retained().get(topic).map_or(0, |current| current.version + 1)
+}
+
+/// Returns the topics whose tombstones have to go so that an event fits. A map that exceeds a lowered limit keeps
+/// its content, and accepts changes that do not enlarge it.
+fn plan_room(topic: &str, event: &Event, journal: &Journal, cx: &Context) -> Result<Vec<String>, Refusal> {
+    let limit = |what: &str, limit: usize| Refusal::Limit { what: what.into(), limit: limit as u64 };
+    if event.as_bytes().len() > max_event_bytes() {
+        return Err(limit("bytes of a retained message", max_event_bytes()));
+    }
+    let (map, config) = (journal.retained(), &cx.config_ext.retained);
+    let replaced = map.get(topic).map(|current| current.event.as_bytes().len());
+    let mut entries = map.len() + usize::from(replaced.is_none());
+    let mut bytes = map.bytes() + event.as_bytes().len() - replaced.unwrap_or(0);
+    let mut evictable = map.evictable(cx.unix_micros());
+    let mut evicted = Vec::new();
+    loop {
+        let exceeded = if entries > config.max_messages.max(map.len()) {
+            limit("retained messages of this broker (max_retained_messages)", config.max_messages)
+        } else if bytes > config.max_bytes.max(map.bytes()) {
+            limit("bytes of retained messages of this broker (max_retained_size)", config.max_bytes)
+        } else {
+            return Ok(evicted);
+        };
+        let entry = evictable.next().ok_or(exceeded)?;
+        if let Some(other) = retained_topic(&entry.event).filter(|other| *other != topic) {
+            (entries, bytes) = (entries - 1, bytes - entry.event.as_bytes().len());
+            evicted.push(other.to_owned());
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The actions that wait until an entry is stored. The journal keeps them in order, and its caller runs them.
+
+use super::Journal;
+use crate::context::Context;
+use crate::envelope::{LostRange, Verdict};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Reply, ReplyExt, RequestId};
+use enroute_filter::{Event, Filter};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The action that follows when an entry is stored.
+#[derive(Debug)]
+pub(crate) enum OnCommit {
+    /// Publishes a local event and sends its receipt.
+    Publish(ClientId, RequestId, Event, Vec<Arc<str>>),
+    /// Publishes a dead letter, or the event of a stored session, which have no receipts.
+    DeadLetter(Event, Vec<Arc<str>>),
+    /// Sends the receipt for a duplicate of an event that was published before.
+    Receipt(ClientId, RequestId),
+    /// Delivers an event, with its id and age, to the consumers of these subscriptions.
+    Deliver(EventId, Duration, Event, Vec<Arc<str>>),
+    /// Confirms a durable subscription once its filter has propagated.
+    Confirm(ClientId, RequestId, Arc<Filter>),
+    Reply(ClientId, RequestId, Reply),
+    ReplyExt(ClientId, RequestId, ReplyExt),
+    Gap(Gap),
+    /// Starts the oldest scan that waits.
+    Scan,
+    /// Starts the deliveries to a consumer of a subscription.
+    Admit(ClientId, Arc<str>),
+    /// Answers another broker's lookup with this number and name.
+    Lookup(BrokerId, u64, String),
+    /// Begins the oldest response that waits for a fence.
+    Respond,
+    /// Sends the verdict on a trail to its reader, or to this leaf's proxy.
+    Verdict(BrokerId, Box<Verdict>),
+    /// Moves the durable stream to the record of a run or a branch, which may report a loss.
+    Milestone(Option<LostRange>),
+    /// Publishes the reliable events that wait for their marker.
+    Marker,
+    Nothing,
+}
+
+impl OnCommit {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, _, event, _) => {
+                event.as_bytes().len()
+            }
+            OnCommit::ReplyExt(.., reply) => reply_size(reply),
+            _ => 0,
+        }
+    }
+}
+
+/// The approximate memory of a reply that waits for its fence.
+fn reply_size(reply: &ReplyExt) -> usize {
+    const ITEM_OVERHEAD: usize = 256;
+    match reply {
+        ReplyExt::Retained(page) => page.events.iter().map(|event| size_of_val(event) + event.len()).sum(),
+        ReplyExt::DurablePage(page) => page.subscriptions.iter().map(|it| ITEM_OVERHEAD + it.filter.len()).sum(),
+        ReplyExt::SessionPage(page) => page.sessions.iter().map(|it| ITEM_OVERHEAD * (1 + it.entries.len())).sum(),
+        _ => 0,
+    }
+}
+
+/// The result of an attempt to queue an action.
+#[derive(Debug)]
+pub(crate) enum Deferral {
+    Queued,
+    /// There is nothing to wait for, so the caller runs the action.
+    Ready(OnCommit),
+    /// The log has failed, so the caller abandons the action.
+    Failed(OnCommit),
+}
+
+impl Journal {
+    /// Queues an action until all appended entries are stored, and a fence if the broker needs one.
+    pub(crate) fn queue_until_stored(&mut self, action: OnCommit, cx: &mut Context) -> Deferral {
+        match self.queue_after_fence(action, cx) {
+            Deferral::Ready(action) if !self.unstored.is_empty() => {
+                self.unstored.push_back((self.last_appended(), action));
+                Deferral::Queued
+            }
+            other => other,
+        }
+    }
+
+    /// Commits the next entry up to a position that the driver has stored, and returns its action.
+    pub(crate) fn commit_next(&mut self, upto: Position) -> Option<(Position, OnCommit)> {
+        let (at, action) = self.unstored.pop_front_if(|(at, _)| *at <= upto)?;
+        self.stored = at;
+        self.unstored_bytes -= action.bytes();
+        Some((at, action))
+    }
+
+    /// The subscriptions that get the event of the last entry when it is stored.
+    pub(crate) fn last_recipients(&self) -> &[Arc<str>] {
+        match self.unstored.back() {
+            Some((_, OnCommit::Publish(.., names) | OnCommit::DeadLetter(_, names) | OnCommit::Deliver(.., names))) => {
+                names
+            }
+            _ => &[],
+        }
+    }
+
+    /// Marks the log as failed, and returns the actions whose entries will never be stored.
+    pub(crate) fn fail(&mut self, reason: &str) -> impl Iterator<Item = OnCommit> + use<> {
+        self.failed = Some(reason.into());
+        self.unstored_bytes = 0;
+        std::mem::take(&mut self.unstored).into_iter().map(|(_, action)| action)
+    }
+
+    /// Refuses the request that waits for an action, if there is one, because the log has failed.
+    pub(crate) fn refuse_action(&self, action: &OnCommit, cx: &mut Context) {
+        if let OnCommit::Publish(client, request, ..)
+        | OnCommit::Receipt(client, request)
+        | OnCommit::Confirm(client, request, _)
+        | OnCommit::ReplyExt(client, request, _)
+        | OnCommit::Reply(client, request, _) = *action
+            && let Err(refusal) = self.check_log()
+        {
+            cx.refuse(client, request, refusal);
+        }
+    }
+}

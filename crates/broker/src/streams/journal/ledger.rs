@@ -1,0 +1,466 @@
+//! The state that results from the entries of the log. Each segment starts with a checkpoint of it.
+//!
+//! A checkpoint is the fields that release 0.1.1 wrote, then the byte [`EXTENSION_FORMAT`], then the fields marked
+//! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte. Optional sections follow, each after its tag.
+
+use super::acked::{AckedRanges, before};
+use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
+use super::history::History;
+use super::keys::KeyTable;
+use super::lineage::Lineage;
+use super::retained::RetainedMap;
+use crate::envelope::{Origin, Stream, is_same_run};
+use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const EXTENSION_FORMAT: u8 = 1;
+/// The tags of the optional sections.
+const RETAINED_SECTION: u8 = 1;
+const SESSIONS_SECTION: u8 = 2;
+const KEYS_SECTION: u8 = 3;
+const HOMES_SECTION: u8 = 4;
+/// Only a log of format 2 has this section.
+const LINEAGE_SECTION: u8 = 5;
+
+/// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
+pub(crate) const MAX_PENDING_GAPS: usize = 64;
+
+/// A durable subscription.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Subscription {
+    pub(crate) filter: Arc<Filter>,
+    /// The acknowledged ranges of the log.
+    pub(crate) acked: AckedRanges,
+    /// The size of the backlog. It may be too high, but never too low unless [`Details::needs_count`] is set.
+    pub(crate) waiting: u64,
+    /// The running time when the oldest event of the backlog was stored.
+    pub(crate) oldest: Option<Time>,
+    #[serde(skip)]
+    pub(crate) details: Details,
+    /// Counts all additions to the backlog in this incarnation.
+    #[serde(skip)]
+    pub(crate) added: u64,
+    /// Events of the backlog that are not on disk yet.
+    #[serde(skip)]
+    pub(crate) unstored: u64,
+    /// The entry that last changed the filter or the settings.
+    #[serde(skip)]
+    pub(crate) defined_at: Position,
+}
+
+/// The state of a subscription that release 0.1.1 did not store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Details {
+    pub(crate) settings: Settings,
+    /// Whether the filter or cursor has changed since the backlog was counted. Delivery pauses until it is.
+    pub(crate) needs_count: bool,
+    /// The position after which this log has every matching event of other brokers, if that is known.
+    pub(crate) complete_after: Option<Position>,
+    /// Copies of other brokers' durable events up to here are ignored, because a backfill replaces them.
+    refetched_upto: Position,
+    /// The highest cursor before any seek. Redelivered dead letters up to here are not delivered again.
+    finished_upto: Position,
+    /// Set while a backfill runs.
+    pub(crate) backfill: Option<BackfillRange>,
+    /// The last event that the backfill has brought from each broker.
+    pub(crate) backfilled: BTreeMap<BrokerId, Position>,
+    /// Gaps that are reported to each new consumer, until one acknowledges an event.
+    pub(crate) pending_gaps: Vec<Gap>,
+    pub(crate) gaps: u64,
+    pub(crate) evicted: u64,
+    pub(crate) dead_letters: u64,
+    /// Dead letters up to here have been redelivered.
+    pub(crate) redelivered_upto: Position,
+}
+
+impl Subscription {
+    fn new(filter: Arc<Filter>, at: Position) -> Subscription {
+        let details = Details { complete_after: Some(at), redelivered_upto: at, ..Details::default() };
+        let acked = AckedRanges::upto(at);
+        Subscription { filter, acked, waiting: 0, oldest: None, details, added: 0, unstored: 0, defined_at: at }
+    }
+
+    /// The position up to which everything is acknowledged.
+    pub(crate) fn cursor(&self) -> Position {
+        self.acked.skip_acked(Position::default())
+    }
+
+    /// Adds an event to the backlog.
+    pub(crate) fn add_to_backlog(&mut self, stored: Time) {
+        self.waiting += 1;
+        self.added += 1;
+        self.oldest.get_or_insert(stored);
+    }
+
+    /// Whether a durable event of another broker comes, or has come, from a backfill instead of its stream.
+    pub(crate) fn is_backfilled(&self, id: EventId) -> bool {
+        let Details { backfill, backfilled, .. } = &self.details;
+        backfill.is_some() || backfilled.get(&id.origin).is_some_and(|last| Position::from(id) <= *last)
+    }
+
+    /// The id of an entry's event, and its age when it was stored, if the entry is meant for this subscription. The
+    /// caller still has to apply the filter.
+    pub(crate) fn offer(&self, own_name: &str, broker: BrokerId, entry: &Entry) -> Option<(EventId, Duration)> {
+        let is_current = entry.at > self.details.refetched_upto;
+        let is_for_us = |stream: &Option<Stream>, excluded: &[Arc<str>]| {
+            (is_current || *stream != Some(Stream::Durable)) && !excluded.iter().any(|name| **name == *own_name)
+        };
+        match &entry.record {
+            LogRecord::Published { .. } => {
+                let Position { incarnation, number: sequence } = entry.at;
+                Some((EventId { origin: broker, incarnation, sequence }, Duration::ZERO))
+            }
+            LogRecord::Received { id, stream, excluded } => {
+                is_for_us(stream, excluded).then_some((*id, Duration::ZERO))
+            }
+            LogRecord::ReceivedLate { id, stream, excluded, age } => is_for_us(stream, excluded).then_some((*id, *age)),
+            LogRecord::Backfilled { name, id, age } => (is_current && **name == *own_name).then_some((*id, *age)),
+            LogRecord::Redelivered { name, id, age, .. } => {
+                (entry.at > self.details.finished_upto && **name == *own_name).then_some((*id, *age))
+            }
+            _ => None,
+        }
+    }
+
+    fn acknowledge(&mut self, range: (Position, Position), events: u64, next: Option<Time>) {
+        self.acked.add(range);
+        self.waiting = self.waiting.saturating_sub(events);
+        // Without `next`, the oldest event has not been read yet. The previous time is an upper bound of its age.
+        self.oldest = next.or(self.oldest).filter(|_| self.waiting > 0);
+        if range.0 < range.1 {
+            self.details.pending_gaps.clear();
+        }
+    }
+
+    fn set_filter(&mut self, filter: &Filter, at: Position) {
+        if *self.filter != *filter {
+            self.filter = Arc::new(filter.clone());
+            (self.details.needs_count, self.details.complete_after) = (true, Some(at));
+        }
+        self.defined_at = at;
+    }
+
+    fn seek(&mut self, seek: &Seek, at: Position) {
+        self.details.finished_upto = self.details.finished_upto.max(self.cursor());
+        let details = &mut self.details;
+        details.needs_count = *seek != Seek::End;
+        match seek {
+            Seek::End => {
+                (self.acked, self.waiting, self.oldest) = (AckedRanges::upto(at), 0, None);
+                details.pending_gaps.clear();
+                if details.backfill.take().is_some() {
+                    details.complete_after = Some(at);
+                }
+            }
+            Seek::Local(after) => self.acked = AckedRanges::upto(*after),
+            Seek::Network { after, reach } => {
+                self.acked = AckedRanges::upto(*after);
+                (details.refetched_upto, details.complete_after) = (at, Some(at));
+                details.backfill = Some(reach.clone());
+                details.backfilled = reach.after.map(|id| (id.origin, id.into())).into_iter().collect();
+            }
+        }
+    }
+
+    fn evict(&mut self, eviction: &Eviction) {
+        self.waiting = self.waiting.saturating_sub(eviction.events + eviction.expired);
+        self.oldest = self.oldest.filter(|_| self.waiting > 0);
+        self.details.evicted += eviction.events;
+        self.details.dead_letters = self.details.dead_letters.saturating_sub(eviction.dead_letters);
+        if let Some(gap) = eviction.gap {
+            self.add_gap(gap);
+        }
+    }
+
+    fn add_gap(&mut self, gap: Gap) {
+        let Details { gaps, pending_gaps, .. } = &mut self.details;
+        *gaps += 1;
+        if let Some(last) = pending_gaps.last_mut().filter(|last| last.until == gap.after) {
+            last.until = gap.until;
+        } else if pending_gaps.len() < MAX_PENDING_GAPS {
+            pending_gaps.push(gap);
+        }
+    }
+}
+
+/// The durable subscriptions, producers and stream positions that the log records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ledger {
+    /// Whether this broker has published durable events.
+    pub(crate) publishes: bool,
+    /// The last sequence number of each producer id.
+    pub(crate) publishers: BTreeMap<Arc<str>, u64>,
+    pub(crate) subscriptions: BTreeMap<Arc<str>, Subscription>,
+    /// The positions up to which the streams of other brokers have been read.
+    pub(crate) offsets: BTreeMap<Origin, Position>,
+    /// The broker's total downtime, by the wall clock.
+    pub(crate) downtime: Duration,
+    #[serde(skip)]
+    pub(crate) history: History,
+    #[serde(skip)]
+    pub(crate) lineage: Lineage,
+    /// The digest of each producer whose events are all known.
+    #[serde(skip)]
+    pub(crate) digests: BTreeMap<Arc<str>, u64>,
+    /// The position of the last [`LogRecord::GapForAll`].
+    #[serde(skip)]
+    pub(crate) last_missing: Position,
+    /// The position up to which retention is known to have deleted the log.
+    #[serde(skip)]
+    pub(crate) evicted_upto: Position,
+    /// The other brokers that have durable subscriptions, each with the position up to which it needs nothing.
+    #[serde(skip)]
+    pub(crate) remote_homes: BTreeMap<BrokerId, Position>,
+    /// The other brokers that have durable events, each with the running time of the last contact.
+    #[serde(skip)]
+    pub(crate) sources: BTreeMap<BrokerId, Time>,
+    /// The same for the other brokers that have durable subscriptions.
+    #[serde(skip)]
+    pub(crate) homes: BTreeMap<BrokerId, Time>,
+    #[serde(skip)]
+    pub(crate) retained: RetainedMap,
+    #[serde(skip)]
+    pub(super) keys: KeyTable,
+    /// The session store applies their entries, because that needs the matcher.
+    #[serde(skip)]
+    pub(crate) sessions: super::sessions::SessionTable,
+}
+
+impl Ledger {
+    /// Returns `None` if a newer release wrote the checkpoint. A new log has an empty one.
+    pub(super) fn from_checkpoint(bytes: &[u8]) -> Option<Ledger> {
+        if bytes.is_empty() {
+            return Some(Ledger { history: History::of_new_log(), ..Ledger::default() });
+        }
+        let (mut ledger, rest) = decode::<Ledger>(bytes)?;
+        let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
+        let (fields, rest) = decode(rest)?;
+        (ledger.history, ledger.digests, ledger.last_missing, ledger.evicted_upto, ledger.remote_homes) = fields;
+        let ((sources, details), mut rest) = decode::<(_, Vec<Details>)>(rest)?;
+        ledger.sources = sources;
+        for (subscription, details) in ledger.subscriptions.values_mut().zip(details) {
+            subscription.details = details;
+        }
+        while let Some((&tag, section)) = rest.split_first() {
+            match tag {
+                RETAINED_SECTION => (ledger.retained, rest) = decode(section)?,
+                SESSIONS_SECTION => (ledger.sessions, rest) = decode(section)?,
+                KEYS_SECTION => {
+                    (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
+                }
+                HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
+                LINEAGE_SECTION => (ledger.lineage, rest) = decode(section)?,
+                _ => return None,
+            }
+        }
+        Some(ledger)
+    }
+
+    pub(super) fn to_checkpoint(&self) -> Bytes {
+        let mut bytes = Vec::new();
+        encode(self, &mut bytes);
+        bytes.push(EXTENSION_FORMAT);
+        let details: Vec<&Details> = self.subscriptions.values().map(|it| &it.details).collect();
+        encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes), &mut bytes);
+        encode(&(&self.sources, details), &mut bytes);
+        if !self.retained.is_unused() {
+            encode(&(RETAINED_SECTION, &self.retained), &mut bytes);
+        }
+        if !self.sessions.is_empty() {
+            encode(&(SESSIONS_SECTION, &self.sessions), &mut bytes);
+        }
+        if !self.keys.entries().is_empty() {
+            encode(&(KEYS_SECTION, self.keys.entries()), &mut bytes);
+        }
+        if !self.homes.is_empty() {
+            encode(&(HOMES_SECTION, &self.homes), &mut bytes);
+        }
+        if self.lineage != Lineage::default() {
+            encode(&(LINEAGE_SECTION, &self.lineage), &mut bytes);
+        }
+        bytes.into()
+    }
+
+    /// Applies the next entry. The caller adds events to backlogs, because that needs the matcher.
+    pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
+        match record {
+            LogRecord::Published { publisher } => {
+                self.publishes = true;
+                if let Some((name, number)) = publisher {
+                    self.note_produced(name, *number, event);
+                }
+            }
+            LogRecord::Received { id, stream, .. } | LogRecord::ReceivedLate { id, stream, .. } => {
+                if let Some(stream) = stream {
+                    self.offsets.insert((id.origin, *stream), (*id).into());
+                }
+            }
+            LogRecord::Cursors(positions) => self.offsets.extend(positions.iter().copied()),
+            LogRecord::GapForAll(gap) => {
+                self.history.note_missing(*gap);
+                self.last_missing = at;
+                for subscription in self.subscriptions.values_mut() {
+                    subscription.details.gaps += 1;
+                }
+            }
+            LogRecord::Subscribed { name, filter } => _ = self.define(name, filter, at),
+            LogRecord::Defined { name, filter, settings, seek } => {
+                let last_missing = self.last_missing;
+                let subscription = self.define(name, filter, at);
+                subscription.details.settings = settings.clone();
+                if let Some(seek) = seek {
+                    subscription.seek(seek, at);
+                }
+                // Its consumers will read a gap from the log that may be older than the subscription.
+                if subscription.cursor() < last_missing {
+                    subscription.details.gaps = subscription.details.gaps.max(1);
+                }
+            }
+            LogRecord::Deleted { name } => drop(self.subscriptions.remove(name)),
+            LogRecord::Acknowledged { name, upto, acked, events, next } => self.change(name, |subscription| {
+                subscription.acknowledge((Position::default(), *upto), *events, *next);
+                for &at in acked {
+                    subscription.acked.add((before(at), at));
+                }
+            }),
+            LogRecord::AckedRange { name, range, events, next } => {
+                self.change(name, |it| it.acknowledge(*range, *events, *next))
+            }
+            LogRecord::Counted { name, waiting, oldest } => self.change(name, |subscription| {
+                (subscription.waiting, subscription.oldest) = (*waiting, *oldest);
+                subscription.details.needs_count = false;
+            }),
+            LogRecord::Evicted { upto, losses } => {
+                self.evicted_upto = *upto;
+                for subscription in self.subscriptions.values_mut() {
+                    subscription.acked.add((Position::default(), *upto));
+                }
+                for eviction in losses {
+                    self.change(&eviction.name, |subscription| subscription.evict(eviction));
+                }
+            }
+            LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
+                subscription.add_gap(*gap);
+                // A later seek across this gap must ask the sources again, or it would omit the events silently.
+                subscription.details.complete_after = Some(at);
+            }),
+            LogRecord::Backfilled { name, id, .. } => {
+                self.change(name, |subscription| _ = subscription.details.backfilled.insert(id.origin, (*id).into()));
+            }
+            LogRecord::BackfillEnded { name } => self.change(name, |subscription| subscription.details.backfill = None),
+            LogRecord::DeadLettered { name, .. } => {
+                self.change(name, |subscription| subscription.details.dead_letters += 1)
+            }
+            LogRecord::Redelivered { name, from, .. } => self.change(name, |Subscription { details, .. }| {
+                (details.redelivered_upto, details.dead_letters) = (*from, details.dead_letters.saturating_sub(1));
+            }),
+            LogRecord::ProducerDeleted { name } => {
+                self.publishers.remove(name);
+                self.digests.remove(name);
+            }
+            LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
+            LogRecord::Rewound { source, from, to } => {
+                let backfilled = self.subscriptions.values_mut().filter_map(|it| it.details.backfilled.get_mut(source));
+                // The run of `to` has survived, and a backfill may have read more of it than the cursor.
+                let has_survived = |last: Position| to.number > 0 && is_same_run(last, *to);
+                for last in
+                    backfilled.filter(|it| *to < **it && it.incarnation <= from.incarnation && !has_survived(**it))
+                {
+                    *last = *to;
+                }
+            }
+            LogRecord::Run(run) => self.lineage.note_run(at.incarnation, *run),
+            LogRecord::Abandoned(branch) => {
+                if branch.until.is_some() {
+                    self.history.note_gap(before(at), at);
+                }
+                self.lineage.note_branch(at, branch.clone());
+                self.publishes = true;
+            }
+            LogRecord::Trail { source, trail } => _ = self.lineage.trails.insert(*source, trail.clone()),
+            LogRecord::ReliableEvents { are_confirmed } => {
+                self.lineage.unconfirmed_reliable = (!are_confirmed).then_some(at.incarnation);
+            }
+            LogRecord::HomeSeen { home, at } => _ = self.homes.insert(*home, *at),
+            LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
+            LogRecord::Retained(record) => self.retained.apply(record, event),
+            LogRecord::PublishedOnce(key) => {
+                self.publishes = true;
+                self.keys.insert(*key, at);
+            }
+            LogRecord::Session(_) => self.publishes |= event.is_some(),
+            LogRecord::Started { downtime } => self.downtime = *downtime,
+            LogRecord::Lost { after, until } => {
+                self.history.note_gap(*after, *until);
+                self.keys.forget_range(*after, *until);
+                // A lost tail may have held the first durable events.
+                self.publishes |= until.number == 0;
+                for subscription in self.subscriptions.values_mut() {
+                    subscription.details.needs_count = true;
+                }
+            }
+        }
+        self.history.note_entry(at, self.downtime);
+    }
+
+    fn define(&mut self, name: &Arc<str>, filter: &Filter, at: Position) -> &mut Subscription {
+        let new = || Subscription::new(Arc::new(filter.clone()), at);
+        let subscription = self.subscriptions.entry(name.clone()).or_insert_with(new);
+        subscription.set_filter(filter, at);
+        subscription
+    }
+
+    fn change(&mut self, name: &str, change: impl FnOnce(&mut Subscription)) {
+        if let Some(subscription) = self.subscriptions.get_mut(name) {
+            change(subscription);
+        }
+    }
+
+    fn note_produced(&mut self, name: &Arc<str>, number: u64, event: Option<&Event>) {
+        let last = self.publishers.insert(name.clone(), number).unwrap_or(0);
+        let previous = if last == 0 { Some(0) } else { self.digests.get(name).copied() };
+        match previous.zip(event).filter(|_| last.checked_add(1) == Some(number)) {
+            Some((previous, event)) => self.digests.insert(name.clone(), chain_digest(previous, event.as_bytes())),
+            None => self.digests.remove(name),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(number: u64) -> Position {
+        Position { incarnation: 1, number }
+    }
+
+    #[test]
+    fn a_checkpoint_of_release_0_1_1_opens_with_default_details() {
+        let mut ledger = Ledger::default();
+        ledger.apply(at(1), &LogRecord::Subscribed { name: "all".into(), filter: Filter::always() }, None);
+        let mut released = Vec::new();
+        encode(&ledger, &mut released);
+        let opened = Ledger::from_checkpoint(&released).unwrap();
+        let subscription = &opened.subscriptions["all"];
+        assert_eq!((subscription.cursor(), &subscription.details), (at(1), &Details::default()));
+        released.push(EXTENSION_FORMAT + 1);
+        assert_eq!(Ledger::from_checkpoint(&released), None, "a newer format is refused");
+    }
+
+    #[test]
+    fn a_checkpoint_keeps_details_and_digests() {
+        let (mut ledger, event) = (Ledger::default(), Event::builder().build().unwrap());
+        let settings = Settings { max_attempts: 3, ..Settings::default() };
+        let defined = LogRecord::Defined { name: "all".into(), filter: Filter::always(), settings, seek: None };
+        ledger.apply(at(1), &defined, None);
+        ledger.apply(at(2), &LogRecord::Published { publisher: Some(("meter".into(), 1)) }, Some(&event));
+        let opened = Ledger::from_checkpoint(&ledger.to_checkpoint()).unwrap();
+        assert_eq!(opened.subscriptions["all"].details.settings.max_attempts, 3);
+        assert_eq!((opened.digests["meter"], opened.history), (chain_digest(0, event.as_bytes()), ledger.history));
+    }
+}

@@ -1,0 +1,312 @@
+//! The core's view of the log: it appends, commits and reads entries, and writes checkpoints.
+//!
+//! The core does no disk I/O. It asks the driver to append entries ([`Output::Append`]), learns how far they are stored
+//! ([`Input::Stored`](crate::Input::Stored)), and asks it to read entries back ([`Output::Fetch`]). Neither a durable
+//! event nor its receipt leaves the core before the event is stored.
+//!
+//! All records go into one log in the order in which they happened, so a crash never leaves two inconsistent files. A
+//! [`Ledger`] summarises the log. After a restart, the core recovers from the last checkpoint of the ledger and the
+//! entries after it.
+
+mod acked;
+mod commit;
+mod contacts;
+mod directory;
+mod entry;
+mod fencing;
+mod history;
+mod keys;
+mod ledger;
+mod lineage;
+mod read_filter;
+mod retained;
+mod runs;
+mod sessions;
+mod space;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod unlogged;
+
+pub(crate) use acked::before;
+pub(crate) use commit::{Deferral, OnCommit};
+pub(crate) use contacts::{CONTACT_INTERVAL, is_retired};
+pub use entry::LOG_FORMAT;
+pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, read_entry};
+pub(crate) use keys::KeyRecord;
+pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
+pub(crate) use lineage::{Branch, Loss, OPEN_END};
+pub(crate) use retained::{
+    RetainedMap, RetainedRecord, SourcePositions, fingerprint, is_deletion, retained_filter, retained_topic,
+    stated_time,
+};
+pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
+pub use summary::{BlockFilter, SummaryBuilder};
+
+use super::shared::FOREVER;
+use crate::context::{Context, Timer};
+use crate::envelope::Origin;
+use crate::output::Output;
+use crate::{After, BrokerId, Fetched, Gap, Notice, Position, Refusal, Time};
+use enroute_filter::Event;
+use history::History;
+use space::Space;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The size of one read from the log.
+pub(super) const READ_BYTES: usize = 1 << 20;
+
+/// The interval at which the cursors in other brokers' streams are stored. It matters for durable subscriptions that
+/// match few events.
+pub(super) const CURSOR_STORE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    /// Whether the broker has a log. Without one, the other fields are unused.
+    has_log: bool,
+    /// The format of new entries, or 0 until the driver reports it.
+    log_format: u32,
+    /// The reason why the log accepts no more entries.
+    failed: Option<Arc<str>>,
+    ledger: Ledger,
+    /// The position up to which the log is on disk.
+    stored: Position,
+    /// The position up to which earlier incarnations wrote the log.
+    recovered: Position,
+    /// The entries that are appended but not yet stored, in order, each with the action that follows its commit.
+    unstored: VecDeque<(Position, OnCommit)>,
+    /// The total size of the events in those entries.
+    unstored_bytes: usize,
+    /// The number of the last read.
+    last_read: u64,
+    /// Whether this incarnation has appended an entry.
+    has_begun: bool,
+    /// The last incarnation whose run this process has recorded.
+    recorded_run: u64,
+    /// The entry that must be stored before a reliable event is acknowledged.
+    awaited_marker: Position,
+    /// Whether there are durable subscriptions from earlier incarnations.
+    has_old_subscriptions: bool,
+    /// Sources that are recorded when the log has begun.
+    unrecorded_sources: BTreeSet<BrokerId>,
+    space: Space,
+}
+
+/// The decoded result of a read.
+#[derive(Debug, Default)]
+pub(crate) struct ReadResult {
+    pub(crate) entries: Vec<Entry>,
+    /// Whether the log ends with these entries.
+    pub(crate) is_end: bool,
+    /// The end of a lost range before the entries, and the latest time at which its last entry can have been stored.
+    pub(crate) lost: Option<(Position, Time)>,
+}
+
+impl Journal {
+    /// Opens a log that is stored up to a position. Returns `None` if a newer release wrote its checkpoint.
+    pub(super) fn open(checkpoint: &[u8], stored: Position) -> Option<Journal> {
+        let ledger = Ledger::from_checkpoint(checkpoint)?;
+        Some(Journal { has_log: true, ledger, stored, recovered: stored, ..Journal::default() })
+    }
+
+    /// Applies an entry that follows the checkpoint.
+    pub(super) fn apply_recovered(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
+        self.ledger.apply(at, record, event);
+    }
+
+    pub(super) fn add_downtime(&mut self, downtime: Duration) {
+        self.ledger.downtime += downtime;
+    }
+
+    /// Records that recovery has found durable subscriptions, for which the cursors have to be stored regularly.
+    pub(super) fn note_old_subscriptions(&mut self, cx: &mut Context) {
+        self.has_old_subscriptions = true;
+        cx.timers.set(Timer::StoreOffsets, Some(cx.now + CURSOR_STORE_INTERVAL));
+    }
+
+    /// Appends the first entries of an incarnation, unless it has them. They record its run, and the broker's downtime,
+    /// which can be measured only until the log is next written.
+    pub(super) fn begin_incarnation(&mut self, cx: &mut Context) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            self.append(&LogRecord::Started { downtime: self.ledger.downtime }, None, OnCommit::Nothing, cx);
+        }
+        self.record_run(cx);
+    }
+
+    /// Appends an entry, and applies it to the ledger.
+    pub(super) fn append(&mut self, record: &LogRecord, event: Option<&Event>, action: OnCommit, cx: &mut Context) {
+        self.begin_incarnation(cx);
+        let at = Position::from(cx.next_event_id());
+        self.ledger.apply(at, record, event);
+        // The ledger still tracks acknowledgements in memory until the broker stops.
+        if self.failed.is_some() {
+            return;
+        }
+        self.unstored_bytes += action.bytes();
+        self.unstored.push_back((at, action));
+        cx.out.push(Output::Append { at, entry: entry::to_bytes(record, event) });
+    }
+
+    /// Starts a read from the log, and returns its number.
+    pub(super) fn start_read(&mut self, after: After, bytes: usize, cx: &mut Context) -> u64 {
+        self.last_read += 1;
+        let read = self.last_read;
+        cx.out.push(Output::Fetch { read, after, bytes, filter: None });
+        read
+    }
+
+    /// Decodes the result of a read. Entries that have not been reported as stored yet are left for a later read.
+    pub(super) fn decode_read(&self, fetched: Fetched, cx: &mut Context) -> ReadResult {
+        let (mut entries, last) = (Vec::with_capacity(fetched.entries.len()), self.stored);
+        for entry in fetched.entries.into_iter().take_while(|entry| entry.at <= last) {
+            let stored = Time(0) + entry.ran;
+            match read_entry(&entry.bytes) {
+                Some((LogRecord::PublishedOnce(_) | LogRecord::Session(_), event @ Some(_))) => entries.push(Entry {
+                    at: entry.at,
+                    stored,
+                    record: LogRecord::Published { publisher: None },
+                    event,
+                }),
+                Some((record, event)) => entries.push(Entry { at: entry.at, stored, record, event }),
+                None => {
+                    report_unreadable_entry(entry.at, cx);
+                    entries.push(Entry {
+                        at: entry.at,
+                        stored,
+                        record: LogRecord::GapForAll(Gap {
+                            after: cx.own_id(acked::before(entry.at)),
+                            until: cx.own_id(entry.at),
+                        }),
+                        event: None,
+                    });
+                }
+            }
+        }
+        let stored = entries.first().map_or(cx.uptime(), |entry| entry.stored);
+        ReadResult { entries, is_end: fetched.end, lost: fetched.lost.map(|lost| (lost, stored)) }
+    }
+
+    /// Writes a checkpoint with this broker's current positions in the streams of others.
+    pub(super) fn write_checkpoint(&mut self, offsets: BTreeMap<Origin, Position>, cx: &mut Context) {
+        self.drop_retired(&offsets, cx);
+        self.ledger.offsets.extend(offsets);
+        cx.out.push(Output::Checkpoint(self.ledger.to_checkpoint()));
+    }
+
+    pub(super) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// The reason why the log accepts no more entries.
+    pub(super) fn failure(&self) -> Option<&str> {
+        self.failed.as_deref()
+    }
+
+    pub(super) fn unstored_bytes(&self) -> usize {
+        self.unstored_bytes
+    }
+
+    pub(super) fn has_log(&self) -> bool {
+        self.has_log
+    }
+
+    pub(super) fn is_logging(&self) -> bool {
+        self.has_log && self.failed.is_none()
+    }
+
+    /// Checks that there is a log and that it has not failed.
+    pub(super) fn check_log(&self) -> Result<(), Refusal> {
+        match &self.failed {
+            Some(reason) => Err(Refusal::StorageFailed { reason: reason.to_string() }),
+            None if self.has_log => Ok(()),
+            None => Err(Refusal::NothingStored),
+        }
+    }
+
+    /// The refusal for requests that wait for the log, if it has failed.
+    pub(crate) fn log_failure(&self) -> Option<Refusal> {
+        self.check_log().err().filter(|_| self.has_log)
+    }
+
+    /// Checks that the log works and has room for `more` bytes of events.
+    pub(super) fn check_storage(&self, more: usize, cx: &Context) -> Result<(), Refusal> {
+        self.check_log()?;
+        let limit = cx.config.stream_bytes;
+        if self.unstored_bytes + more > limit {
+            Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The position of the last entry, stored or not.
+    pub(crate) fn last_appended(&self) -> Position {
+        self.unstored.back().map_or(self.stored, |(at, _)| *at)
+    }
+
+    /// The position of the last stored entry.
+    pub(crate) fn last_stored(&self) -> Position {
+        self.stored
+    }
+
+    /// The position up to which earlier incarnations wrote the log.
+    pub(crate) fn recovered_upto(&self) -> Position {
+        self.recovered
+    }
+
+    /// Stores the first position in a stream that the log does not know yet. Without it, a crash would make the durable
+    /// subscriptions receive that stream's whole history.
+    pub(super) fn store_new_stream(&mut self, origin: Origin, offset: Position, cx: &mut Context) {
+        if !self.ledger.offsets.contains_key(&origin) && self.is_logging() {
+            self.append(&LogRecord::Cursors(vec![(origin, offset)]), None, OnCommit::Nothing, cx);
+        }
+    }
+
+    /// The incarnations that wrote the log, and its lost ranges.
+    pub(super) fn log_history(&self) -> &History {
+        &self.ledger.history
+    }
+
+    /// The time since an entry was stored, including the downtime that the wall clock has measured since then.
+    pub(super) fn age_with_downtime(&self, at: Position, stored: Time, cx: &Context) -> Duration {
+        let Ledger { downtime, history, .. } = &self.ledger;
+        cx.uptime().since(stored) + downtime.saturating_sub(history.downtime_before(at).unwrap_or(*downtime))
+    }
+
+    /// The time since the oldest local subscription can have been created.
+    pub(super) fn interested_since(&self, cx: &Context) -> Duration {
+        match self.has_old_subscriptions {
+            true => cx.uptime().since(Time(0)) + self.ledger.downtime,
+            false => cx.now.since(cx.started_at),
+        }
+    }
+
+    /// Whether some durable subscriptions are older than this run of the broker.
+    fn has_subscriptions_from_earlier_runs(&self, cx: &Context) -> bool {
+        self.interested_since(cx) > cx.now.since(cx.started_at)
+    }
+
+    /// How far to reach back in a source that has never been read. The wall clock cannot be trusted to have measured
+    /// this broker's downtime, so durable subscriptions from earlier runs ask for everything.
+    pub(super) fn first_contact_span(&self, cx: &Context) -> Duration {
+        if self.has_subscriptions_from_earlier_runs(cx) { FOREVER } else { self.interested_since(cx) }
+    }
+
+    pub(crate) fn retained(&self) -> &RetainedMap {
+        &self.ledger.retained
+    }
+
+    /// The subscription of this name, if the log works.
+    pub(super) fn check_durable(&self, name: &Arc<str>) -> Result<&Subscription, Refusal> {
+        self.check_log()?;
+        self.ledger.subscriptions.get(name).ok_or_else(|| Refusal::UnknownName { name: name.clone() })
+    }
+}
+
+pub(super) fn report_unreadable_entry(at: Position, cx: &mut Context) {
+    let what = format!("entry {}.{} of its log", at.incarnation, at.number);
+    cx.out.push(Output::Notice(Notice::Unreadable { broker: cx.identity.id, what }));
+}

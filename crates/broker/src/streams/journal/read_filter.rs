@@ -1,0 +1,55 @@
+//! The filter of a read from the log, with which a driver can leave out the entries that the core would ignore.
+
+#[cfg(test)]
+mod tests;
+
+use super::entry::{LogRecord, read_entry};
+use super::summary::BlockFilter;
+use crate::ReadFilter;
+use bytes::Bytes;
+use enroute_filter::Event;
+
+/// The meaning of an entry for a filtered read.
+pub(super) enum Content {
+    Event(Event),
+    /// A gap for all durable subscriptions, or an unreadable entry, which the core reports.
+    Required,
+    Other,
+}
+
+impl Content {
+    #[inline]
+    pub(super) fn of(entry: &Bytes) -> Content {
+        match read_entry(entry) {
+            None | Some((LogRecord::GapForAll(_), _)) => Content::Required,
+            Some((_, Some(event))) => Content::Event(event),
+            Some((_, None)) => Content::Other,
+        }
+    }
+}
+
+impl ReadFilter {
+    /// Whether the read needs an entry.
+    pub fn needs(&self, entry: &Bytes) -> bool {
+        match Content::of(entry) {
+            Content::Event(event) => self.filter.may_match(&event),
+            Content::Required => true,
+            Content::Other => false,
+        }
+    }
+
+    /// Whether the core has the events in memory too. If such a read fails, the driver should answer with
+    /// [`Fetched::default`](crate::Fetched) instead of trying again.
+    pub fn is_optional(&self) -> bool {
+        self.is_optional
+    }
+
+    /// Prepares the test of whole blocks of entries. This takes time in proportion to the size of the filter.
+    pub fn for_blocks(&self) -> BlockFilter {
+        let mut blocks = BlockFilter::default();
+        for constraints in self.filter.necessary_constraints() {
+            blocks.add_conjunction(&constraints);
+        }
+        blocks
+    }
+}

@@ -1,0 +1,48 @@
+//! The attributes that make an event a retained message. The MQTT gateway sets them, and so can any other publisher.
+
+use crate::common::time_to_live;
+use crate::envelope::reserved::attribute::{MQTT_AT, MQTT_RETAIN};
+use enroute_filter::{Event, Filter, ValueRef};
+use std::sync::LazyLock;
+
+/// The most levels in a topic.
+const MAX_LEVELS: usize = 32;
+
+/// The filter that all retained messages match.
+pub(crate) fn retained_filter() -> &'static Filter {
+    static FILTER: LazyLock<Filter> =
+        LazyLock::new(|| Filter::parse(&format!("{MQTT_RETAIN} = TRUE")).expect("the filter is a constant"));
+    &FILTER
+}
+
+/// The topic of a retained message, or `None` for any other event.
+///
+/// The levels must agree with the topic. Rights may test either form, so a client with the right to one topic could
+/// otherwise replace the message of another.
+pub(crate) fn retained_topic(event: &Event) -> Option<&str> {
+    static NAMES: LazyLock<Vec<String>> =
+        LazyLock::new(|| (1..=MAX_LEVELS + 1).map(|level| format!("topic.l{level}")).collect());
+    if event.get(MQTT_RETAIN).and_then(ValueRef::as_bool) != Some(true) {
+        return None;
+    }
+    let topic = event.get("topic")?.as_str()?;
+    let mut levels = NAMES.iter().map(|name| event.get(name));
+    let agrees = topic.split('/').all(|level| levels.next() == Some(Some(ValueRef::String(level))));
+    (agrees && levels.next() == Some(None)).then_some(topic)
+}
+
+/// Whether a retained message deletes its topic's message.
+pub(crate) fn is_deletion(event: &Event) -> bool {
+    event.payload().is_empty()
+}
+
+/// The publication time that an event states, in microseconds since 1970.
+pub(crate) fn stated_time(event: &Event) -> Option<u64> {
+    event.get(MQTT_AT)?.as_i64()?.try_into().ok()
+}
+
+/// The time at which a message expires. `version` replaces a publication time that the event does not state.
+pub(super) fn expiry(event: &Event, version: u64) -> Option<u64> {
+    let micros = time_to_live(event).filter(|seconds| seconds.is_finite())? * 1e6;
+    Some(stated_time(event).unwrap_or(version).saturating_add(micros as u64))
+}

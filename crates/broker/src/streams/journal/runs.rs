@@ -1,0 +1,86 @@
+//! Writes the log's [lineage](super::lineage): its runs, its trails, and the marker of reliable events.
+
+use super::Journal;
+use super::commit::OnCommit;
+use super::entry::{LOG_FORMAT, LogRecord};
+use super::lineage::{Positions, Run};
+use crate::context::Context;
+use crate::envelope::Trail;
+use crate::{BrokerId, Position};
+
+impl Journal {
+    pub(crate) fn positions(&self, cx: &Context) -> Positions<'_> {
+        let (history, lineage) = (&self.ledger.history, &self.ledger.lineage);
+        Positions { history, lineage, stored: self.stored, incarnation: cx.identity.incarnation }
+    }
+
+    /// Whether new entries may describe the lineage.
+    pub(crate) fn records_lineage(&self, cx: &Context) -> bool {
+        self.log_format >= LOG_FORMAT && self.is_logging() && cx.config_ext.run.is_some()
+    }
+
+    pub(crate) fn on_log_format(&mut self, format: u32, cx: &mut Context) {
+        self.log_format = self.log_format.max(format);
+        self.begin_run(cx);
+    }
+
+    /// Records the current incarnation. An empty log waits for its first entry, so that it takes no space.
+    pub(crate) fn begin_run(&mut self, cx: &mut Context) {
+        if self.last_appended() != Position::default() {
+            self.record_run(cx);
+        }
+    }
+
+    pub(super) fn record_run(&mut self, cx: &mut Context) {
+        let incarnation = cx.identity.incarnation;
+        if self.recorded_run == incarnation || !self.records_lineage(cx) {
+            return;
+        }
+        self.recorded_run = incarnation;
+        let earlier = self.ledger.history.incarnations.range(..incarnation).next_back();
+        let predecessor = earlier.map(|(&incarnation, run)| Position { incarnation, number: run.last });
+        let is_clock_behind =
+            incarnation == cx.first_incarnation && cx.config_ext.run.is_some_and(|it| it.is_clock_behind);
+        let run =
+            Run { id: cx.run_id(), predecessor: predecessor.unwrap_or_default(), base: cx.ids.base, is_clock_behind };
+        self.append(&LogRecord::Run(run), None, OnCommit::Milestone(None), cx);
+    }
+
+    /// Whether retention, and not damage, explains why the log lacks the entries up to a position.
+    pub(crate) fn may_have_evicted(&self, upto: Position) -> bool {
+        upto <= self.ledger.evicted_upto || !self.ledger.history.is_complete()
+    }
+
+    /// Stores this broker's trail in another broker's log, unless that alone would begin this log.
+    pub(crate) fn store_trail(&mut self, source: BrokerId, trail: &Trail, cx: &mut Context) {
+        let is_news = self.ledger.lineage.trails.get(&source) != Some(trail);
+        if is_news && self.last_appended() != Position::default() && self.records_lineage(cx) {
+            self.append(&LogRecord::Trail { source, trail: trail.clone() }, None, OnCommit::Nothing, cx);
+        }
+    }
+
+    /// Whether reliable events may be acknowledged now. The first call of an incarnation stores the marker, which lets
+    /// the next start report those events to the readers that have never heard of them.
+    pub(crate) fn mark_reliable_events(&mut self, cx: &mut Context) -> bool {
+        if !self.records_lineage(cx) {
+            return true;
+        }
+        if self.ledger.lineage.unconfirmed_reliable != Some(cx.identity.incarnation) {
+            self.append(&LogRecord::ReliableEvents { are_confirmed: false }, None, OnCommit::Marker, cx);
+            self.awaited_marker = self.last_appended();
+        }
+        self.awaited_marker <= self.stored
+    }
+
+    /// Lets reliable events pass without their marker, because the disk has not stored it in time.
+    pub(crate) fn stop_waiting_for_marker(&mut self) {
+        self.awaited_marker = Position::default();
+    }
+
+    /// Clears the marker, because all readers have the reliable events or have been notified of their loss.
+    pub(crate) fn confirm_reliable_events(&mut self, cx: &mut Context) {
+        if self.ledger.lineage.unconfirmed_reliable.is_some() && self.records_lineage(cx) {
+            self.append(&LogRecord::ReliableEvents { are_confirmed: true }, None, OnCommit::Nothing, cx);
+        }
+    }
+}

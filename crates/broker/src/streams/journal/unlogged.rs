@@ -1,0 +1,55 @@
+//! The changes of the ledger that no entry makes by itself. They need the matcher or the network, or have to work
+//! without a log. The next checkpoint stores them.
+
+use super::Journal;
+use super::ledger::Subscription;
+use super::retained::RetainedRecord;
+use super::sessions::SessionTable;
+use crate::context::Context;
+use crate::{BrokerId, Position, Time};
+use enroute_filter::Event;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Journal {
+    /// Adds an event to backlogs. `stored` is `None` for an event that is about to be appended.
+    pub(crate) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>, cx: &Context) {
+        let time = stored.unwrap_or_else(|| cx.uptime());
+        for name in names {
+            if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
+                subscription.add_to_backlog(time);
+                subscription.unstored += u64::from(stored.is_none());
+            }
+        }
+    }
+
+    /// Counts an event of a subscription's backlog as stored, and returns the subscription.
+    pub(crate) fn count_stored(&mut self, name: &str) -> Option<&Subscription> {
+        let subscription = self.ledger.subscriptions.get_mut(name)?;
+        subscription.unstored = subscription.unstored.saturating_sub(1);
+        Some(subscription)
+    }
+
+    /// Removes a subscription whose backlog a session has adopted.
+    pub(crate) fn remove_adopted(&mut self, name: &str) {
+        self.ledger.subscriptions.remove(name);
+    }
+
+    /// The sessions, to which the caller applies their entries.
+    pub(crate) fn sessions_mut(&mut self) -> &mut SessionTable {
+        &mut self.ledger.sessions
+    }
+
+    pub(crate) fn remote_homes_mut(&mut self) -> &mut BTreeMap<BrokerId, Position> {
+        &mut self.ledger.remote_homes
+    }
+
+    /// Records an eviction that concerns no subscription.
+    pub(crate) fn note_evicted(&mut self, upto: Position) {
+        self.ledger.evicted_upto = upto;
+    }
+
+    pub(crate) fn retain_in_memory(&mut self, record: &RetainedRecord, event: Option<&Event>) {
+        self.ledger.retained.apply(record, event);
+    }
+}

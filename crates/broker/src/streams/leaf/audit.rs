@@ -1,0 +1,224 @@
+//! Reports the reliable and durable events that the plain subscriptions of a leaf broker have missed.
+//!
+//! Those subscriptions get events only as they pass the leaf's core broker, which stores nothing for them. After an
+//! outage, the leaf therefore requests an **audit**. The core broker asks each source for the first matching event
+//! after the last one that the leaf received. The leaf reports a gap unless it has received that event meanwhile.
+//! If that was before the sources had its interest, it may still lack the next one, so it lets the audit continue.
+//!
+//! The gaps that a core broker reports to its own subscribers go down to its leaves too. An audit repeats those that
+//! fell into the outage.
+
+use super::LeafStreams;
+use crate::capabilities::Capability;
+use crate::context::Context;
+use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::pacing::Pacer;
+use crate::streams::shared::{FOREVER, before, core_of, event_id};
+use crate::{BrokerId, EventFrame, EventId, Gap, Position, Time};
+use enroute_filter::Filter;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// An audit reaches back this much further than the link's timeout, for the events that were queued.
+const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
+/// An audit that would have to continue more often than this reports a gap instead.
+const MAX_CONTINUATIONS: u64 = 256;
+/// With more conjunctions than this, an audit asks for all events.
+const MAX_CONJUNCTIONS: usize = 256;
+
+/// The audits of this leaf broker.
+#[derive(Debug, Default)]
+pub(super) struct Audits {
+    /// The last event that has arrived from each source, and when.
+    received: BTreeMap<Origin, (Position, Time)>,
+    /// The first event of each source since the last request.
+    resumed: BTreeMap<Origin, Position>,
+    /// The outage of each kind of stream that has not been audited yet.
+    outages: [Option<Outage>; 2],
+    last_request: u64,
+    continuations: u64,
+    /// The requests of lower leaves that wait until the parent has acknowledged their interest.
+    held: BTreeMap<Origin, HeldAudit>,
+}
+
+#[derive(Debug)]
+struct HeldAudit {
+    frame: EventFrame,
+    request: FeedRequest,
+    interest_version: u64,
+    arrived: Time,
+}
+
+#[derive(Debug)]
+struct Outage {
+    /// The core broker that the leaf had. Events that reached it before `start` have arrived.
+    core: BrokerId,
+    start: Time,
+    /// The last event of each source before the outage, and the time of its arrival.
+    after: Vec<(BrokerId, Position, Time)>,
+    /// The version of the interest that the parent must acknowledge before the request is sent.
+    interest_version: Option<u64>,
+    request: u64,
+}
+
+impl LeafStreams {
+    /// Records an event of a stream that has come from the parent or from a lower leaf.
+    pub(super) fn note_arrival(&mut self, id: EventId, stream: Stream, cx: &Context) {
+        let Audits { received, resumed, .. } = &mut self.audits;
+        received.insert((id.origin, stream), (id.into(), cx.now));
+        resumed.entry((id.origin, stream)).or_insert(id.into());
+        if received.len() > cx.config.brokers
+            && let Some((origin, _)) = received.pop_first()
+        {
+            resumed.remove(&origin);
+        }
+    }
+
+    /// Records that this leaf has lost its path to the core, if it has ever had one.
+    pub(crate) fn on_path_lost(&mut self, net: &Network) {
+        let Some(&core) = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last()) else { return };
+        let margin = QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip());
+        let start = before(net.cx.now, margin);
+        let Audits { received, outages, .. } = &mut self.audits;
+        for stream in Stream::ALL {
+            let last = received.iter().filter(|((_, of), _)| *of == stream);
+            let after = last.map(|((source, _), (at, time))| (*source, *at, *time)).collect();
+            let outage = outages[stream as usize].get_or_insert(Outage {
+                core,
+                start,
+                after,
+                interest_version: None,
+                request: 0,
+            });
+            (outage.interest_version, outage.request) = (None, 0);
+        }
+    }
+
+    /// Lets the audits wait for the interest on a new path. Events can be missed until the sources have it.
+    pub(crate) fn schedule_audits(&mut self, net: &Network) {
+        // Lower leaves learn of the new path too, and repeat their requests.
+        self.audits.held.clear();
+        for outage in self.audits.outages.iter_mut().flatten() {
+            outage.interest_version = Some(net.interest.version());
+        }
+    }
+
+    /// Passes on the request of a lower leaf, which cannot tell when its interest has travelled along a new path.
+    pub(crate) fn forward_audit(&mut self, frame: EventFrame, stream: Stream, request: FeedRequest, net: &mut Network) {
+        let held = HeldAudit { frame, request, interest_version: net.interest.version(), arrived: net.cx.now };
+        self.audits.held.insert((held.frame.id.origin, stream), held);
+        self.release_audits(net);
+    }
+
+    fn release_audits(&mut self, net: &mut Network) {
+        let ready = self.audits.held.extract_if(.., |_, held| net.interest.parent_has_acked(held.interest_version));
+        for ((_, stream), HeldAudit { frame, mut request, arrived, .. }) in ready.collect::<Vec<_>>() {
+            request.since = request.since.min(FOREVER) + net.cx.now.since(arrived);
+            let event = StreamMessage::Signal(Signal::Audit(request)).to_bytes(stream, Some(core_of(net)));
+            net.interest.forward_up(EventFrame { event, ..frame }, &mut net.cx);
+        }
+    }
+
+    /// Requests the audits whose interest the parent has acknowledged. `durable_filter` returns the filter of the
+    /// durable subscriptions, if there are any.
+    pub(crate) fn send_audit_requests(
+        &mut self,
+        durable_filter: impl Fn(&Context) -> Option<Filter>,
+        pacer: &mut Pacer,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        self.release_audits(net);
+        for stream in Stream::ALL {
+            let slot = &mut self.audits.outages[stream as usize];
+            let Some(outage) = slot else { continue };
+            if outage.interest_version.take_if(|version| net.interest.parent_has_acked(*version)).is_none() {
+                continue;
+            }
+            let (mut wanted, mut oldest) = (Vec::new(), net.cx.now);
+            for subscription in local.clients.subscriptions() {
+                oldest = oldest.min(subscription.created_at);
+                let room = (MAX_CONJUNCTIONS + 1).saturating_sub(wanted.len());
+                wanted.extend(subscription.filter.conjunctions().iter().take(room).cloned());
+            }
+            // The feed brings only durable events.
+            if stream == Stream::Reliable
+                && let Some(filter) = durable_filter(&net.cx)
+            {
+                oldest = oldest.min(net.cx.started_at);
+                wanted.extend(filter.conjunctions().iter().cloned());
+            }
+            if wanted.is_empty() || !net.parent_supports(Capability::Signals) {
+                *slot = None;
+                continue;
+            }
+            let filter = (wanted.len() <= MAX_CONJUNCTIONS).then(|| Filter::any_of(wanted, &net.cx.config.limits).ok());
+            let filter = filter.flatten().unwrap_or_else(Filter::always);
+            self.audits.resumed.retain(|origin, _| origin.1 != stream);
+            self.audits.continuations = 0;
+            self.audits.last_request += 1;
+            outage.request = self.audits.last_request;
+            // The former core broker may have been cut off from a source for this long without reporting it.
+            let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
+            let start = if outage.core == core_of(net) { outage.start } else { before(outage.start, lag) };
+            let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
+            let after = recent.map(|(source, at, _)| (*source, *at)).collect();
+            let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));
+            let request = FeedRequest { feed, since, after, filter };
+            // A core broker of release 0.1.1 above that parent ignores the request.
+            let message = StreamMessage::Signal(Signal::Audit(request));
+            pacer.send_message(core_of(net), net.cx.own_stream(stream), &message, net);
+        }
+    }
+
+    pub(crate) fn on_audited(&mut self, stream: Stream, id: Position, cx: &Context) {
+        self.audits.outages[stream as usize].take_if(|outage| id == cx.own_position(outage.request));
+    }
+
+    pub(super) fn drop_held_audits(&mut self, leaf: BrokerId) {
+        for stream in Stream::ALL {
+            self.audits.held.remove(&(leaf, stream));
+        }
+    }
+
+    /// The gap for a report of missed events, and the latest time of their publication. Returns `None` if this leaf has
+    /// received them, or lets the audit continue.
+    pub(crate) fn check_missed(
+        &mut self,
+        stream: Stream,
+        missed: Missed,
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) -> Option<(Gap, Time)> {
+        let Missed { source, after, until, first, age } = missed;
+        let has_first = first != Position::default() && self.has_delivered(event_id(source, first), stream, &net.cx);
+        if source == net.cx.identity.id
+            || has_first && (first == until || self.check_after((source, stream), first, pacer, net))
+        {
+            return None;
+        }
+        let after = if has_first { first } else { after };
+        Some((Gap { after: event_id(source, after), until: event_id(source, until) }, net.cx.latest_publish_time(age)))
+    }
+
+    /// Lets the audit continue after a received event, if later ones may be missing. Returns false if it cannot.
+    fn check_after(&mut self, (source, stream): Origin, after: Position, pacer: &mut Pacer, net: &mut Network) -> bool {
+        let audits = &mut self.audits;
+        let has_rest = audits.resumed.get(&(source, stream)).is_some_and(|resumed| *resumed <= after);
+        if has_rest || !net.supports(core_of(net), Capability::Lineage) {
+            return true;
+        } else if audits.continuations >= MAX_CONTINUATIONS {
+            return false;
+        }
+        audits.continuations += 1;
+        audits.last_request += 1;
+        if let Some(outage) = audits.outages[stream as usize].as_mut().filter(|outage| outage.request != 0) {
+            outage.request = audits.last_request;
+        }
+        let signal = Signal::ContinueAudit { id: net.cx.own_position(audits.last_request), source, after };
+        pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
+        true
+    }
+}

@@ -1,0 +1,217 @@
+//! The **feed**, which brings durable events to the durable subscriptions of a leaf broker.
+//!
+//! On every new path, a leaf requests the events that match those subscriptions, after the positions that it has
+//! reached. Events that were published while it was offline therefore arrive later, once and in order. The leaf's proxy
+//! serves the feed as a [replay](crate::streams::replay).
+//!
+//! A feed may go live only when the sources know its filter, or it would skip events. The leaf's interest covers that
+//! filter, but travels on the control stream. Each leaf on the path therefore holds a request back until its parent has
+//! acknowledged the interest.
+//!
+//! Durable events for the leaf's other subscriptions arrive separately, and count only for those. While the feed of a
+//! directly attached leaf is live, one message serves both purposes.
+
+use super::LeafStreams;
+use crate::capabilities::Capability;
+use crate::context::{Context, Timer};
+use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use crate::streams::readers::Readers;
+use crate::streams::replay::{ACK_BATCH, ACK_BATCH_BYTES};
+use crate::streams::shared::{FOREVER, core_of};
+use crate::{BrokerId, EventFrame, EventId, Position, Time};
+use enroute_filter::Filter;
+use smallvec::SmallVec;
+use std::time::Duration;
+
+/// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay before a feed of all events is narrowed. It already covers every new subscription.
+const NARROWING_DELAY: Duration = Duration::from_secs(60);
+/// A larger filter is replaced by one that matches all events, which limits the cost of joining and sending it.
+const MAX_FILTER_BYTES: usize = 32 << 10;
+
+/// The state of this leaf broker's current feed.
+#[derive(Debug, Default)]
+pub(super) struct Feed {
+    /// The number of the current feed.
+    number: u64,
+    /// The number of messages received in it.
+    received: u64,
+    acknowledged: u64,
+    /// The size of the events since that acknowledgement.
+    bytes: usize,
+    /// The source's downtime for the following events.
+    downtime: Duration,
+    /// Whether it has brought the backlogs of all reachable sources.
+    is_caught_up: bool,
+    /// Whether its filter matches all events.
+    is_unfiltered: bool,
+    /// The earliest time of the next request for changed subscriptions.
+    next_request: Time,
+}
+
+/// A feed request that waits until the parent has acknowledged this leaf's interest.
+#[derive(Debug)]
+pub(super) struct HeldRequest {
+    request: FeedRequest,
+    id: EventId,
+    hop_limit: u16,
+    /// The version of the interest that covers the request's filter.
+    interest_version: u64,
+    held_at: Time,
+}
+
+/// The place of a message in the feed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FeedOrder {
+    Next,
+    /// It belongs to an earlier feed.
+    Stale,
+    /// An earlier message is missing, so the leaf needs a new feed.
+    Broken,
+}
+
+impl LeafStreams {
+    fn feed(&self, cx: &Context) -> Position {
+        cx.own_position(self.feed.number)
+    }
+
+    /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
+    pub(crate) fn is_feed_behind(&self, pacer: &Pacer, net: &Network) -> bool {
+        let core = core_of(net);
+        let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
+        let reports_end = if is_parent { net.parent_supports(Capability::Signals) } else { pacer.is_paced(core) };
+        reports_end && !self.feed.is_caught_up
+    }
+
+    /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
+    /// Returns true if the caller has to request a new feed now.
+    pub(crate) fn adapt_feed(&mut self, has_subscriptions: bool, net: &mut Network) -> bool {
+        if net.interest.uplink.is_none() {
+            return false;
+        }
+        if self.feed.is_unfiltered && has_subscriptions {
+            net.cx.timers.start(Timer::RequestFeed, net.cx.now + NARROWING_DELAY);
+        } else if net.cx.now < self.feed.next_request {
+            // The current feed must stop now: it would move the positions past events that only the new filter matches.
+            let Feed { number, next_request, .. } = self.feed;
+            self.feed = Feed { number: number + 1, next_request, ..Feed::default() };
+            net.cx.timers.set(Timer::RequestFeed, Some(next_request));
+        } else {
+            return true;
+        }
+        false
+    }
+
+    /// Requests a new feed, which continues after the positions that this leaf has reached. There is no `filter`
+    /// without durable subscriptions.
+    pub(crate) fn request_feed(
+        &mut self,
+        filter: Option<Filter>,
+        readers: &Readers,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        net.cx.timers.set(Timer::RequestFeed, None);
+        if filter.is_none() && self.feed.number == 0 {
+            return;
+        }
+        let filter =
+            Some(filter.unwrap_or_else(Filter::never)).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
+        let filter = filter.unwrap_or_else(Filter::always);
+        self.feed = Feed {
+            number: self.feed.number + 1,
+            is_caught_up: filter.conjunctions().is_empty(),
+            is_unfiltered: filter == Filter::always(),
+            next_request: net.cx.now + REQUEST_INTERVAL,
+            ..Feed::default()
+        };
+        let read = readers.cursors().iter().filter(|((_, stream), _)| *stream == Stream::Durable);
+        let after = read.map(|((source, _), cursor)| (*source, cursor.offset())).collect();
+        // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
+        // only the clock keeps out events that are older than the subscriptions.
+        let has_positions = readers.cursors().contains_key(&net.cx.own_stream(Stream::Durable));
+        let since = if has_positions {
+            journal.first_contact_span(&net.cx)
+        } else {
+            journal.interested_since(&net.cx).min(FOREVER)
+        };
+        let request = FeedRequest { feed: self.feed(&net.cx), since, after, filter };
+        let id = net.cx.next_control_id();
+        self.send_feed_request(id, MAX_UPSTREAM_HOPS, request, net);
+    }
+
+    /// Sends a feed request of this leaf or of a lower one upstream, as soon as the parent has the current interest.
+    pub(crate) fn send_feed_request(&mut self, id: EventId, hop_limit: u16, request: FeedRequest, net: &mut Network) {
+        let (interest_version, held_at) = (net.interest.version(), net.cx.now);
+        self.held_feed_requests.insert(id.origin, HeldRequest { request, id, hop_limit, interest_version, held_at });
+        self.release_feed_requests(net);
+    }
+
+    /// Sends the feed requests whose interest the parent has acknowledged.
+    pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {
+        let is_covered = |_: &BrokerId, held: &mut HeldRequest| net.interest.parent_has_acked(held.interest_version);
+        let released: Vec<_> = self.held_feed_requests.extract_if(.., is_covered).collect();
+        for (_, HeldRequest { mut request, id, hop_limit, held_at, .. }) in released {
+            request.since = request.since.saturating_add(net.cx.now.since(held_at)).min(FOREVER);
+            let event = StreamMessage::Feed(request).to_bytes(Stream::Durable, None);
+            net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
+        }
+    }
+
+    /// Discards the held requests on a new path. Lower leaves learn of that path too, and repeat them.
+    pub(crate) fn drop_feed_requests(&mut self) {
+        self.held_feed_requests.clear();
+    }
+
+    /// Counts a message if it is the next one of the current feed.
+    pub(crate) fn accept_in_feed(&mut self, feed: Position, number: u64, cx: &Context) -> FeedOrder {
+        if feed != self.feed(cx) {
+            FeedOrder::Stale
+        } else if number != self.feed.received + 1 {
+            FeedOrder::Broken
+        } else {
+            self.feed.received = number;
+            FeedOrder::Next
+        }
+    }
+
+    /// Applies an accepted message with a position, and with an event of this size. If it is new for its source, the
+    /// result is its age including the source's downtime.
+    pub(crate) fn apply_feed_event(
+        &mut self,
+        id: EventId,
+        age: Duration,
+        bytes: usize,
+        readers: &mut Readers,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Option<Duration> {
+        self.feed.bytes += bytes;
+        let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
+        if id.origin == cx.identity.id {
+            self.feed.is_caught_up = true;
+            readers.advance(origin, at, journal, cx);
+            readers.store_cursors(journal, cx);
+        } else if at == Position::default() {
+            self.feed.downtime = age;
+        } else if readers.advance(origin, at, journal, cx) {
+            return Some(age.saturating_add(self.feed.downtime));
+        }
+        None
+    }
+
+    /// Lets the proxy send more, if the disk keeps up and a batch is complete.
+    pub(crate) fn acknowledge_feed(&mut self, journal: &Journal, net: &mut Network) {
+        let Feed { received, acknowledged, bytes, .. } = self.feed;
+        if (received >= acknowledged + ACK_BATCH || bytes >= ACK_BATCH_BYTES) && !journal.is_disk_behind(&net.cx) {
+            (self.feed.acknowledged, self.feed.bytes) = (received, 0);
+            let upto = Position { number: received, ..self.feed(&net.cx) };
+            net.interest
+                .send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! A leaf broker's side of the streams of other brokers.
+//!
+//! A leaf fetches from no source itself. Its durable subscriptions get a [feed], and its other subscriptions get the
+//! events that pass, with an [audit] after each outage.
+
+mod audit;
+mod feed;
+#[cfg(test)]
+mod tests;
+mod transit;
+
+pub(crate) use feed::FeedOrder;
+
+use super::pacing::Pacer;
+use super::readers::Readers;
+use super::sources::Sources;
+use crate::capabilities::Capability;
+use crate::context::Context;
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::{BrokerId, EventId, Position};
+use audit::Audits;
+use feed::{Feed, HeldRequest};
+use std::collections::BTreeMap;
+use transit::Transit;
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(crate) struct LeafStreams {
+    feed: Feed,
+    /// The feed requests that have not been sent upstream yet, by the leaf that made them.
+    held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
+    audits: Audits,
+    transit: Transit,
+}
+
+impl LeafStreams {
+    /// Records a live event of a lower leaf on its way to the core, and returns whether it is new here.
+    pub(super) fn accept_in_transit(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        previous: Position,
+        net: &mut Network,
+    ) -> bool {
+        self.note_arrival(id, stream, &net.cx);
+        let is_new = match net.parent_supports(Capability::Signals) {
+            true => !self.has_delivered(id, stream, &net.cx),
+            // That parent sends reliable events as plain ones, which only the window recognises.
+            false => net.cx.is_new_stream_event(id, stream),
+        };
+        self.transit.record(id, stream, previous, 2 * net.cx.config.brokers);
+        is_new
+    }
+
+    /// Records an event from the parent, and returns whether it is new here.
+    pub(super) fn accept_from_parent(
+        &mut self,
+        id: EventId,
+        stream: Stream,
+        is_readable: bool,
+        cx: &mut Context,
+    ) -> bool {
+        self.note_arrival(id, stream, cx);
+        let is_new = is_readable && !self.transit.contains(id, stream) && cx.is_new_stream_event(id, stream);
+        cx.counters.seen_again += u64::from(!is_new);
+        is_new
+    }
+
+    /// Discards the held requests of a lower leaf that has left.
+    pub(super) fn forget_leaf(&mut self, leaf: BrokerId) {
+        self.held_feed_requests.remove(&leaf);
+        self.drop_held_audits(leaf);
+    }
+
+    /// Whether this leaf remembers that it has delivered an event.
+    fn has_delivered(&self, id: EventId, stream: Stream, cx: &Context) -> bool {
+        cx.has_seen_event(id) || self.transit.contains(id, stream)
+    }
+
+    /// Whether a backlog of durable events is known to be on its way from a reachable broker.
+    pub(super) fn is_catching_up(&self, readers: &Readers, sources: &Sources, pacer: &Pacer, net: &Network) -> bool {
+        if net.interest.uplink.is_some() {
+            return self.is_feed_behind(pacer, net);
+        }
+        readers.has_backlog(sources, net)
+    }
+}

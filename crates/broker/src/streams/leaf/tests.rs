@@ -1,0 +1,36 @@
+use super::*;
+use crate::envelope::Missed;
+use crate::streams::fixtures::{PEER, at, network};
+use crate::streams::journal::Journal;
+use crate::streams::shared::event_id;
+use enroute_filter::Filter;
+use std::time::Duration;
+
+#[test]
+fn only_the_next_message_of_the_current_feed_is_accepted() {
+    let (mut leaf, net) = (LeafStreams::default(), &mut network());
+    for _ in 0..2 {
+        leaf.request_feed(Some(Filter::always()), &Readers::default(), &Journal::default(), net);
+    }
+    let orders = [(1, 1), (2, 1), (2, 3)].map(|(feed, number)| leaf.accept_in_feed(at(feed), number, &net.cx));
+    assert_eq!(orders, [FeedOrder::Stale, FeedOrder::Next, FeedOrder::Broken]);
+}
+
+#[test]
+fn a_feed_event_counts_once_and_includes_the_announced_downtime() {
+    let (mut leaf, cx) = (LeafStreams::default(), &mut network().cx);
+    let (readers, journal) = (&mut Readers::default(), &mut Journal::default());
+    let ages = [(Position::default(), 60), (at(1), 2), (at(1), 2)].map(|(at, seconds)| {
+        leaf.apply_feed_event(event_id(PEER, at), Duration::from_secs(seconds), 0, readers, journal, cx)
+    });
+    assert_eq!(ages, [None, Some(Duration::from_secs(62)), None]);
+}
+
+#[test]
+fn a_missed_event_that_has_arrived_meanwhile_is_not_a_gap() {
+    let (mut leaf, pacer, net) = (LeafStreams::default(), &mut Pacer::default(), &mut network());
+    let missed = Missed { source: PEER, after: at(3), until: at(4), first: at(4), age: Duration::ZERO };
+    let (gap, _) = leaf.check_missed(Stream::Durable, missed, pacer, net).expect("a gap");
+    assert!(leaf.accept_from_parent(gap.until, Stream::Durable, true, &mut net.cx));
+    assert_eq!(leaf.check_missed(Stream::Durable, missed, pacer, net), None);
+}

@@ -1,0 +1,298 @@
+//! Decides which invitations, live events and responses a cursor accepts.
+
+use super::cursor::Cursor;
+use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
+use crate::capabilities::Capability;
+use crate::common::Backoff;
+use crate::context::{Context, Timer};
+use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, is_same_run};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use crate::{BrokerId, Gap, Position, Time};
+use std::time::Duration;
+
+/// The move of a cursor across lost events, which the caller has to report.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Skipped {
+    pub(crate) between: [Position; 2],
+    pub(crate) lost: Option<LostRange>,
+    /// The latest time at which the last of those events was published.
+    pub(crate) latest: Time,
+}
+
+/// The effect of an invitation.
+#[derive(Debug)]
+pub(crate) enum Invited {
+    /// The cursor has this invitation or a later one.
+    Already,
+    /// The invitation reveals a reliable stream that has ended.
+    TooLate(Skipped),
+    /// The invitation replaces `known`, and the cursor has to catch up from `read`.
+    Newly { known: Position, read: Position },
+}
+
+/// The move of a cursor to the position of a response message.
+#[derive(Debug)]
+pub(crate) struct Moved {
+    pub(crate) from: Position,
+    pub(crate) age: Age,
+    /// Set for a gap that has not been reported before.
+    pub(crate) skipped: Option<Skipped>,
+    pub(crate) has_left_run: bool,
+}
+
+/// The reader's reaction to a message, once its event or gap has been delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FollowUp {
+    Nothing,
+    Ack,
+    AckLater,
+    /// Grants credit to the response to a fetch.
+    Credit(Position, u64),
+    FetchMore,
+    Resync,
+    /// Ends the fetch. The caller [marks the cursor](Readers::mark_caught_up) first.
+    GoLive,
+}
+
+/// Whether a stream has been read to its end for the first time.
+#[derive(Debug, Default)]
+pub(crate) struct FirstTime {
+    pub(crate) in_this_run: bool,
+    pub(crate) ever: bool,
+}
+
+fn shares_lineage(proxy: BrokerId, net: &Network) -> bool {
+    net.cx.capabilities().supports(Capability::Lineage) && net.supports(proxy, Capability::Lineage)
+}
+
+impl Readers {
+    /// Records the source of an invitation. Returns whether it is new, or `None` if there are too many sources.
+    pub(crate) fn admit_source(
+        &mut self,
+        origin: Origin,
+        proxy: BrokerId,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> Option<bool> {
+        if let Some(cursor) =
+            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && it.invitation.number == 0)
+            && !shares_lineage(proxy, net)
+        {
+            // This source cannot tell whether the runs that never invited this broker had any events.
+            cursor.offset = cursor.offset.max(cursor.invitation);
+        }
+        if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
+            return None;
+        }
+        let is_new = !self.cursors.contains_key(&origin) || self.is_source_retired(origin.0, journal, &net.cx);
+        if origin.1 == Stream::Durable && origin.0 != net.cx.identity.id {
+            journal.note_source(origin.0, &mut net.cx);
+        }
+        Some(is_new)
+    }
+
+    /// Applies the invitation of an admitted source to its cursor.
+    pub(crate) fn accept_invitation(
+        &mut self,
+        origin: Origin,
+        proxy: BrokerId,
+        invitation: Position,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) -> Invited {
+        let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
+        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
+        cursor.given_up_at = net.cx.uptime();
+        let before = cursor.invited_in;
+        cursor.invited_in = before.max(invitation.incarnation);
+        // A restored source may repeat its incarnation. A former proxy may repeat its invitation, which means nothing.
+        let is_other_run = !is_same_run(invitation, cursor.invitation) && (proxy == origin.0 || cursor.proxy.is_none());
+        let is_lower =
+            invitation.incarnation < cursor.invitation.incarnation || invitation < cursor.invitation && is_other_run;
+        if is_lower && present.is_none_or(|it| it == invitation.incarnation) {
+            // No link state confirms the incarnation of a leaf broker.
+            let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
+            cursor.note_lower_invitation(invitation, net.cx.now, timeout);
+        }
+        if invitation <= cursor.invitation {
+            let ended = Position { incarnation: cursor.invitation.incarnation, number: 0 };
+            if invitation == cursor.invitation {
+                // The source repeats its invitation until it gets a fetch, so a fetch may have been lost.
+                self.fetch(origin, pacer, journal, net);
+            } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
+                // The first invitation of that incarnation has arrived after a later incarnation became known.
+                let between = [Position { number: 0, ..invitation }, ended];
+                return Invited::TooLate(Skipped { between, lost: None, latest: net.cx.now });
+            }
+            return Invited::Already;
+        }
+        let known = std::mem::replace(&mut cursor.invitation, invitation);
+        cursor.resync();
+        if cursor.trail.is_empty()
+            && origin.1 == Stream::Durable
+            && (has_lineage || cursor.offset != Position::default())
+        {
+            cursor.trail = journal.positions(&net.cx).lineage.trails.get(&origin.0).cloned().unwrap_or_default();
+        }
+        let has_read = cursor.offset != Position::default() || !cursor.trail.is_empty();
+        if !(has_lineage && has_read && origin.1 == Stream::Durable) {
+            cursor.verified_in = invitation.incarnation;
+        } else if !is_same_run(known, invitation) && proxy == origin.0 {
+            // A restored source may have repeated its incarnation.
+            cursor.verified_in = 0;
+        }
+        let (before, read) = (cursor.proxy.replace(proxy), cursor.offset);
+        self.by_proxy.remove(&(before.unwrap_or(proxy), origin));
+        if proxy != origin.0 {
+            self.by_proxy.insert((proxy, origin));
+        }
+        Invited::Newly { known, read }
+    }
+
+    /// Ends the reliable stream of a source's earlier incarnations, and returns the range that may not have arrived.
+    pub(crate) fn end_reliable(&mut self, source: BrokerId, incarnation: u64, now: Time) -> Option<Skipped> {
+        let until = Position { incarnation, number: 0 };
+        let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.invitation < until)?;
+        let (had_stream, after) = (cursor.invitation.number > 0, cursor.offset);
+        (cursor.invitation, cursor.needs_catch_up) = (until, true);
+        // A position without an invitation comes from the log.
+        (had_stream || after.number > 0 && after < until).then(|| {
+            cursor.offset = after.max(until);
+            Skipped { between: [after, until], lost: None, latest: now }
+        })
+    }
+
+    /// Accepts a live event of this size if it is new, the cursor has caught up, and no earlier event is missing.
+    pub(crate) fn accept_live(
+        &mut self,
+        origin: Origin,
+        [previous, at]: [Position; 2],
+        bytes: usize,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> Option<FollowUp> {
+        let cursor = self.cursors.get_mut(&origin).filter(|cursor| !cursor.needs_catch_up)?;
+        if previous > cursor.offset || !journal.may_store(&net.cx) {
+            self.resync(origin, pacer, journal, net);
+            return None;
+        } else if at <= cursor.offset {
+            return None;
+        }
+        let has_left_run = cursor.move_to(at, net.cx.now);
+        cursor.bytes += bytes;
+        let follow_up = if at.incarnation < cursor.invitation.incarnation {
+            // The restarted source did not have this event for its response, so it must validate the new position.
+            FollowUp::Resync
+        } else if cursor.bytes >= ACK_THRESHOLD_BYTES {
+            FollowUp::Ack
+        } else {
+            FollowUp::AckLater
+        };
+        if has_left_run {
+            self.store_cursor_trail(origin, journal, &mut net.cx);
+        }
+        Some(follow_up)
+    }
+
+    /// Applies one message of a response, or a reminder of the last position. Returns `None` if it is ignored.
+    pub(crate) fn accept_response(
+        &mut self,
+        origin: Origin,
+        part: &FetchResponse,
+        journal: &Journal,
+        cx: &Context,
+    ) -> Option<(Option<Moved>, FollowUp)> {
+        let incarnation = cx.identity.incarnation;
+        let may_store = journal.may_store(cx);
+        let cursor = self.cursors.get_mut(&origin)?;
+        if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
+            return None;
+        }
+        if let Some(downtime) = part.downtime() {
+            cursor.downtime = (part.fetch_id, downtime);
+        }
+        // The end of an earlier response is no reason to fetch while a later one is pending.
+        let is_latest = cursor.incoming.is_none() || part.fetch_id.number == cursor.last_fetch;
+        let credit = cursor.incoming.as_mut().filter(|_| is_latest).and_then(|incoming| {
+            incoming.note(part, cx.now);
+            incoming.take_credit()
+        });
+        let before = cursor.offset;
+        let is_next = part.follows(before);
+        let moved = is_next.then(|| {
+            let has_left_run = cursor.move_to(part.at, cx.now);
+            let is_known_loss =
+                part.lost.zip(cursor.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
+            cursor.retry = Backoff::INITIAL;
+            let downtime = if cursor.downtime.0 == part.fetch_id { cursor.downtime.1 } else { Duration::ZERO };
+            let skipped =
+                Skipped { between: [before, part.at], lost: part.lost, latest: cx.latest_publish_time(part.age) };
+            let skipped = (part.status == FetchStatus::Gap && !is_known_loss).then_some(skipped);
+            Moved { from: before, age: Age { running: part.age, downtime }, skipped, has_left_run }
+        });
+        let is_here = is_next || part.at <= before;
+        let reminds = part.previous == part.at;
+        let follow_up = match part.status {
+            FetchStatus::CaughtUp if is_here => FollowUp::GoLive,
+            FetchStatus::Continues if reminds && is_here => FollowUp::Ack,
+            _ if !is_latest => FollowUp::Nothing,
+            FetchStatus::Continues | FetchStatus::Gap if is_here => {
+                credit.map_or(FollowUp::Nothing, |size| FollowUp::Credit(part.fetch_id, size))
+            }
+            // The response has ended, or an earlier message is missing.
+            _ => FollowUp::FetchMore,
+        };
+        Some((moved, follow_up))
+    }
+
+    /// Lets a cursor accept live events.
+    pub(crate) fn mark_caught_up(&mut self, origin: Origin) -> FirstTime {
+        let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
+        (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
+        cursor.incoming = None;
+        FirstTime {
+            in_this_run: !std::mem::replace(&mut cursor.has_caught_up, true),
+            ever: !std::mem::replace(&mut cursor.has_been_live, true),
+        }
+    }
+
+    pub(crate) fn follow_up(
+        &mut self,
+        origin: Origin,
+        follow_up: FollowUp,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        match follow_up {
+            FollowUp::Nothing => {}
+            FollowUp::Ack => self.send_ack(origin, pacer, net),
+            FollowUp::AckLater => _ = net.cx.timers.start(Timer::SendAck(origin.0, origin.1), net.cx.now + ACK_DELAY),
+            FollowUp::Credit(fetch_id, size) => {
+                let credit = Signal::Credit(Request::Fetch(fetch_id), size);
+                pacer.send_signal(self.proxy_or_source(origin), origin, credit, net);
+                self.send_ack(origin, pacer, net);
+            }
+            FollowUp::FetchMore => self.fetch_more(origin, pacer, journal, net),
+            FollowUp::Resync => self.resync(origin, pacer, journal, net),
+            FollowUp::GoLive => {
+                net.cx.timers.set(Timer::SourceUnreachable(origin), None);
+                net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
+                self.send_ack(origin, pacer, net);
+            }
+        }
+    }
+
+    /// Remembers a gap that is being reported, and counts it.
+    pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap, cx: &mut Context) {
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.last_gap = Some(gap);
+            cursor.lost = Some((cx.now, cursor.lost.unwrap_or_default().1.max(gap.until.into())));
+        }
+        cx.counters.gaps += 1;
+    }
+}

@@ -1,0 +1,146 @@
+//! The state of a reader in one stream.
+
+use crate::common::Backoff;
+use crate::envelope::{Trail, is_same_run};
+use crate::interest::Network;
+use crate::streams::signals::Incoming;
+use crate::{BrokerId, Gap, Position, Time};
+use std::time::Duration;
+
+/// A reader's progress in one stream.
+#[derive(Debug, Default)]
+pub(crate) struct Cursor {
+    /// The broker to fetch from: the source itself, or the proxy of a leaf. `None` while there is no such broker.
+    pub(super) proxy: Option<BrokerId>,
+    /// The latest invitation. Its number is 0 if the source's current incarnation has sent none.
+    pub(super) invitation: Position,
+    /// The highest incarnation of the source that has sent an invitation.
+    pub(super) invited_in: u64,
+    /// All events for this broker up to here have arrived. A resync keeps it, which prevents duplicates.
+    pub(super) offset: Position,
+    /// The positions at which the reader has left earlier runs of a durable stream.
+    pub(super) trail: Trail,
+    /// The incarnation that has last given its verdict on the trail, or that needed none.
+    pub(super) verified_in: u64,
+    /// The last gap, so that the source's record of the same loss is not reported again.
+    pub(super) last_gap: Option<Gap>,
+    /// When the cursor last moved, or its source was given up.
+    pub(super) active_at: Option<Time>,
+    /// When it last crossed a gap, and the highest end of its gaps.
+    pub(super) lost: Option<(Time, Position)>,
+    /// Whether events may be missing. Live events are ignored until the reader has caught up.
+    pub(super) needs_catch_up: bool,
+    /// The number of the last fetch.
+    pub(super) last_fetch: u64,
+    /// The response to that fetch, until it has ended or is known to be lost.
+    pub(super) incoming: Option<Incoming>,
+    /// Responses to fetches with a lower number are ignored.
+    pub(super) first_valid_fetch: u64,
+    /// The delay before the next retry of a fetch.
+    pub(super) retry: Backoff,
+    /// The bytes received since the last acknowledgement.
+    pub(super) bytes: usize,
+    pub(super) acked_at: Time,
+    /// The source's downtime for the following events, and the fetch whose response announced it.
+    pub(super) downtime: (Position, Duration),
+    /// An invitation from a lower incarnation than the known one, and when it first arrived.
+    pub(super) lower_invitation: Option<(Position, Time)>,
+    /// Whether the stream has been read to its end at least once, in this run or an earlier one.
+    pub(super) has_been_live: bool,
+    /// Whether that has happened in this run.
+    pub(super) has_caught_up: bool,
+    /// Whether the source has been reported as unreachable since it was last read to its end.
+    pub(super) is_given_up: bool,
+    /// The running time of that report, or of a later invitation.
+    pub(super) given_up_at: Time,
+    /// Whether that outage has been counted as a gap.
+    pub(super) is_outage_counted: bool,
+}
+
+impl Cursor {
+    /// A cursor that has to catch up from a position.
+    pub(crate) fn after(offset: Position) -> Cursor {
+        let (invited_in, has_been_live) = (offset.incarnation, offset != Position::default());
+        Cursor { invited_in, offset, needs_catch_up: true, first_valid_fetch: 1, has_been_live, ..Cursor::default() }
+    }
+
+    pub(crate) fn invitation(&self) -> Position {
+        self.invitation
+    }
+
+    /// Forgets the known invitation if a lower one has kept arriving for `timeout`. Such an invitation is not a
+    /// delayed message: the source has lost its data directory's state and started with an earlier clock.
+    pub(super) fn note_lower_invitation(&mut self, invitation: Position, now: Time, timeout: Duration) {
+        match self.lower_invitation.filter(|(known, _)| *known == invitation) {
+            Some((_, first)) if now.since(first) >= timeout => (self.invitation, self.verified_in) = Default::default(),
+            Some(_) => {}
+            None => self.lower_invitation = Some((invitation, now)),
+        }
+    }
+
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up
+    }
+
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.is_given_up
+    }
+
+    pub(super) fn proxy(&self) -> Option<BrokerId> {
+        self.proxy
+    }
+
+    /// The position up to which all events for this broker have arrived.
+    pub(crate) fn offset(&self) -> Position {
+        self.offset
+    }
+
+    /// Whether the cursor has to catch up, and has an invitation and a broker to fetch from. A source that has gone
+    /// back to an earlier incarnation does not know the invitation.
+    pub(super) fn needs_fetch(&self, source: BrokerId, net: &Network) -> bool {
+        let has_gone_back =
+            || net.router.topology().incarnation(source).is_some_and(|it| it < self.invitation.incarnation);
+        self.needs_catch_up
+            && self.invitation.number > 0
+            && self.proxy.is_some_and(|it| it != source || !has_gone_back())
+    }
+
+    /// Whether the source has yet to compare the trail with its log.
+    pub(crate) fn awaits_verdict(&self) -> bool {
+        self.invitation.number > 0 && self.verified_in != self.invitation.incarnation
+    }
+
+    /// Whether the cursor has been at its position before it was led back.
+    pub(crate) fn is_rereading(&self) -> bool {
+        self.trail.has_passed(self.offset)
+    }
+
+    /// Whether events or gaps may have been delivered since a time.
+    pub(crate) fn is_active_since(&self, start: Time) -> bool {
+        self.active_at >= Some(start) || self.lost.is_some_and(|(at, _)| at >= start)
+    }
+
+    /// The end of the gaps, if there has been one since a time or the source is given up.
+    pub(crate) fn lost_since(&self, start: Time) -> Option<Position> {
+        let lost = self.lost.filter(|(at, _)| *at >= start).map(|(_, until)| until);
+        let endless = Position { incarnation: u64::MAX, number: u64::MAX };
+        lost.or((self.is_given_up && self.is_active_since(start)).then_some(endless))
+    }
+
+    /// Moves the cursor, and returns whether it has left a run.
+    pub(super) fn move_to(&mut self, at: Position, now: Time) -> bool {
+        self.active_at = Some(now);
+        let before = std::mem::replace(&mut self.offset, at);
+        let has_left = at < before || !is_same_run(before, at);
+        if has_left {
+            self.trail.push(before);
+        }
+        has_left
+    }
+
+    pub(crate) fn resync(&mut self) {
+        (self.needs_catch_up, self.incoming) = (true, None);
+        self.first_valid_fetch = self.last_fetch + 1;
+        self.retry = Backoff::INITIAL;
+    }
+}

@@ -1,0 +1,93 @@
+//! The sources of durable events that this broker knows, and whether it can read them.
+
+use super::Readers;
+use super::cursor::Cursor;
+use crate::context::Context;
+use crate::envelope::{Origin, Stream};
+use crate::interest::Network;
+use crate::streams::journal::{Journal, is_retired};
+use crate::streams::sources::Sources;
+use crate::{BrokerId, Position};
+use std::collections::BTreeSet;
+
+impl Readers {
+    /// The known sources of durable events.
+    pub(crate) fn durable_sources(
+        &self,
+        sources: &Sources,
+        journal: &Journal,
+        cx: &Context,
+    ) -> impl Iterator<Item = BrokerId> {
+        let own = sources.serves(cx.own_stream(Stream::Durable)).then_some(cx.identity.id);
+        let others = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable);
+        let is_unmet = |source: &BrokerId| !self.cursors.contains_key(&(*source, Stream::Durable));
+        let others = others.map(|(source, _)| *source).chain(journal.remembered_sources(cx).filter(is_unmet));
+        own.into_iter()
+            .chain(others.filter(|source| *source != cx.identity.id && !self.is_source_retired(*source, journal, cx)))
+    }
+
+    /// Whether a broker is known to have durable events.
+    pub(crate) fn is_durable_source(
+        &self,
+        broker: BrokerId,
+        sources: &Sources,
+        journal: &Journal,
+        cx: &Context,
+    ) -> bool {
+        self.durable_sources(sources, journal, cx).any(|source| source == broker)
+    }
+
+    /// Whether replays no longer expect a source. Its cursor stays, so that its return causes no duplicates.
+    pub(super) fn is_source_retired(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+        let Some(cursor) = self.cursors.get(&(source, Stream::Durable)) else { return false };
+        let given_up_at = cursor.is_given_up.then_some(cursor.given_up_at);
+        let is_absent = cursor.is_given_up || cursor.invitation() == Position::default();
+        let last_contact = journal.ledger().sources.get(&source).copied().or(given_up_at);
+        is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
+    }
+
+    pub(crate) fn is_reachable(&self, source: BrokerId, sources: &Sources, net: &Network) -> bool {
+        let proxy = self.proxy_or_source((source, Stream::Durable));
+        if proxy != net.cx.identity.id {
+            return net.router.topology().route(proxy).is_some();
+        }
+        // A leaf broker's stream may still have to be offered here.
+        source == proxy || sources.serves((source, Stream::Durable))
+    }
+
+    /// Whether a source's durable stream has been offered, by the source or its proxy, and can be fetched now.
+    pub(crate) fn can_fetch_from(&self, source: BrokerId, sources: &Sources, net: &Network) -> bool {
+        let origin = (source, Stream::Durable);
+        match self.cursors.get(&origin).and_then(|cursor| cursor.proxy()) {
+            Some(proxy) if proxy == net.cx.identity.id => sources.serves(origin),
+            Some(proxy) => net.router.topology().route(proxy).is_some(),
+            None => false,
+        }
+    }
+
+    /// Whether a backlog of durable events is known to be on its way from a reachable broker.
+    pub(crate) fn has_backlog(&self, sources: &Sources, net: &Network) -> bool {
+        let is_behind = |(origin, cursor): (&Origin, &Cursor)| {
+            let is_fetching = cursor.needs_fetch(origin.0, net) && self.is_source_reachable(*origin, sources, net);
+            origin.1 == Stream::Durable && (is_fetching || sources.expects_delayed_events(*origin, net.cx.now))
+        };
+        self.cursors.iter().any(is_behind)
+    }
+
+    /// The known sources whose durable events may not all have arrived. `None` while the sources are not known.
+    pub(crate) fn incomplete_sources(
+        &self,
+        sources: &Sources,
+        journal: &Journal,
+        net: &Network,
+    ) -> Option<BTreeSet<BrokerId>> {
+        let is_unread = |source: &BrokerId| {
+            let origin = (*source, Stream::Durable);
+            !self.is_source_reachable(origin, sources, net)
+                || self.cursors.get(&origin).is_some_and(|cursor| cursor.needs_catch_up)
+                || sources.expects_delayed_events(origin, net.cx.now)
+        };
+        let others = self.durable_sources(sources, journal, &net.cx).filter(|source| *source != net.cx.identity.id);
+        (!net.interest.may_discover_sources(&net.router, &net.cx)).then(|| others.filter(is_unread).collect())
+    }
+}

@@ -1,0 +1,245 @@
+//! The reader's side: a cursor in each stream of another broker, and the fetches that bring it up to date.
+//!
+//! [`Readers`] decides which messages are accepted. Its caller delivers their events and gaps, and then lets it
+//! [follow up](Readers::follow_up), so that nothing is acknowledged before it is delivered.
+
+mod accept;
+mod cursor;
+mod known;
+#[cfg(test)]
+mod tests;
+mod trail;
+mod unreachable;
+
+pub(crate) use accept::{FollowUp, Invited, Moved, Skipped};
+pub(crate) use cursor::Cursor;
+pub(crate) use trail::request_invitation;
+pub(crate) use unreachable::GivenUp;
+
+use super::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
+use super::pacing::{PACED_ACK_DELAY, Pacer};
+use super::signals::Incoming;
+use super::sources::Sources;
+use crate::context::{Context, Timer};
+use crate::envelope::{Origin, Request, Signal, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::routing::ScopeView;
+use crate::{BrokerId, Position};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// An acknowledgement is delayed by this long, so that it covers all events that arrive meanwhile.
+const ACK_DELAY: Duration = Duration::from_millis(200);
+/// An acknowledgement is sent immediately when this many bytes have arrived.
+const ACK_THRESHOLD_BYTES: usize = 1 << 20;
+/// With fewer bytes than this, an acknowledgement waits longer while the source sends probes.
+const MIN_PACED_ACK_BYTES: usize = 16 << 10;
+
+/// This broker's cursors in the streams of others.
+#[derive(Debug, Default)]
+pub(crate) struct Readers {
+    cursors: BTreeMap<Origin, Cursor>,
+    /// The streams of leaf brokers, indexed by their proxies.
+    by_proxy: BTreeSet<(BrokerId, Origin)>,
+    /// The number of the last fetch of a replay or an audit.
+    last_filtered_fetch: u64,
+}
+
+impl Readers {
+    pub(super) fn cursors(&self) -> &BTreeMap<Origin, Cursor> {
+        &self.cursors
+    }
+
+    /// Sets the cursors to the positions that were recovered from the log.
+    pub(super) fn restore_cursors(&mut self, journal: &Journal) {
+        self.cursors.extend(journal.ledger().offsets.iter().map(|(origin, offset)| (*origin, Cursor::after(*offset))));
+    }
+
+    /// Numbers a fetch of a replay or an audit.
+    pub(super) fn next_fetch_number(&mut self) -> u64 {
+        self.last_filtered_fetch += 1;
+        self.last_filtered_fetch
+    }
+
+    /// The number of streams that have to be fetched from a reachable broker.
+    pub(super) fn count_fetching(&self, net: &Network) -> u64 {
+        let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
+        // A broker without publishers or retained events has nothing to fetch until that changes.
+        let publishes = |broker: BrokerId| *net.router.topology().scope(broker) != ScopeView::Nobody;
+        let asking = |(origin, cursor): &(&Origin, &Cursor)| {
+            let proxy = cursor.proxy().unwrap_or(origin.0);
+            cursor.needs_fetch(origin.0, net) && is_reachable(&proxy) && publishes(proxy)
+        };
+        self.cursors.iter().filter(asking).count() as u64
+    }
+
+    /// Handles the message that the sender of an invitation is no longer a leaf's proxy. The next proxy will invite
+    /// again. Returns false if the message is stale.
+    pub(super) fn on_proxy_ended(&mut self, origin: Origin, invitation: Position, net: &mut Network) -> bool {
+        let cursor = self.cursors.get_mut(&origin).filter(|cursor| cursor.invitation == invitation);
+        let Some((proxy, cursor)) = cursor.and_then(|cursor| Some((cursor.proxy.take()?, cursor))) else {
+            return false;
+        };
+        cursor.resync();
+        self.by_proxy.remove(&(proxy, origin));
+        net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
+        self.watch_source(origin, net);
+        true
+    }
+
+    /// The broker that serves a stream: its proxy if it has one, and otherwise its source.
+    pub(super) fn proxy_or_source(&self, origin: Origin) -> BrokerId {
+        self.cursors.get(&origin).and_then(Cursor::proxy).unwrap_or(origin.0)
+    }
+
+    /// The streams that a broker serves: its own, and then those of the leaves whose proxy it is.
+    pub(super) fn streams_served_by(&self, proxy: BrokerId) -> Vec<Origin> {
+        let first = (proxy, (BrokerId(0), Stream::Reliable));
+        let leaves = self.by_proxy.range(first..).take_while(|(by, _)| *by == proxy);
+        Stream::ALL.map(|stream| (proxy, stream)).into_iter().chain(leaves.map(|(_, origin)| *origin)).collect()
+    }
+
+    /// Watches the sources that the log knows from earlier runs, which may never be heard from again.
+    pub(super) fn watch_stored_sources(&self, net: &mut Network) {
+        let stored = self.cursors.iter().filter(|(_, cursor)| cursor.proxy.is_none());
+        let origins: Vec<Origin> = stored.map(|(origin, _)| *origin).collect();
+        for origin in origins {
+            self.watch_source(origin, net);
+        }
+    }
+
+    /// Checks with a fetch that a leaf's proxy is still in place, unless a fetch is pending anyway.
+    pub(super) fn confirm_proxy(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        if self.cursors.get(&origin).is_some_and(|cursor| !cursor.needs_catch_up) {
+            self.resync(origin, pacer, journal, net);
+        }
+    }
+
+    pub(super) fn resync(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            cursor.resync();
+            self.fetch(origin, pacer, journal, net);
+        }
+    }
+
+    /// Sends a fetch if the cursor has to catch up. If the source has not acknowledged all local filters yet, the fetch
+    /// follows when it does. While a fetch is pending, a source that knows signals is only asked about it.
+    pub(super) fn fetch(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let (source, stream) = origin;
+        let proxy = self.cursors.get(&origin).filter(|it| it.needs_fetch(source, net)).and_then(Cursor::proxy);
+        if let Some(proxy) = proxy.filter(|_| self.cursors[&origin].awaits_verdict()) {
+            return self.present_trail(origin, proxy, pacer, net);
+        }
+        // A broker without publishers gets no filters, but its reliable stream may have a gap to report.
+        let topology = net.router.topology();
+        let needs_no_filters = |proxy| {
+            stream == Stream::Reliable && topology.route(proxy).is_some() && *topology.scope(proxy) == ScopeView::Nobody
+        };
+        let proxy =
+            proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));
+        let since = journal.first_contact_span(&net.cx);
+        let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
+            return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
+        };
+        let retry = net.retry_delay(proxy, cursor.retry.advance());
+        net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
+        if cursor.incoming.is_some() && pacer.is_paced(proxy) {
+            let request = Request::Fetch(net.cx.own_position(cursor.last_fetch));
+            return pacer.send_signal(proxy, origin, Signal::Query(request), net);
+        } else if !journal.may_store(&net.cx) {
+            // The response would be discarded.
+            return;
+        }
+        (cursor.last_fetch, cursor.incoming) = (cursor.last_fetch + 1, Some(Incoming::default()));
+        let (invitation, fetch_id, after) = (cursor.invitation, net.cx.own_position(cursor.last_fetch), cursor.offset);
+        let stated = net.cx.stated_capabilities();
+        pacer.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since, stated }, net);
+    }
+
+    /// Handles the timeout of a fetch, which is postponed while its response progresses.
+    pub(super) fn on_fetch_due(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let incoming = self.cursors.get(&origin).and_then(|cursor| cursor.incoming);
+        match incoming.and_then(|incoming| incoming.progresses_until(self.proxy_or_source(origin), net)) {
+            Some(until) => net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), Some(until)),
+            None => self.fetch(origin, pacer, journal, net),
+        }
+    }
+
+    /// Handles the source's answer that no further message belongs to a fetch.
+    pub(super) fn on_fetch_ended(
+        &mut self,
+        origin: Origin,
+        id: Position,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        let cursor = self.cursors.get(&origin);
+        if cursor.is_some_and(|cursor| cursor.incoming.is_some() && id == net.cx.own_position(cursor.last_fetch)) {
+            self.fetch_more(origin, pacer, journal, net);
+        }
+    }
+
+    /// Fetches the next part of a stream.
+    fn fetch_more(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            (cursor.needs_catch_up, cursor.incoming) = (true, None);
+            self.fetch(origin, pacer, journal, net);
+        }
+    }
+
+    /// Sends a delayed acknowledgement, or delays it further if it would be a large share of a slow link's traffic.
+    pub(super) fn on_ack_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let is_probed = pacer.is_probed_by(self.proxy_or_source(origin), net.cx.now);
+        let cursor = self.cursors.get(&origin).filter(|cursor| is_probed && cursor.bytes < MIN_PACED_ACK_BYTES);
+        match cursor.map(|cursor| cursor.acked_at + PACED_ACK_DELAY).filter(|later| *later > net.cx.now) {
+            Some(later) => net.cx.timers.set(Timer::SendAck(origin.0, origin.1), Some(later)),
+            None => self.send_ack(origin, pacer, net),
+        }
+    }
+
+    /// Acknowledges the cursor's position, so that the source need not retain earlier events for this broker.
+    fn send_ack(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let (source, stream) = origin;
+        net.cx.timers.set(Timer::SendAck(source, stream), None);
+        if let Some(cursor) = self.cursors.get_mut(&origin) {
+            (cursor.bytes, cursor.acked_at) = (0, net.cx.now);
+            let (upto, proxy) = (cursor.offset, cursor.proxy);
+            if let Some(proxy) = proxy {
+                pacer.send_message(proxy, origin, &StreamMessage::Ack { upto }, net);
+            }
+        }
+    }
+
+    /// This broker's position in each stream of another broker.
+    pub(super) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
+        self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
+    }
+
+    /// Stores the cursors in other brokers' streams, from which durable subscriptions resume after a restart.
+    pub(super) fn store_cursors(&self, journal: &mut Journal, cx: &mut Context) {
+        let stored = &journal.ledger().offsets;
+        let offsets: Vec<_> = self.offsets().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
+        if !offsets.is_empty() && journal.is_logging() {
+            journal.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
+        }
+        cx.timers.set(Timer::StoreOffsets, Some(cx.now + CURSOR_STORE_INTERVAL));
+    }
+
+    /// Cancels a replay's fetch from a stream, wherever that is served.
+    pub(super) fn cancel_fetch(
+        &self,
+        origin: Origin,
+        number: u64,
+        sources: &mut Sources,
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) {
+        let (proxy, request) = (self.proxy_or_source(origin), Request::Replay(net.cx.own_position(number)));
+        if proxy == net.cx.identity.id {
+            sources.cancel_response(proxy, origin, request, pacer, net);
+        } else if net.router.topology().route(proxy).is_some() {
+            pacer.send_signal(proxy, origin, Signal::Cancel(request), net);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The reader's side of a log's lineage: it presents its trail, and follows the verdict.
+
+use super::Readers;
+use super::cursor::Cursor;
+use crate::capabilities::Capability;
+use crate::common::Backoff;
+use crate::context::{Context, Timer};
+use crate::envelope::{Origin, Signal, Stream, StreamMessage, Trail, Verdict, Witness};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use crate::{BrokerId, Position, Time};
+use std::time::Duration;
+
+/// A reachable source that has a durable stream invites its readers within this time, or three round trips.
+const INVITATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Readers {
+    /// Whether this broker knows that a source has had a durable stream.
+    pub(crate) fn knows_stream_of(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+        cx.capabilities().supports(Capability::Lineage)
+            && (self.cursors.contains_key(&(source, Stream::Durable))
+                || journal.positions(cx).lineage.trails.contains_key(&source))
+    }
+
+    /// Whether a reachable core broker has had a durable stream, but its current run does not serve it here.
+    fn lacks_invitation(&self, source: BrokerId, journal: &Journal, net: &Network) -> bool {
+        let (topology, cursor) = (net.router.topology(), self.cursors.get(&(source, Stream::Durable)));
+        let is_invited = cursor.map(|it| it.invitation.incarnation) == topology.incarnation(source);
+        !is_invited && topology.route(source).is_some() && self.knows_stream_of(source, journal, &net.cx)
+    }
+
+    /// Starts to wait for the invitation of a source that has restarted or has become reachable.
+    pub(crate) fn expect_invitation(&self, source: BrokerId, journal: &Journal, net: &mut Network) {
+        if self.lacks_invitation(source, journal, net) {
+            let due = net.cx.now + net.retry_delay(source, INVITATION_TIMEOUT);
+            net.cx.timers.set(Timer::Invitation(source), Some(due));
+        }
+    }
+
+    pub(crate) fn on_invitation_due(
+        &mut self,
+        source: BrokerId,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        if self.lacks_invitation(source, journal, net) {
+            request_invitation(source, pacer, net);
+        }
+    }
+
+    /// Asks a source to compare this broker's trail with its log, and repeats that while the source is reachable.
+    pub(super) fn present_trail(&mut self, origin: Origin, proxy: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        let (reader, timer) = (net.cx.identity.id, Timer::RetryFetch(origin.0, origin.1));
+        let is_reachable = proxy == reader || net.router.topology().route(proxy).is_some();
+        let Some(cursor) = self.cursors.get_mut(&origin).filter(|_| is_reachable) else {
+            return net.cx.timers.set(timer, None);
+        };
+        let retry = net.retry_delay(if proxy == reader { origin.0 } else { proxy }, cursor.retry.advance());
+        net.cx.timers.set(timer, Some(net.cx.now + retry));
+        let witness = Witness { reader, invitation: cursor.invitation, at: cursor.offset, trail: cursor.trail.clone() };
+        pacer.send_message(proxy, origin, &StreamMessage::Signal(Signal::Witness(witness)), net);
+    }
+
+    /// Moves a cursor as the source's verdict says. Returns false if the cursor does not wait for that verdict.
+    pub(crate) fn accept_verdict(&mut self, from: BrokerId, origin: Origin, verdict: &Verdict, now: Time) -> bool {
+        let is_asked =
+            |it: &&mut Cursor| (it.proxy, it.invitation, it.offset) == (Some(from), verdict.invitation, verdict.at);
+        let Some(cursor) = self.cursors.get_mut(&origin).filter(is_asked).filter(|it| it.awaits_verdict()) else {
+            return false;
+        };
+        (cursor.verified_in, cursor.retry, cursor.last_gap) = (cursor.invitation.incarnation, Backoff::INITIAL, None);
+        if verdict.at == Position::default() {
+            // The first fetch begins at a time, so later positions do not continue this trail.
+            cursor.trail = Trail::default();
+        }
+        if let Some(resume) = verdict.resume {
+            cursor.move_to(resume, now);
+        }
+        true
+    }
+
+    /// Moves the cursor of a leaf's feed. A leaf presents no trail, but keeps one to recognise repeated events.
+    pub(crate) fn move_feed_cursor(&mut self, origin: Origin, at: Position, journal: &mut Journal, cx: &mut Context) {
+        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(at));
+        if cursor.trail.is_empty()
+            && let Some(stored) = journal.positions(cx).lineage.trails.get(&origin.0)
+        {
+            cursor.trail = stored.clone();
+        }
+        if cursor.move_to(at, cx.now) && !cursor.trail.is_empty() {
+            journal.store_trail(origin.0, &cursor.trail, cx);
+        }
+    }
+
+    /// Stores the trail of a durable stream, including the run that the cursor has entered. The event at the cursor is
+    /// not stored yet, so the trail ends before it.
+    pub(crate) fn store_cursor_trail(&self, origin: Origin, journal: &mut Journal, cx: &mut Context) {
+        if let Some(cursor) = self.cursors.get(&origin).filter(|_| origin.1 == Stream::Durable) {
+            let trail = cursor
+                .trail
+                .positions()
+                .chain([Position { number: cursor.offset.number.saturating_sub(1), ..cursor.offset }])
+                .collect();
+            journal.store_trail(origin.0, &trail, cx);
+        }
+    }
+
+    /// Moves the position in a stream forward. Returns false if it had been reached already.
+    pub(crate) fn advance(&mut self, origin: Origin, at: Position, journal: &mut Journal, cx: &mut Context) -> bool {
+        let is_new = self.cursors.get(&origin).is_none_or(|cursor| cursor.offset() < at);
+        if is_new {
+            self.move_feed_cursor(origin, at, journal, cx);
+        }
+        is_new
+    }
+}
+
+/// Makes a source offer its durable stream, even if it was restored from before the first event. Any fetch does.
+pub(crate) fn request_invitation(source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+    let (none, since, stated) = (Position::default(), Duration::ZERO, net.cx.stated_capabilities());
+    let fetch = StreamMessage::Fetch { invitation: none, fetch_id: none, after: none, since, stated };
+    pacer.send_message(source, (source, Stream::Durable), &fetch, net);
+}

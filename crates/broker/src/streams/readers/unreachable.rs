@@ -1,0 +1,85 @@
+//! Reports sources that stay unreachable.
+//!
+//! A reader cannot know whether a source published anything after their last contact, so it reports a gap without an
+//! end. It keeps its position: if the source returns, the events still arrive, once and in order.
+
+use super::Readers;
+use crate::Position;
+use crate::context::{Context, Timer};
+use crate::envelope::{Origin, Stream};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::sources::Sources;
+
+/// A source that has just been given up.
+#[derive(Debug)]
+pub(crate) struct GivenUp {
+    pub(crate) offset: Position,
+    /// Whether this run of the broker has never heard from it.
+    pub(crate) is_from_log: bool,
+}
+
+impl Readers {
+    /// Starts the timeout after which a stream's source counts as given up, unless it is reachable by then.
+    pub(crate) fn watch_source(&self, origin: Origin, net: &mut Network) {
+        let is_watched = net.interest.uplink.is_none() && origin.0 != net.cx.identity.id;
+        let Some(cursor) = self.cursors.get(&origin).filter(|_| is_watched) else { return };
+        // Durable events survive maintenance, and leaf brokers are expected to be offline at times.
+        let is_volatile = origin.1 == Stream::Reliable && cursor.proxy() == Some(origin.0);
+        let timeout = if is_volatile { net.cx.config.grace } else { net.cx.config.stream_age };
+        net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + timeout));
+    }
+
+    /// Whether some broker can serve a stream.
+    pub(crate) fn is_source_reachable(&self, origin: Origin, sources: &Sources, net: &Network) -> bool {
+        let Some(cursor) = self.cursors.get(&origin) else { return false };
+        let topology = net.router.topology();
+        match cursor.proxy() {
+            None => false,
+            Some(proxy) if proxy == net.cx.identity.id => sources.serves(origin),
+            Some(proxy) if proxy != origin.0 => topology.route(proxy).is_some(),
+            // A source that has restarted without its log sends no new invitation.
+            Some(source) => {
+                topology.route(source).is_some()
+                    && topology.incarnation(source) <= Some(cursor.invitation().incarnation)
+            }
+        }
+    }
+
+    /// Gives a source up, unless it is reachable or has been reported already.
+    pub(crate) fn give_up(
+        &mut self,
+        origin: Origin,
+        sources: &Sources,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> Option<GivenUp> {
+        if self.is_source_reachable(origin, sources, net) {
+            return None;
+        }
+        let cursor = self.cursors.get_mut(&origin)?;
+        let (invitation, offset) = (cursor.invitation(), cursor.offset());
+        // Without an invitation, only the log knows the source: from before this broker's restart.
+        let is_from_log = invitation == Position::default();
+        // The end of a reliable stream has been reported already.
+        let has_ended = origin.1 == Stream::Reliable && invitation.number == 0 && (!is_from_log || offset.number == 0);
+        if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {
+            return None;
+        }
+        cursor.given_up_at = net.cx.uptime();
+        if !is_from_log {
+            cursor.active_at = Some(net.cx.now);
+        }
+        if origin.1 == Stream::Durable && is_from_log {
+            journal.note_absent_source(origin.0, &mut net.cx);
+        }
+        Some(GivenUp { offset, is_from_log })
+    }
+
+    /// Counts the gap of a source that is given up, once per outage. A shorter outage only delays events.
+    pub(crate) fn count_outage(&mut self, origin: Origin, cx: &mut Context) {
+        if let Some(cursor) = self.cursors.get_mut(&origin).filter(|cursor| cursor.is_given_up) {
+            cx.counters.gaps += u64::from(!std::mem::replace(&mut cursor.is_outage_counted, true));
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Decides when a replay has caught up, and which sources it has to report as missing first.
+
+use super::{Key, Progress, Replay, Replays, Target};
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::output::Output;
+use crate::routing::FAILOVER_TIMEOUT;
+use crate::streams::base::Base;
+use crate::streams::journal::Journal;
+use crate::streams::readers::Readers;
+use crate::streams::shared::event_id;
+use crate::streams::sources::Sources;
+use crate::{BrokerId, Position, Time};
+use std::time::Duration;
+
+impl Replays {
+    /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
+    pub(super) fn check_caught_up(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        let Some(replay) = self.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
+        let lags = |(source, progress): (&BrokerId, &Progress)| {
+            !progress.is_live && base.readers.is_reachable(*source, base.sources, net)
+        };
+        if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
+            return;
+        }
+        if net.cx.now < replay.created + net.cx.config.subscribe_wait
+            && net.interest.may_discover_sources(&net.router, &net.cx)
+        {
+            return self.check_replay_soon(key, &mut net.cx);
+        }
+        let target = replay.target;
+        if !target.is_feed() && awaits_returning_source(replay, base.readers, base.sources, base.journal, net) {
+            return self.check_replay_soon(key, &mut net.cx);
+        }
+        let is_other = |(leaf, _): &(BrokerId, Time)| target.leaf().is_none_or(|(own, _)| own != *leaf);
+        let silent: Vec<_> = self.standby.silent(replay.question, replay.created, net).filter(is_other).collect();
+        if silent.iter().any(|(_, until)| net.cx.now < *until) {
+            return self.check_replay_soon(key, &mut net.cx);
+        }
+        let is_backfill = self.is_backfill(key.0);
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        for (leaf, _) in silent {
+            replay.sources.entry(leaf).or_insert(Progress::after(Position::default()));
+        }
+        // Durable subscriptions wait for a source until it is given up.
+        let is_given_up =
+            |source| base.readers.cursors().get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up());
+        // So does a replay that starts now, which lacks no history.
+        let starts_now = replay.since.is_zero() && !is_backfill;
+        let waits = |progress: &Progress| target.is_feed() || starts_now && progress.offset == Position::default();
+        let missing = replay.sources.iter().filter(|(source, it)| !it.is_live && (!waits(it) || is_given_up(**source)));
+        let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
+        for source in missing {
+            self.report_unreachable(key, source, net);
+            if !target.is_feed() {
+                base.readers.count_outage((source, Stream::Durable), &mut net.cx);
+            }
+        }
+        if let Some(replay) = self.replays.get_mut(key) {
+            replay.is_caught_up = true;
+        }
+        match target {
+            Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
+            Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
+            Target::Relay(..) => self.send_relay_status(key, true, net),
+        }
+    }
+
+    /// Checks the waiting replays of clients without delay, because a publisher has acknowledged their filters.
+    pub(crate) fn check_waiting_replays(&mut self, base: &mut Base, net: &mut Network) {
+        let Replays { replays, waiting, .. } = &*self;
+        let has_client = |key: &&Key| replays.get(*key).is_some_and(|replay| !replay.target.is_feed());
+        let keys: Vec<Key> = waiting.iter().filter(has_client).cloned().collect();
+        for key in keys {
+            self.check_caught_up(&key, base, net);
+        }
+    }
+
+    pub(crate) fn on_replays_due(&mut self, base: &mut Base, net: &mut Network) {
+        for key in std::mem::take(&mut self.waiting) {
+            self.check_relay(&key, base, net);
+            self.check_caught_up(&key, base, net);
+            let dropped = self.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
+            self.report_replay_drops(key.0, dropped.unwrap_or(0), &mut net.cx);
+        }
+    }
+}
+
+/// Whether a replay lacks a known source that may only be reconnecting, after this broker's start or a failover.
+fn awaits_returning_source(
+    replay: &Replay,
+    readers: &Readers,
+    sources: &Sources,
+    journal: &Journal,
+    net: &Network,
+) -> bool {
+    let is_missing = |source| replay.sources.get(&source).is_some_and(|progress| !progress.is_live);
+    let has_just_started = net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
+    let is_failing_over =
+        || net.cx.now < replay.created + FAILOVER_TIMEOUT && net.router.failing_over(&net.cx).next().is_some();
+    readers.durable_sources(sources, journal, &net.cx).any(is_missing) && (has_just_started || is_failing_over())
+}

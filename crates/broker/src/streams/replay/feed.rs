@@ -1,0 +1,95 @@
+//! The proxy's side of a leaf broker's feed, which it serves as a replay.
+
+use super::{Replays, Selection, Target};
+use crate::capabilities::Capabilities;
+use crate::context::Context;
+use crate::envelope::{FeedRequest, Stream, StreamMessage, is_durable_copy};
+use crate::interest::Network;
+use crate::output::Output;
+use crate::streams::base::Base;
+use crate::streams::pacing::{Outgoing, Pacer};
+use crate::{BrokerId, ClientId, EventId, LinkId, Position};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The messages of a feed or relay are acknowledged in batches of this number or this size. The window of a replay
+/// holds 16 batches.
+pub(crate) const ACK_BATCH: u64 = 256;
+pub(crate) const ACK_BATCH_BYTES: usize = 1 << 20;
+
+/// The key of a leaf's feed among the replays. No client has such an id.
+fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
+    (ClientId(leaf.0), "".into())
+}
+
+impl Replays {
+    /// Starts a feed for a leaf broker, in place of its previous one.
+    pub(crate) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest, base: &mut Base, net: &mut Network) {
+        let FeedRequest { feed, since, after, filter } = request;
+        let key = feed_key(leaf);
+        self.end_replay(&key, base, net);
+        if !filter.conjunctions().is_empty() {
+            self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, base, net);
+            self.resend_read_ahead(&key, leaf, net);
+            self.resume_replay(&key, base, net);
+        }
+    }
+
+    /// Sends the unsent feed messages. One with the event `id` replaces the plain copy that has just been output for
+    /// the same leaf, if no earlier message of its feed would then be overtaken.
+    pub(super) fn share_plain_copies(&mut self, id: EventId, pacer: &mut Pacer, net: &mut Network) {
+        let mut copies: BTreeMap<LinkId, usize> = BTreeMap::new();
+        for (index, output) in net.cx.out.iter().enumerate().rev() {
+            match output {
+                Output::Forward { link, frame } if frame.id == id && is_durable_copy(&frame.event) => {
+                    copies.insert(*link, index);
+                }
+                Output::Forward { frame, .. }
+                    if frame.id != id && Capabilities::of_control_frame(frame.id).is_none() =>
+                {
+                    break;
+                }
+                _ => {}
+            }
+        }
+        for outgoing in std::mem::take(&mut self.unsent) {
+            let Outgoing { to, flow, .. } = outgoing;
+            let link = net.interest.leaves.link_to(to);
+            let is_next = pacer.outbox((to, Stream::Durable)).is_some_and(|outbox| !outbox.has_queued(flow));
+            match (outgoing.message, link.and_then(|link| copies.remove(&link))) {
+                (StreamMessage::FeedEvent { feed, number, age, event }, Some(index))
+                    if is_next && outgoing.id == id =>
+                {
+                    let message = StreamMessage::SharedFeedEvent { feed, number, age, event };
+                    if let Output::Forward { frame, .. } = &mut net.cx.out[index] {
+                        frame.event = message.encode(Stream::Durable, Some(to), true);
+                    }
+                }
+                (message, _) => pacer.send_in_order(Outgoing { message, ..outgoing }, net),
+            }
+        }
+    }
+
+    pub(crate) fn on_feed_ack(&mut self, leaf: BrokerId, upto: Position, base: &mut Base, net: &mut Network) {
+        let key = feed_key(leaf);
+        let upto = Position { incarnation: key.0.0, ..upto };
+        self.read_ahead.acknowledge(leaf, upto.number);
+        self.acknowledge_replay(&key, upto, base, net);
+    }
+
+    pub(crate) fn drop_read_ahead(&mut self, leaf: BrokerId, cx: &mut Context) {
+        self.read_ahead.forget(leaf, cx);
+    }
+
+    #[inline]
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// Passes the messages of feeds and relays to their outboxes.
+    pub(crate) fn send_unsent(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        for outgoing in std::mem::take(&mut self.unsent) {
+            pacer.send_in_order(outgoing, net);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Leaf brokers that have a log, but have not offered a durable stream on their current path.
+//!
+//! Such a leaf acknowledges its first durable event several round trips before its offer reaches the core. It therefore
+//! tells its core broker that it is on **standby**. Each replay there asks those leaves, and catches up only when each
+//! has offered its stream or has answered that it still has none.
+
+use super::Replays;
+use crate::capabilities::Capability;
+use crate::interest::Network;
+use crate::streams::base::Base;
+use crate::streams::pacing::Pacer;
+use crate::streams::readers::request_invitation;
+use crate::streams::signals::{UNASKED, send_standby};
+use crate::{BrokerId, Time};
+use std::collections::BTreeMap;
+
+/// The leaves on standby at this core broker.
+#[derive(Debug, Default)]
+pub(super) struct Standby {
+    /// Each leaf, with the last question that it has answered or was not asked.
+    answered: BTreeMap<BrokerId, u64>,
+    last_question: u64,
+}
+
+impl Standby {
+    /// The leaves that have not answered a question, each with the time until which it is awaited.
+    pub(super) fn silent(
+        &self,
+        question: u64,
+        asked_at: Time,
+        net: &Network,
+    ) -> impl Iterator<Item = (BrokerId, Time)> {
+        let silent = self.answered.iter().filter(move |(_, answered)| **answered < question);
+        silent.map(move |(&leaf, _)| (leaf, asked_at + net.cx.config.subscribe_wait + 5 * net.round_trip(leaf)))
+    }
+}
+
+impl Replays {
+    /// Asks the leaves on standby whether they still have no durable events. Returns the number of the question.
+    pub(super) fn ask_standby_leaves(&mut self, pacer: &mut Pacer, net: &mut Network) -> u64 {
+        self.standby.last_question += 1;
+        for leaf in self.standby.answered.keys().copied().collect::<Vec<_>>() {
+            send_standby(leaf, self.standby.last_question, pacer, net);
+        }
+        self.standby.last_question
+    }
+
+    /// Handles a leaf's announcement or answer.
+    pub(crate) fn on_standby(&mut self, leaf: BrokerId, question: u64, base: &mut Base, net: &mut Network) {
+        if question == UNASKED {
+            self.standby.answered.insert(leaf, self.standby.last_question);
+            if net.supports(leaf, Capability::Lineage) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
+                request_invitation(leaf, base.pacer, net);
+            }
+        } else if let Some(answered) = self.standby.answered.get_mut(&leaf) {
+            *answered = question;
+            self.check_waiting_replays(base, net);
+        }
+    }
+
+    /// Stops asking a leaf that has offered its durable stream or has left.
+    pub(crate) fn end_standby(&mut self, leaf: BrokerId) {
+        self.standby.answered.remove(&leaf);
+    }
+}

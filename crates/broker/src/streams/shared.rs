@@ -1,0 +1,38 @@
+//! The helpers for positions, gaps and times that several owners use.
+
+use crate::envelope::LostRange;
+use crate::envelope::reserved::PARENT;
+use crate::interest::Network;
+use crate::{BrokerId, EventId, Gap, Position, Time};
+use std::time::Duration;
+
+/// A time span that reaches back before every event. Brokers of all releases can add to it without overflow.
+pub(super) const FOREVER: Duration = Duration::from_secs(1 << 32);
+
+pub(super) fn event_id(origin: BrokerId, at: Position) -> EventId {
+    EventId { origin, incarnation: at.incarnation, sequence: at.number }
+}
+
+/// The gap of a message that moves a reader from `before` to `resume`, and may name the lost range.
+pub(super) fn gap_of(source: BrokerId, [before, resume]: [Position; 2], lost: Option<LostRange>) -> Gap {
+    lost.map_or_else(|| gap_between(source, before, resume), |lost| lost.to_gap(source))
+}
+
+/// The gap when a reader's position moves from `before` to `resume` without the events in between.
+fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
+    if before <= resume {
+        return Gap { after: event_id(source, before), until: event_id(source, resume) };
+    }
+    // The source has gone back, and the point where the two histories diverge is unknown.
+    let until = Position { incarnation: before.incarnation.saturating_add(1).min(u64::MAX - 1), number: 0 };
+    Gap { after: event_id(source, Position::default()), until: event_id(source, until) }
+}
+
+/// The core broker at the end of this leaf's path.
+pub(super) fn core_of(net: &Network) -> BrokerId {
+    net.interest.uplink.as_ref().and_then(|uplink| uplink.path().last().copied()).unwrap_or(PARENT)
+}
+
+pub(super) fn before(time: Time, span: Duration) -> Time {
+    Time(time.0.saturating_sub(span.min(FOREVER).as_micros() as u64))
+}

@@ -1,0 +1,147 @@
+//! Streams of leaf brokers, and their proxies.
+//!
+//! A leaf stores its own events and remains their source, whichever parent it connects to. Events that it publishes
+//! while offline therefore arrive later, and a change of parent causes no duplicates. The core broker at the end of the
+//! leaf's path is its **proxy**: it invites readers, matches events, and [forwards](super::leaf_fetch) the fetches that
+//! its cache of recent events cannot serve. A proxy holds no state that must survive.
+//!
+//! 1. A leaf offers its streams on every new path, once its parent has answered its scope. Offers are numbered, and so
+//!    are the invitations that follow from them, so readers recognise stale messages of a former proxy. No reader gets
+//!    an event before the leaf has sent it upstream.
+//! 2. A live event names its predecessor. If the proxy has not received that one, all readers fall behind and fetch.
+//! 3. A proxy invites itself, and reads the leaf's streams like any other reader.
+//! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
+//!    messages. The proxy sends them the matching events that it had to fetch.
+
+use super::Sources;
+use super::outlets::Outlets;
+use super::source::Source;
+use crate::common::{INITIAL_RETRY_DELAY, is_expired};
+use crate::context::Timer;
+use crate::envelope::reserved::BARRIER_INCARNATION;
+use crate::envelope::{Origin, StreamMessage};
+use crate::interest::Network;
+use crate::streams::pacing::Pacer;
+use crate::{EventId, Position, Time};
+use bytes::Bytes;
+use enroute_filter::Event;
+use std::time::Duration;
+
+/// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
+/// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
+/// transit or wait for a lease.
+///
+/// No stream has this position, so the fetch is forwarded to the leaf. Release 0.1.1 responds immediately, without
+/// events. The number keeps a barrier from sharing the response to an earlier one.
+pub(crate) fn barrier(number: u64) -> Position {
+    Position { incarnation: BARRIER_INCARNATION, number }
+}
+
+impl Sources {
+    /// Becomes the proxy for a stream that a leaf broker offers.
+    pub(crate) fn start_proxy(
+        &mut self,
+        origin: Origin,
+        invitation: Position,
+        head: Position,
+        outlets: &mut Outlets,
+        net: &mut Network,
+    ) {
+        self.end_leaf_fetches(origin, outlets, net);
+        self.remove_readers_of(origin);
+        let head = (head, net.cx.uptime());
+        self.streams[origin] = Source::of_leaf(invitation, head);
+        self.invite_to(origin, net.cx.identity.id, outlets.pacer, net);
+        self.invite_all(origin, outlets.pacer, net);
+    }
+
+    /// Caches a live event of a leaf broker and sends it to the readers. Returns it unless it has expired.
+    pub(crate) fn on_leaf_event(
+        &mut self,
+        origin: Origin,
+        id: EventId,
+        previous: Position,
+        event: Bytes,
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) -> Option<Event> {
+        let (running, source) = (net.cx.uptime(), &mut self.streams[origin]);
+        let event = Event::from_bytes(event, &net.cx.config.limits).ok();
+        let Some(event) = event.filter(|_| source.evicted.is_some()) else {
+            net.cx.counters.strays += 1;
+            return None;
+        };
+        let (delay, is_missing) = (source.delay_of(id.into()), previous != source.head());
+        if is_missing {
+            source.miss(previous, running);
+        }
+        // A live event has no age, so readers must fetch a delayed one that can expire.
+        if is_missing || (!delay.is_zero() && is_expired(&event, Duration::MAX)) {
+            self.make_readers_fetch(origin, net);
+        }
+        self.retain(origin, id, &event, pacer, net);
+        self.send_live(origin, id, &event, pacer, net);
+        (!is_expired(&event, delay) || delay.is_zero()).then_some(event)
+    }
+
+    /// Handles the report that a leaf's stream has reached a position without an event for the proxy.
+    pub(crate) fn on_leaf_position(
+        &mut self,
+        origin: Origin,
+        previous: Position,
+        at: Position,
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) {
+        if previous != self.streams[origin].head() {
+            self.streams[origin].miss(at, net.cx.uptime());
+            return self.make_readers_fetch(origin, net);
+        }
+        self.streams[origin].evict_up_to(at);
+        self.advance_idle_readers(origin, pacer, net);
+    }
+
+    pub(super) fn make_readers_fetch(&mut self, origin: Origin, net: &Network) {
+        for (&broker, reader) in &mut self.streams[origin].readers {
+            reader.fall_behind();
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+        }
+    }
+
+    /// Stops being the proxy for one stream of a leaf broker.
+    pub(crate) fn stop_serving(&mut self, origin: Origin, outlets: &mut Outlets, net: &mut Network) {
+        self.end_leaf_fetches(origin, outlets, net);
+        // Readers at the same position share their next fetch from the leaf.
+        self.advance_idle_readers(origin, outlets.pacer, net);
+        // Readers must learn that the leaf is gone, so that they can report it if it never returns.
+        let readers = self.streams[origin].readers.iter();
+        let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.invitation)).collect();
+        for (broker, invitation) in readers {
+            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { invitation }, net);
+        }
+        self.remove_readers_of(origin);
+        net.cx.timers.set(Timer::EvictEvents(origin), None);
+        self.streams.forget(origin);
+    }
+
+    /// Records that an event or a response has arrived from a leaf.
+    pub(crate) fn note_leaf_activity(&mut self, origin: Origin, now: Time) {
+        if let Some(source) = self.streams.get_mut(origin) {
+            source.heard_at = now;
+        }
+    }
+
+    /// Records the delay that a leaf has announced for its events up to a position.
+    pub(crate) fn on_leaf_delay(&mut self, origin: Origin, upto: Position, delay: Duration) {
+        self.streams[origin].delay = (upto, delay);
+    }
+
+    pub(crate) fn expects_delayed_events(&self, origin: Origin, now: Time) -> bool {
+        self.streams[origin].expects_delayed_events(now)
+    }
+
+    /// Whether a leaf has pushed an event, so that the leaves in between have delivered it.
+    pub(crate) fn was_pushed(&self, origin: Origin, at: Position) -> bool {
+        self.streams[origin].pushed_after.is_some_and(|after| after < at)
+    }
+}

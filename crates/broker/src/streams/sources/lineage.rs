@@ -1,0 +1,95 @@
+//! Detects that a source's log has gone back in time, and turns the abandoned future into a gap for every reader.
+//!
+//! 1. Each incarnation records a **run** in its log, and the durable stream moves to that record. A reader's position
+//!    therefore shows every start that the reader has seen, even one without events.
+//! 2. If an incarnation may have been used before, its sequence numbers begin at a random base. A position therefore
+//!    names one run, although event ids and resume tokens have no field for it.
+//! 3. A reader keeps a **trail**: the last position that it has read in each recent run of the source.
+//! 4. The reader presents its trail to each new incarnation, and fetches nothing before the **verdict** arrives.
+//! 5. The source compares the trail with its log. If the reader has followed an abandoned branch, the verdict returns it
+//!    to the last position that both have, and names the lost range. No event of this log is then skipped or repeated.
+//! 6. The source records that branch. Unless the loss is known, the record is a gap for everyone who reads past it.
+//!    The record also leads other positions on the branch, such as those of leaves and resume tokens, to the fork.
+//!
+//! Only core brokers present trails. A client could otherwise cause a gap for everyone with an invented position. A
+//! proxy passes the trails and verdicts of its leaves on, or answers itself if the path to the leaf cannot carry them.
+
+use super::Sources;
+use super::outlets::Outlets;
+use crate::capabilities::Capability;
+use crate::envelope::{Origin, Signal, Stream, StreamMessage, Verdict, Witness};
+use crate::interest::Network;
+use crate::streams::journal::{Branch, Journal};
+use crate::streams::pacing::Pacer;
+use crate::streams::signals::send_verdict;
+use crate::{BrokerId, Position};
+
+impl Sources {
+    /// Handles a trail at its source, or at the source's proxy. `from` is the reader or that proxy.
+    ///
+    /// Returns a verdict that has to wait for the log, with the branch that the caller has to record first.
+    pub(crate) fn examine_witness(
+        &mut self,
+        from: BrokerId,
+        origin: Origin,
+        witness: Witness,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) -> Option<(Verdict, Option<Branch>)> {
+        let Witness { reader, invitation, at, .. } = witness;
+        let mut verdict = Verdict { reader, invitation, at, resume: None, lost_until: None };
+        let is_invited = self.streams[origin].readers.get(&from).is_some_and(|it| it.invitation == invitation);
+        if origin.1 != Stream::Durable || net.interest.uplink.is_none() && (from != reader || !is_invited) {
+            self.answer_stale_witness(from, origin, verdict, pacer, journal, net);
+            return None;
+        } else if origin.0 != net.cx.identity.id {
+            match net.supports(origin.0, Capability::Lineage) {
+                true => pacer.send_message(origin.0, origin, &StreamMessage::Signal(Signal::Witness(witness)), net),
+                false => send_verdict(from, origin, verdict, pacer, net),
+            }
+            return None;
+        }
+        let findings = journal.positions(&net.cx).examine(&witness.trail, at);
+        (verdict.resume, verdict.lost_until) = (findings.resume, findings.lost_until);
+        if findings.branch.is_none() && verdict.resume.is_none() {
+            send_verdict(from, origin, verdict, pacer, net);
+            return None;
+        }
+        Some((verdict, findings.branch))
+    }
+
+    /// Handles a trail for an invitation that no longer holds, as a fetch for it would be handled.
+    fn answer_stale_witness(
+        &mut self,
+        from: BrokerId,
+        origin: Origin,
+        verdict: Verdict,
+        pacer: &mut Pacer,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        if origin == net.cx.own_stream(Stream::Durable) {
+            self.resume_own_stream(pacer, journal, net);
+        } else if !self.serves(origin) {
+            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { invitation: verdict.invitation }, net);
+        }
+    }
+
+    /// Moves the durable stream to the stored record of a run or a branch, and lets its readers fetch up to there.
+    /// Returns the previous head, if the stream has begun.
+    pub(crate) fn on_milestone(&mut self, at: Position, outlets: &mut Outlets, net: &mut Network) -> Option<Position> {
+        let own = net.cx.own_stream(Stream::Durable);
+        if !self.serves(own) {
+            return None;
+        }
+        let head = self.streams[own].head();
+        self.streams[own].evict_up_to(at);
+        self.streams[own].evicted = Some((at, net.cx.uptime()));
+        self.make_readers_fetch(own, net);
+        if net.interest.uplink.is_some() {
+            self.send_stream_upstream(Stream::Durable, outlets, net);
+        }
+        Some(head)
+    }
+}

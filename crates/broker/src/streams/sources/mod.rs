@@ -1,0 +1,398 @@
+//! The source's side: it retains the latest events of a stream, and tracks the progress of each reader.
+//!
+//! The [proxy](leaf_proxy) of a leaf broker acts as the source of that leaf's streams towards the core, so this
+//! module applies to it too.
+
+mod admission;
+mod compat;
+mod leaf_fetch;
+mod leaf_proxy;
+mod lineage;
+mod outlets;
+mod positions;
+mod requests;
+mod response;
+mod source;
+#[cfg(test)]
+mod tests;
+mod unconfirmed;
+mod upstream;
+mod waiting;
+
+pub(crate) use leaf_proxy::barrier;
+pub(crate) use outlets::{LocalRequester, Outlets};
+pub(crate) use response::Response;
+
+use super::journal::Journal;
+use super::pacing::{Destination, Flow, Outgoing, Pacer};
+use super::shared::core_of;
+use crate::common::{Backoff, INITIAL_RETRY_DELAY, PublicationQueue};
+use crate::context::{Context, Timer, Timers};
+use crate::envelope::{FetchResponse, FetchStatus, Origin, Request, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::{BrokerId, ClientId, EventId, Position, ReliableStatus, RequestId, Time};
+use enroute_filter::Event;
+use leaf_fetch::LeafFetches;
+use smallvec::SmallVec;
+use source::{Reader, ReaderState, Retained, StreamTable};
+use std::collections::{BTreeMap, VecDeque};
+use unconfirmed::Unconfirmed;
+use upstream::Upstream;
+
+/// A reader with more unacknowledged bytes than this gets no live events, and fetches at its own pace.
+const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
+
+/// The most bytes that a proxy caches of one stream. The leaf broker has the events itself.
+const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
+
+/// The streams that this broker serves, and its unfinished responses to their readers.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    streams: StreamTable,
+    /// The time of the next reminder for each reader that has not fetched or acknowledged.
+    reminders: Timers<(BrokerId, Origin)>,
+    /// Reliable publications that wait until readers have acknowledged enough of the stream.
+    publications: PublicationQueue<(ClientId, RequestId)>,
+    unconfirmed: Unconfirmed,
+    /// The responses that continue when they get credit or their queues have drained.
+    paused: BTreeMap<Destination, BTreeMap<Flow, Response>>,
+    /// The responses that wait for a read from the log, by its number.
+    reads: BTreeMap<u64, Response>,
+    /// The responses that wait for a fence, oldest first.
+    fenced: VecDeque<Response>,
+    leaf_fetches: LeafFetches,
+    /// At a leaf broker: the state of each of its streams on the current path.
+    upstreams: [Upstream; 2],
+    /// The number of offers that this leaf broker has made.
+    offers: u64,
+}
+
+impl Sources {
+    /// Whether a stream has begun here, or has been offered here by its leaf broker.
+    pub(super) fn serves(&self, origin: Origin) -> bool {
+        self.streams[origin].evicted.is_some()
+    }
+
+    pub(super) fn head(&self, origin: Origin) -> Position {
+        self.streams[origin].head()
+    }
+
+    /// The status of this broker's own streams.
+    pub(super) fn own_status(&self, net: &Network) -> ReliableStatus {
+        let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
+        let [reliable, durable] =
+            Stream::ALL.map(|stream| self.streams[net.cx.own_stream(stream)].status(is_reachable));
+        ReliableStatus { behind: reliable.behind + durable.behind, ..reliable }
+    }
+
+    /// The time of the next reminder to any reader.
+    pub(super) fn next_reminder(&self) -> Option<Time> {
+        self.reminders.next()
+    }
+
+    /// Continues this broker's durable stream after a position up to which its events are in the log.
+    pub(super) fn resume_after(&mut self, stored: Position, cx: &Context) {
+        let (own, running) = (cx.own_stream(Stream::Durable), cx.uptime());
+        self.streams[own].evicted = Some((stored, running));
+    }
+
+    /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
+    pub(super) fn resume_own_stream(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let own = net.cx.own_stream(Stream::Durable);
+        if !self.serves(own) {
+            self.resume_after(journal.last_stored(), &net.cx);
+            self.move_past_log_gaps(journal, &net.cx);
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+            self.invite_all(own, pacer, net);
+        }
+    }
+
+    /// Whether this broker retains events for readers. While it does, its scope must not be narrowed.
+    pub(super) fn retains_events(&self, cx: &Context) -> bool {
+        let [reliable, durable] = Stream::ALL.map(|stream| &self.streams[cx.own_stream(stream)]);
+        !reliable.events.is_empty() || durable.evicted.is_some()
+    }
+
+    /// The position up to which a broker has all durable events of this one that it wants, if it reads them live.
+    /// That is the highest possible position if it lacks nothing.
+    pub(super) fn progress_of(&self, broker: BrokerId, net: &Network) -> Option<Position> {
+        let source = &self.streams[net.cx.own_stream(Stream::Durable)];
+        let reader = source.readers.get(&broker).filter(|reader| reader.state == ReaderState::Live)?;
+        net.router.topology().route(broker)?;
+        Some(if reader.is_due() { reader.acked } else { Position { incarnation: u64::MAX, number: u64::MAX } })
+    }
+
+    /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
+    /// until it has been unreachable for [`Config::grace`](crate::Config).
+    pub(super) fn has_reader_before(&self, upto: Position, pacer: &Pacer, net: &Network) -> bool {
+        let source = &self.streams[net.cx.own_stream(Stream::Durable)];
+        let upto = upto.min(source.head());
+        if net.interest.uplink.is_some() {
+            let (needed, expires) = source.backlog;
+            let is_responding = pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.is_busy());
+            return source.sent_up < upto || (needed < upto && (net.cx.now < expires || is_responding));
+        }
+        source.readers.values().any(|reader| reader.is_due() && reader.acked < upto)
+    }
+
+    /// Retains a newly published event, evicting older ones if necessary, and sends it to the live readers that want
+    /// it. Brokers without stream support get it as a plain event. Returns the number of recipients.
+    pub(super) fn publish_in_stream(
+        &mut self,
+        stream: Stream,
+        id: EventId,
+        event: &Event,
+        outlets: &mut Outlets,
+        net: &mut Network,
+    ) -> usize {
+        let own = net.cx.own_stream(stream);
+        if !self.serves(own) {
+            self.begin_stream(stream, outlets.pacer, net);
+        }
+        self.retain(own, id, event, outlets.pacer, net);
+        match net.interest.uplink {
+            Some(_) => self.send_stream_upstream(stream, outlets, net),
+            None => self.send_live(own, id, event, outlets.pacer, net),
+        }
+    }
+
+    /// Retains an event in memory for later fetches.
+    fn retain(&mut self, origin: Origin, id: EventId, event: &Event, pacer: &mut Pacer, net: &mut Network) {
+        let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
+        let source = &mut self.streams[origin];
+        let limit = if source.leaf_incarnation.is_some() { MAX_PROXY_CACHE_BYTES } else { net.cx.config.stream_bytes };
+        while source.bytes + bytes > limit && !source.events.is_empty() {
+            source.evict_oldest();
+        }
+        if source.events.get(source.events.len() / 2).is_some_and(|kept| kept.at > source.announced) {
+            self.advance_idle_readers(origin, pacer, net);
+        }
+        let source = &mut self.streams[origin];
+        source.bytes += bytes;
+        // A local durable event was already copied out of its frame before it was stored.
+        let has_own = origin == (net.cx.identity.id, Stream::Durable);
+        let event = if has_own { event.clone() } else { event.unshared() };
+        let delay = source.delay_of(id.into());
+        source.events.push_back(Retained { at: id.into(), published, delay, event });
+        net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
+    }
+
+    /// Starts one of this broker's streams at its first event, and invites the other brokers.
+    fn begin_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+        let own = net.cx.own_stream(stream);
+        let beginning = net.cx.own_position(0);
+        self.streams[own].evicted = Some((beginning, net.cx.uptime()));
+        if stream == Stream::Reliable {
+            self.unconfirmed.start = beginning;
+        }
+        self.invite_all(own, pacer, net);
+    }
+
+    fn invite_all(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let others: Vec<BrokerId> = net.router.topology().reachable().collect();
+        for broker in others {
+            self.invite_to(origin, broker, pacer, net);
+        }
+    }
+
+    /// Stops live events for the readers that have not answered a scope that covers this event, until they have.
+    fn pause_unsynced_readers(&mut self, origin: Origin, event: &Event, net: &Network) {
+        let unsynced: Vec<BrokerId> = match net.interest.is_scope_announced_for(event, &net.router, &net.cx) {
+            false => self.streams[origin].readers.keys().copied().collect(),
+            true => net.interest.silent().collect(),
+        };
+        for broker in unsynced.into_iter().filter(|broker| *broker != net.cx.identity.id) {
+            if let Some(reader) = self.streams[origin].readers.get_mut(&broker) {
+                reader.fall_behind();
+                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            }
+        }
+    }
+
+    /// Sends an event to the live readers that want it, and returns the number of interested brokers.
+    fn send_live(&mut self, origin: Origin, id: EventId, event: &Event, pacer: &mut Pacer, net: &mut Network) -> usize {
+        self.pause_unsynced_readers(origin, event, net);
+        let wanted = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0));
+        let mut wanted: SmallVec<[BrokerId; 4]> = wanted.collect();
+        if origin.0 != net.cx.identity.id {
+            wanted.push(net.cx.identity.id);
+        }
+        let mut plain = SmallVec::new();
+        for &broker in &wanted {
+            let Some(reader) = self.streams[origin].readers.get_mut(&broker) else {
+                if !net.router.reads_streams(broker, &net.cx) {
+                    plain.push(broker);
+                }
+                continue;
+            };
+            if reader.state == ReaderState::Live {
+                let previous = reader.sent;
+                reader.sent(id.into(), event.as_bytes().len(), net.cx.now);
+                if reader.unacked_bytes.iter().sum::<usize>() > MAX_UNACKNOWLEDGED_BYTES {
+                    reader.fall_behind();
+                }
+                let message = StreamMessage::Live { previous, event: event.as_bytes().clone() };
+                pacer.send_in_order(Outgoing { to: broker, origin, flow: Flow::Stream(origin.0), id, message }, net);
+                self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            }
+        }
+        if !plain.is_empty() {
+            net.router.send_to(plain, id, event.as_bytes().clone(), &mut net.cx);
+        }
+        wanted.len()
+    }
+
+    /// Invites a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
+    pub(super) fn invite(&mut self, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
+        for origin in origins {
+            self.invite_to(origin, broker, pacer, net);
+        }
+    }
+
+    fn invite_to(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        let has_begun = self.serves(origin);
+        let is_known = broker == net.cx.identity.id || net.interest.knows_interest_of(broker, &net.router);
+        if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
+            return;
+        }
+        let source = &mut self.streams[origin];
+        let incarnation = source.leaf_incarnation.unwrap_or(net.cx.identity.incarnation);
+        if !source.readers.contains_key(&broker) {
+            // A lost run with the same incarnation must not have sent the same invitation.
+            source.invited = 1 + if source.leaf_incarnation.is_some() {
+                source.invited
+            } else {
+                source.invited.max(net.cx.ids.base)
+            };
+            source.readers.insert(
+                broker,
+                Reader { invitation: Position { incarnation, number: source.invited }, ..Reader::default() },
+            );
+        }
+        if source.readers.get(&broker).is_some_and(|reader| reader.state != ReaderState::Live) {
+            self.remind(origin, broker, pacer, net);
+        }
+    }
+
+    /// Removes a reader that has a new incarnation or has been unreachable for too long.
+    pub(super) fn remove_reader(&mut self, broker: BrokerId, pacer: &mut Pacer) {
+        let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
+        for origin in origins {
+            self.streams[origin].readers.remove(&broker);
+            self.reminders.set((broker, origin), None);
+        }
+        self.forget_peer(broker, pacer);
+    }
+
+    /// Removes all readers, because this broker starts a new incarnation.
+    pub(super) fn remove_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
+        for origin in origins {
+            self.remove_readers_of(origin);
+            if origin.0 != net.cx.identity.id {
+                self.invite_to(origin, net.cx.identity.id, pacer, net);
+            }
+        }
+    }
+
+    fn remove_readers_of(&mut self, origin: Origin) {
+        for broker in std::mem::take(&mut self.streams[origin].readers).into_keys() {
+            self.reminders.set((broker, origin), None);
+        }
+    }
+
+    /// Sends the reminders that are due.
+    pub(super) fn remind_readers(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        while let Some((broker, origin)) = self.reminders.pop(net.cx.now) {
+            self.on_reminder_due(broker, origin, pacer, net);
+        }
+    }
+
+    fn on_reminder_due(&mut self, broker: BrokerId, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let readers = &mut self.streams[origin].readers;
+        let Some(reader) = readers.get_mut(&broker).filter(|reader| reader.is_due()) else { return };
+        if pacer.outbox((broker, origin.1)).is_some_and(|outbox| outbox.has_queued(Flow::Stream(origin.0))) {
+            reader.sent_at = net.cx.now;
+        }
+        let allowance = pacer.ack_allowance((broker, origin.1), reader.sent_at);
+        let ack_due = reader.sent_at + net.retry_delay(broker, INITIAL_RETRY_DELAY) + allowance;
+        if reader.state == ReaderState::Live && (reader.acked > reader.reminded || net.cx.now < ack_due) {
+            reader.reminded = reader.acked;
+            reader.retry = Backoff::INITIAL;
+            // The check comes again soon in case the reader falls behind meanwhile.
+            let next = net.cx.now + INITIAL_RETRY_DELAY;
+            self.reminders.start((broker, origin), if net.cx.now < ack_due { next.min(ack_due) } else { next });
+        } else {
+            self.remind(origin, broker, pacer, net);
+        }
+    }
+
+    /// Repeats the invitation, or the last position without its event.
+    fn remind(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        let Some(reader) = self.streams[origin].readers.get_mut(&broker) else { return };
+        let (fetch_id, at) = (reader.fetch_id, reader.sent);
+        let part = |status| StreamMessage::FetchResponse(FetchResponse::empty(fetch_id, at, at, status));
+        let message = match reader.state {
+            ReaderState::Invited => {
+                StreamMessage::Invite { invitation: reader.invitation, stated: net.cx.stated_capabilities() }
+            }
+            ReaderState::Behind => part(FetchStatus::HasMore),
+            ReaderState::Live => part(FetchStatus::Continues),
+        };
+        let retry = net.retry_delay(broker, reader.retry.advance());
+        self.reminders.set((broker, origin), Some(net.cx.now + retry));
+        // A reminder in the middle of a response would make the reader fetch again.
+        if self.find_response(broker, origin, Request::Fetch(fetch_id)).is_none() {
+            pacer.send_to_reader(broker, origin, message, net);
+        }
+    }
+
+    /// Handles a reader's acknowledgement. Returns false if there is no such reader.
+    pub(super) fn on_ack(&mut self, from: BrokerId, origin: Origin, upto: Position, pacer: &Pacer) -> bool {
+        let Some(reader) = self.streams[origin].readers.get_mut(&from) else { return false };
+        let outbox = pacer.outbox((from, origin.1));
+        let previous_of = |message: &StreamMessage| match message {
+            StreamMessage::Live { previous, .. } => Some(*previous),
+            _ => None,
+        };
+        let last_sent = outbox.and_then(|outbox| outbox.queued(Flow::Stream(origin.0)).find_map(previous_of));
+        reader.acknowledge(last_sent.map_or(upto, |last_sent| last_sent.min(upto)));
+        true
+    }
+
+    /// Evicts the events that have exceeded the age limit. Runs at intervals of half that limit.
+    pub(super) fn on_eviction_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        self.advance_idle_readers(origin, pacer, net);
+        let (age, now) = (net.cx.config.stream_age, net.cx.uptime());
+        self.leaf_fetches.drop_ended(origin, 0);
+        let is_pushing = net.interest.has_path_to_core() && self.upstreams[origin.1 as usize].is_offered();
+        let source = &mut self.streams[origin];
+        // An event that only waits for its turn on a slow uplink stays.
+        let upto = source.visible_head(is_pushing);
+        while source.events.front().is_some_and(|kept| kept.at <= upto && now.since(kept.published) >= age) {
+            source.evict_oldest();
+        }
+        if !source.events.is_empty() {
+            net.cx.timers.set(Timer::EvictEvents(origin), Some(net.cx.now + age / 2));
+        }
+    }
+
+    /// Advances the live readers that wanted none of the latest events, so that they do not fetch that range after it
+    /// is evicted.
+    fn advance_idle_readers(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+        let source = &mut self.streams[origin];
+        let upto = source.head();
+        source.announced = upto;
+        let quiet = |(_, reader): &(&BrokerId, &Reader)| reader.state == ReaderState::Live && reader.sent < upto;
+        let quiet: Vec<BrokerId> = source.readers.iter().filter(quiet).map(|(&broker, _)| broker).collect();
+        for broker in quiet {
+            let Some(reader) = self.streams[origin].readers.get_mut(&broker) else { continue };
+            let (fetch_id, previous) = (reader.fetch_id, reader.sent);
+            reader.sent(upto, 0, net.cx.now);
+            let part = FetchResponse::empty(fetch_id, previous, upto, FetchStatus::Continues);
+            self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
+            pacer.send_to_reader(broker, origin, StreamMessage::FetchResponse(part), net);
+        }
+    }
+}

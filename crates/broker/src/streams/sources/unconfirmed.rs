@@ -1,0 +1,66 @@
+//! Reports the reliable events of an earlier run to the readers that have never heard of its stream.
+//!
+//! A reader that knows a reliable stream reports a gap when the source restarts. One that was cut off since before the
+//! first event cannot, so a source with a log stores a **marker** before it acknowledges that event. A start that finds
+//! the marker begins its reliable stream with a gap. A stop clears the marker if all readers have confirmed the stream.
+
+use super::Sources;
+use super::response::Response;
+use crate::Position;
+use crate::capabilities::Capability;
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+
+/// The state of the marker in this process.
+#[derive(Debug, Default)]
+pub(super) struct Unconfirmed {
+    /// The incarnation of the marker that this start has found, and the end of its gap.
+    lost: Option<(u64, Position)>,
+    /// The start of the stream, if it began with an event.
+    pub(super) start: Position,
+    /// Whether an unreachable broker has been forgotten, so that a reader may be unknown.
+    has_purged: bool,
+}
+
+impl Sources {
+    /// Begins the reliable stream with a gap, if the recovered log has the marker.
+    pub(crate) fn report_lost_reliable_events(&mut self, journal: &Journal, net: &mut Network) {
+        let marker = journal.positions(&net.cx).lineage.unconfirmed_reliable;
+        let Some(incarnation) = marker.filter(|_| net.cx.capabilities().supports(Capability::Lineage)) else { return };
+        let end = Position::from(net.cx.next_event_id());
+        self.unconfirmed.lost = Some((incarnation, end));
+        self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some((end, net.cx.uptime()));
+    }
+
+    /// Moves a response to the start of this run's reliable stream, if its reader has accounted for all earlier runs
+    /// that had events.
+    pub(super) fn skip_runs_without_events(&self, response: &mut Response, net: &Network) {
+        let (marked, start) = self.unconfirmed.lost.unwrap_or((0, self.unconfirmed.start));
+        if net.cx.capabilities().supports(Capability::Lineage)
+            && response.at.number == 0
+            && marked < response.at.incarnation
+        {
+            response.at = response.at.max(start);
+        }
+    }
+
+    pub(crate) fn note_purge(&mut self) {
+        self.unconfirmed.has_purged = true;
+    }
+
+    /// Clears the marker at a stop, unless some broker may not know of the reliable stream.
+    pub(super) fn confirm_reliable_stream(&mut self, journal: &mut Journal, net: &mut Network) {
+        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
+        let is_drained = match net.interest.uplink {
+            Some(_) => net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered(),
+            None => {
+                let are_all_here = !self.unconfirmed.has_purged && net.router.topology().unreachable().next().is_none();
+                are_all_here && source.is_known_to_all_readers()
+            }
+        };
+        if is_drained {
+            journal.confirm_reliable_events(&mut net.cx);
+        }
+    }
+}

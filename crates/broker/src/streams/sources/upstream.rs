@@ -1,0 +1,358 @@
+//! A leaf broker's side of its own streams: it offers them to its [proxy](super::leaf_proxy), and **pushes** its new
+//! events there as the [window](crate::streams::pacing) allows.
+//!
+//! With [`ConfigExt::keep_unwanted_local`](crate::ConfigExt), a leaf skips the durable events that match no remote
+//! filter while it has a lease. Its offer marks the stream as **partial**. The proxy then sends every fetch on to the
+//! leaf, so a later subscription or replay still finds those events.
+
+use super::Sources;
+use super::outlets::Outlets;
+use super::response::Response;
+use super::source::Retained;
+use crate::capabilities::Capability;
+use crate::common::is_expired;
+use crate::context::{Context, Timer};
+use crate::envelope::reserved::PARTIAL_STREAM_BIT;
+use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::output::Output;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::{Destination, Pacer};
+use crate::streams::shared::core_of;
+use crate::streams::signals::{UNASKED, send_standby};
+use crate::{EventId, Position, Problem, Time};
+use bytes::Bytes;
+use enroute_filter::{Event, Filter};
+use std::time::Duration;
+
+/// A proxy that has echoed no probe after this long and three round trips is of an older release.
+const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
+/// A hold ends when no response has been sent for this long, or for three round trips.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(2);
+/// While a leaf skips all its events, it reports its position at most this often.
+const POSITION_INTERVAL: Duration = Duration::from_secs(3_600);
+/// A leaf reports a backlog when an event has waited this long for its uplink.
+const BACKLOG_ALERT_DELAY: Duration = Duration::from_secs(5);
+/// The most barriers that wait for an answer.
+const MAX_BARRIERS: usize = 4_096;
+
+/// The state of one stream of this leaf broker on the current path.
+#[derive(Debug, Default)]
+pub(super) struct Upstream {
+    /// The head of the stream in its offer. The proxy gets the later events without asking.
+    offered: Option<Position>,
+    /// The last position that the proxy has been sent, and the time.
+    pushed: (Position, Time),
+    /// The delay that has been announced for the events up to a position.
+    delay: (Position, Duration),
+    /// Set while the proxy has asked to hold back new events: the time at which that ends if no response is being sent.
+    held_until: Option<Time>,
+    barriers: Vec<WaitingBarrier>,
+}
+
+/// A [barrier](super::leaf_proxy::barrier) that is answered when the events up to `head` have been pushed.
+#[derive(Debug)]
+struct WaitingBarrier {
+    response: Response,
+    head: Position,
+}
+
+impl Upstream {
+    pub(super) fn is_offered(&self) -> bool {
+        self.offered.is_some()
+    }
+
+    pub(super) fn has_barrier(&self, request: Request) -> bool {
+        self.barriers.iter().any(|barrier| barrier.response.request() == request)
+    }
+
+    pub(super) fn drop_barrier(&mut self, request: Request) {
+        self.barriers.retain(|barrier| barrier.response.request() != request);
+    }
+}
+
+/// Whether the parent has answered the current scope. Before that, the proxy would not know the interested readers.
+fn is_interest_known(net: &Network) -> bool {
+    net.interest.has_path_to_core() && net.interest.is_leased(&net.cx) && !net.interest.scope().is_pending()
+}
+
+/// Whether it is certain that no other broker wants an event of this leaf.
+pub(super) fn is_unwanted(event: &Event, net: &mut Network) -> bool {
+    is_interest_known(net) && net.interest.interested(event).is_empty()
+}
+
+fn is_partial(stream: Stream, net: &Network) -> bool {
+    stream == Stream::Durable && net.cx.config_ext.keep_unwanted_local
+}
+
+impl Sources {
+    /// Discards the offers and the responses that belong to this leaf's previous path.
+    pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, cx: &Context) {
+        self.upstreams = Default::default();
+        pacer.forget_all();
+        self.paused.clear();
+        self.reads.retain(|_, response| response.to == cx.identity.id);
+    }
+
+    /// Passes the unsent reliable events to the links before those close. Durable events stay in the log.
+    pub(crate) fn on_stopping(&mut self, outlets: &mut Outlets, net: &mut Network) {
+        self.upstreams[Stream::Reliable as usize].held_until = None;
+        self.flush_reliable(outlets, net);
+        self.confirm_reliable_stream(outlets.journal, net);
+        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
+        let unsent = source.events.len() - source.first_unsent();
+        if net.interest.uplink.is_some() && unsent > 0 {
+            net.cx.out.push(Output::LostAtShutdown { events: unsent as u64 });
+        }
+    }
+
+    /// Reports the reliable and durable events that wait at this leaf, unless they are only briefly queued.
+    pub(crate) fn backlog_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
+        net.interest.uplink.as_ref()?;
+        let (mut events, mut is_late) = (0, false);
+        for stream in Stream::ALL {
+            let source = &self.streams[net.cx.own_stream(stream)];
+            let first = source.first_unsent();
+            // An evicted reliable event is lost, and its readers get a gap.
+            let evicted = if stream == Stream::Durable { source.evicted_unsent } else { 0 };
+            let outbox = pacer.outbox((core_of(net), stream));
+            let queued = outbox.map_or(0, |outbox| outbox.queued_count());
+            events += (source.events.len() - first + queued) as u64 + evicted;
+            let waited = source.events.get(first).map(|kept| net.cx.uptime().since(kept.published));
+            let in_outbox = outbox.and_then(|outbox| outbox.waiting_since()).map(|since| net.cx.now.since(since));
+            is_late |= evicted > 0 || waited.max(in_outbox).is_some_and(|waited| waited >= BACKLOG_ALERT_DELAY);
+        }
+        (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
+            Problem::new(
+                "uplink_backlog",
+                format!("this leaf has not sent all its reliable and durable events yet: at least {events} wait"),
+                "keep the leaf running until this clears; durable events survive a restart, and reliable ones do not",
+            )
+        })
+    }
+
+    pub(crate) fn send_streams_upstream(&mut self, outlets: &mut Outlets, net: &mut Network) {
+        for stream in Stream::ALL {
+            self.send_stream_upstream(stream, outlets, net);
+        }
+    }
+
+    /// Offers a stream if the path is new, and pushes the unsent events that are still in memory. Returns 1 if the
+    /// latest event is on its way, and otherwise 0.
+    pub(crate) fn send_stream_upstream(&mut self, stream: Stream, outlets: &mut Outlets, net: &mut Network) -> usize {
+        self.move_past_log_gaps(outlets.journal, &net.cx);
+        let own = net.cx.own_stream(stream);
+        // A leaf without publishers gets no lease, but its reliable stream may have a gap to report.
+        let scope = net.interest.scope();
+        let needs_no_lease =
+            stream == Stream::Reliable && scope.is_nobody() && !scope.is_pending() && net.interest.has_path_to_core();
+        if !self.serves(own) || !(net.interest.has_old_parent() || is_interest_known(net) || needs_no_lease) {
+            return 0;
+        }
+        if !self.upstreams[stream as usize].is_offered() {
+            self.offer_stream(stream, outlets.pacer, net);
+        }
+        self.release((core_of(net), stream), outlets, net);
+        let is_skipped = is_partial(stream, net)
+            && outlets.pacer.is_paced(core_of(net))
+            && self.streams[own].events.back().is_some_and(|kept| is_unwanted(&kept.event, net));
+        usize::from(!is_skipped)
+    }
+
+    fn offer_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+        let (own, core) = (net.cx.own_stream(stream), core_of(net));
+        let source = &mut self.streams[own];
+        let head = source.before_unsent(net.cx.config.kept_events, net.cx.config.kept_bytes);
+        if source.sent_up < head {
+            source.note_backlog(source.sent_up, net.cx.now);
+        }
+        (source.sent_up, source.evicted_unsent) = (head, 0);
+        let is_first = !self.upstreams.iter().any(Upstream::is_offered);
+        let upstream = &mut self.upstreams[stream as usize];
+        (upstream.offered, upstream.pushed) = (Some(head), (head, net.cx.now));
+        let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
+        if is_first && net.interest.has_path_to_core() && (!is_parent || net.parent_supports(Capability::Signals)) {
+            pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
+        }
+        self.offers += 1;
+        let number = (self.offers << 32) + net.cx.ids.base;
+        let invitation = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
+        net.interest
+            .send_stream_message_up(StreamMessage::Offer { invitation, head }.to_bytes(stream, None), &mut net.cx);
+        pacer.measure_base((core, stream), net);
+    }
+
+    /// Pushes or skips the next event of a stream. Returns false if there is none, or it has to wait.
+    pub(super) fn push_one(&mut self, (core, stream): Destination, pacer: &mut Pacer, net: &mut Network) -> bool {
+        let (own, is_old) = (net.cx.own_stream(stream), net.interest.has_old_parent());
+        if self.streams[own].sent_up >= self.streams[own].head()
+            || !self.upstreams[stream as usize].is_offered()
+            || !(is_old || is_interest_known(net))
+            || pacer.outbox((core, stream)).is_some_and(|outbox| !outbox.has_room())
+            // An older proxy would not fetch the skipped events.
+            || is_partial(stream, net) && pacer.is_assumed(core)
+            || self.is_held((core, stream), pacer, net)
+        {
+            return false;
+        }
+        let (source, upstream) = (&mut self.streams[own], &mut self.upstreams[stream as usize]);
+        let (evicted, _) = source.evicted.unwrap_or_default();
+        if source.sent_up < evicted {
+            // The proxy sees that events are missing, and its readers fetch them.
+            source.note_backlog(source.sent_up, net.cx.now);
+            (source.sent_up, upstream.pushed.0, source.evicted_unsent) = (evicted, evicted, 0);
+        }
+        let index = source.first_unsent();
+        let Some(Retained { at, event, .. }) = source.events.get(index).cloned() else {
+            self.push_position(stream, pacer, net);
+            return false;
+        };
+        source.sent_up = at;
+        if is_old {
+            net.interest.send_event_up(net.cx.own_id(at), MAX_UPSTREAM_HOPS, &event, &mut net.cx);
+        } else if is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, net) {
+            net.cx.counters.quenched += 1;
+            if net.cx.now.since(upstream.pushed.1) >= POSITION_INTERVAL {
+                self.push_position(stream, pacer, net);
+            }
+        } else {
+            self.announce_delay(stream, index, pacer, net);
+            self.push(stream, at, event.as_bytes().clone(), pacer, net);
+        }
+        true
+    }
+
+    pub(super) fn push(&mut self, stream: Stream, at: Position, event: Bytes, pacer: &mut Pacer, net: &mut Network) {
+        let (previous, _) = std::mem::replace(&mut self.upstreams[stream as usize].pushed, (at, net.cx.now));
+        send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, pacer, net);
+    }
+
+    /// Tells the proxy how far the stream has advanced without an event for it.
+    fn push_position(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+        if pacer.is_paced(core_of(net)) {
+            self.push(stream, self.streams[net.cx.own_stream(stream)].sent_up, Bytes::new(), pacer, net);
+        }
+    }
+
+    /// Moves the readers past the skipped events up to a position, so that deleting those causes no gap.
+    pub(crate) fn report_skipped_events(&mut self, upto: Position, pacer: &mut Pacer, net: &mut Network) {
+        let (upstream, own) = (&self.upstreams[Stream::Durable as usize], net.cx.own_stream(Stream::Durable));
+        if upstream.is_offered() && upstream.pushed.0 < upto.min(self.streams[own].sent_up) {
+            self.push_position(Stream::Durable, pacer, net);
+        }
+    }
+
+    /// Announces how long the event at an index in memory has waited here. One announcement serves the following events
+    /// too while it is at most a quarter too short. It is exact to the second for an event that can expire.
+    fn announce_delay(&mut self, stream: Stream, index: usize, pacer: &mut Pacer, net: &mut Network) {
+        let (events, running) = (&self.streams[net.cx.own_stream(stream)].events, net.cx.uptime());
+        let waited = |kept: &Retained| Duration::from_secs(running.since(kept.published).as_secs());
+        let (kept, (upto, announced)) = (&events[index], self.upstreams[stream as usize].delay);
+        let delay = waited(kept);
+        if delay.is_zero() {
+            return;
+        }
+        let tolerance = if is_expired(&kept.event, Duration::MAX) { Duration::ZERO } else { delay / 8 };
+        if kept.at <= upto && delay <= announced + 2 * tolerance {
+            return;
+        }
+        let last = &events[events.partition_point(|it| waited(it) + tolerance >= delay).max(index + 1) - 1];
+        let (at, delay) = (last.at, waited(last));
+        self.upstreams[stream as usize].delay = (at, delay);
+        let part = FetchResponse { at, ..FetchResponse::of_downtime(Position::default(), delay) };
+        send_pushed(stream, net.cx.next_control_id(), &StreamMessage::FetchResponse(part), pacer, net);
+    }
+
+    /// Handles the proxy's request to hold back new events while all its readers fetch older ones, or its end.
+    pub(crate) fn on_hold(
+        &mut self,
+        (core, stream): Destination,
+        holds: bool,
+        outlets: &mut Outlets,
+        net: &mut Network,
+    ) {
+        self.upstreams[stream as usize].held_until = holds.then_some(net.cx.now);
+        self.extend_hold(stream, net);
+        self.release((core, stream), outlets, net);
+    }
+
+    pub(super) fn extend_hold(&mut self, stream: Stream, net: &Network) {
+        if let Some(until) = &mut self.upstreams[stream as usize].held_until {
+            *until = net.cx.now + net.retry_delay(core_of(net), HOLD_TIMEOUT);
+        }
+    }
+
+    fn is_held(&mut self, (core, stream): Destination, pacer: &Pacer, net: &mut Network) -> bool {
+        let held_until = &mut self.upstreams[stream as usize].held_until;
+        let Some(until) = *held_until else { return false };
+        if pacer.outbox((core, stream)).is_some_and(|outbox| outbox.is_busy()) {
+            return true;
+        }
+        if net.cx.now < until {
+            net.cx.timers.start(Timer::Resume(core, stream), until);
+        } else {
+            *held_until = None;
+        }
+        held_until.is_some()
+    }
+
+    /// Handles a fetch from the proxy.
+    pub(crate) fn on_fetch_from_proxy(
+        &mut self,
+        mut response: Response,
+        since: Duration,
+        outlets: &mut Outlets,
+        net: &mut Network,
+    ) {
+        let (own, after) = (response.origin, response.at);
+        if response.is_barrier() {
+            let barriers = &mut self.upstreams[own.1 as usize].barriers;
+            if barriers.len() < MAX_BARRIERS {
+                barriers.push(WaitingBarrier { response, head: self.streams[own].head() });
+            }
+            return self.answer_barriers(own.1, outlets, net);
+        }
+        self.streams[own].note_backlog(after, net.cx.now);
+        if is_partial(own.1, net) && outlets.pacer.is_paced(response.to) {
+            // The proxy fetches for its readers without a filter.
+            response.skips_unwanted = response.filter.as_ref().is_some_and(|it| *it.requested == Filter::always());
+        } else if after != Position::default() {
+            // The proxy probably still has the events that were pushed after the offer.
+            response.limit = self.upstreams[own.1 as usize].offered.filter(|offered| after < *offered);
+        }
+        self.begin_response(response, since, outlets, net);
+    }
+
+    pub(super) fn answer_barriers(&mut self, stream: Stream, outlets: &mut Outlets, net: &mut Network) {
+        let sent_up = self.streams[net.cx.own_stream(stream)].sent_up;
+        let barriers = &mut self.upstreams[stream as usize].barriers;
+        let passed: Vec<_> = barriers.extract_if(.., |barrier| barrier.head <= sent_up).collect();
+        for barrier in passed {
+            self.end_response(&barrier.response, FetchStatus::CaughtUp, outlets, net);
+        }
+    }
+
+    /// Tells the core broker at the end of a new path that this leaf may have durable events.
+    pub(crate) fn announce_standby(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let is_offered = self.upstreams[Stream::Durable as usize].is_offered();
+        if journal.has_log() && !is_offered && net.parent_supports(Capability::Signals) {
+            send_standby(core_of(net), UNASKED, pacer, net);
+        }
+    }
+
+    /// Handles a question at a leaf. If the leaf has durable events, its offer is the answer.
+    pub(crate) fn on_standby_question(&mut self, question: u64, pacer: &mut Pacer, net: &mut Network) {
+        if !self.serves(net.cx.own_stream(Stream::Durable)) {
+            send_standby(core_of(net), question, pacer, net);
+        }
+    }
+}
+
+fn send_pushed(stream: Stream, id: EventId, message: &StreamMessage, pacer: &mut Pacer, net: &mut Network) {
+    let core = core_of(net);
+    pacer.measure_base((core, stream), net);
+    let body = message.encode(stream, None, pacer.is_paced(core) && net.parent_supports(Capability::Signals));
+    let bytes = body.len();
+    net.interest.send_stream_frame_up(id, body, &mut net.cx);
+    pacer.count_sent((core, stream), bytes, net);
+}

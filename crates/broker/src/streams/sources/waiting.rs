@@ -1,0 +1,160 @@
+//! The responses that wait for the [pacer](crate::streams::pacing) or for the log, and the events that continue them.
+
+use super::Sources;
+use super::outlets::Outlets;
+use super::response::Response;
+use crate::common::PeerFilter;
+use crate::context::Context;
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::streams::journal::{Deferral, Journal, OnCommit};
+use crate::streams::pacing::{Destination, Dropped, Flow, Pacer};
+use crate::{After, BrokerId, EventId};
+use std::sync::Arc;
+
+impl Sources {
+    /// Learns from the id of a control frame whether its sender echoes probes.
+    pub(crate) fn note_release_of_sender(&mut self, id: EventId, outlets: &mut Outlets, net: &mut Network) {
+        if outlets.pacer.note_sender(id) {
+            self.stop_pacing(id.origin, outlets, net);
+        }
+    }
+
+    fn stop_pacing(&mut self, broker: BrokerId, outlets: &mut Outlets, net: &mut Network) {
+        self.forget_peer(broker, outlets.pacer);
+        if net.interest.uplink.is_some() {
+            self.send_streams_upstream(outlets, net);
+        }
+    }
+
+    /// Starts afresh on a new route to a core broker. Without a route, the waiting messages are dropped too, and their
+    /// receivers fetch them again.
+    pub(crate) fn on_route_changed(&mut self, broker: BrokerId, outlets: &mut Outlets, net: &mut Network) {
+        if !outlets.pacer.is_paced(broker) {
+            return;
+        }
+        let has_route = net.router.topology().route(broker).is_some();
+        for stream in Stream::ALL {
+            outlets.pacer.restart_window((broker, stream), has_route);
+            if !has_route {
+                self.paused.remove(&(broker, stream));
+            }
+            self.release((broker, stream), outlets, net);
+        }
+    }
+
+    /// Sends the reliable events that wait for a window, because only this broker's memory has them.
+    pub(super) fn flush_reliable(&mut self, outlets: &mut Outlets, net: &mut Network) {
+        for to in outlets.pacer.paced_brokers() {
+            outlets.pacer.remove_limit((to, Stream::Reliable));
+            self.release((to, Stream::Reliable), outlets, net);
+        }
+    }
+
+    /// Sends the waiting messages of an outbox while its window has room. At a leaf broker, they take turns with the
+    /// new events of its own stream.
+    pub(crate) fn release(&mut self, destination: Destination, outlets: &mut Outlets, net: &mut Network) {
+        let is_leaf = net.interest.uplink.is_some();
+        loop {
+            let has_released = self.release_one(destination, outlets, net);
+            let has_pushed = is_leaf && self.push_one(destination, outlets.pacer, net);
+            if !has_released && !has_pushed {
+                break;
+            }
+        }
+        if is_leaf {
+            self.answer_barriers(destination.1, outlets, net);
+        }
+    }
+
+    fn release_one(&mut self, destination: Destination, outlets: &mut Outlets, net: &mut Network) -> bool {
+        let Some((flow, is_drained)) = outlets.pacer.send_next(destination, net) else { return false };
+        if net.interest.uplink.is_some() {
+            self.extend_hold(destination.1, net);
+        }
+        if is_drained && let Some(response) = self.take_paused(destination, flow) {
+            self.on_response_drained(response, outlets, net);
+        }
+        true
+    }
+
+    /// Continues the work for a destination that was put off until now.
+    pub(crate) fn on_resume_due(&mut self, to: BrokerId, stream: Stream, outlets: &mut Outlets, net: &mut Network) {
+        if let Some((outbox, paused)) = outlets.pacer.outbox((to, stream)).zip(self.paused.get_mut(&(to, stream))) {
+            let drained: Vec<_> = paused.extract_if(.., |flow, _| !outbox.has_queued(*flow)).collect();
+            for (_, response) in drained {
+                self.on_response_drained(response, outlets, net);
+            }
+        }
+        self.send_leaf_fetches((to, stream), outlets.pacer, net);
+        self.release((to, stream), outlets, net);
+    }
+
+    /// Queues a response behind a fence if its reader has a position from a later incarnation. Returns whether it did.
+    pub(super) fn fence_response(&mut self, response: &Response, journal: &mut Journal, cx: &mut Context) -> bool {
+        if response.is_past_fence || response.at.incarnation <= cx.identity.incarnation {
+            return false;
+        }
+        match journal.queue_after_fence(OnCommit::Respond, cx) {
+            Deferral::Ready(_) => return false,
+            Deferral::Queued => self.fenced.push_back(response.past_fence()),
+            Deferral::Failed(_) => {}
+        }
+        true
+    }
+
+    pub(crate) fn on_fence_stored(&mut self, outlets: &mut Outlets, net: &mut Network) {
+        if let Some(response) = self.fenced.pop_front() {
+            self.resume_response(response, outlets, net);
+        }
+    }
+
+    pub(crate) fn on_probe_due(&mut self, to: BrokerId, stream: Stream, outlets: &mut Outlets, net: &mut Network) {
+        match outlets.pacer.check_probe(to, stream, net) {
+            Dropped::Nothing => {}
+            Dropped::Outbox => _ = self.paused.remove(&(to, stream)),
+            Dropped::Peer => self.stop_pacing(to, outlets, net),
+        }
+    }
+
+    pub(super) fn take_paused(&mut self, destination: Destination, flow: Flow) -> Option<Response> {
+        self.paused.get_mut(&destination)?.remove(&flow)
+    }
+
+    /// Discards the unsent part of a flow, and its paused response.
+    pub(super) fn discard_flow(&mut self, destination: Destination, flow: Flow, pacer: &mut Pacer) {
+        pacer.drop_flow(destination, flow);
+        self.take_paused(destination, flow);
+    }
+
+    /// Discards the outboxes and the paused responses for a broker.
+    pub(crate) fn forget_peer(&mut self, broker: BrokerId, pacer: &mut Pacer) {
+        pacer.forget(broker);
+        for stream in Stream::ALL {
+            self.paused.remove(&(broker, stream));
+        }
+    }
+
+    /// Lets a response wait for a read from the log.
+    pub(super) fn read_for_response(
+        &mut self,
+        response: Response,
+        after: After,
+        bytes: usize,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        self.reads.insert(journal.start_read(after, bytes, cx), response);
+    }
+
+    /// Takes the response that waits for a read.
+    pub(crate) fn take_reading_response(&mut self, read: u64) -> Option<Response> {
+        self.reads.remove(&read)
+    }
+
+    /// The filter of the response that waits for a read, and whether the memory has its events too.
+    pub(crate) fn filter_of_response(&self, read: u64) -> Option<(Arc<PeerFilter>, bool)> {
+        let response = self.reads.get(&read)?;
+        Some((response.filter.clone()?, self.continues_in_memory(response)))
+    }
+}
