@@ -2,7 +2,7 @@
 //!
 //! A broker **states** its capabilities in a form that releases before 0.1.3 ignore:
 //!
-//! - Between core brokers, the statement ends each invitation and each fetch. It is also a signal of its own,
+//! - Between core brokers, the statement ends each prompt and each fetch. It is also a signal of its own,
 //!   where filters would be widened for lack of it.
 //! - A leaf broker sends a signal up each new path, and its core broker
 //!   answers with one. Each leaf in between removes what it lacks, so a path has the capabilities of all its hops.

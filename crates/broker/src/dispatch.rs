@@ -150,7 +150,7 @@ impl Broker {
             | Timer::RetryFetch(..)
             | Timer::Probe(..)
             | Timer::Resume(..)
-            | Timer::Invitation(..)
+            | Timer::Prompt(..)
             | Timer::CheckAudit(..)
             | Timer::SendAck(..)
             | Timer::RetryReplay(..)
@@ -430,7 +430,7 @@ impl Broker {
             RecordUpdate::Accepted { has_restarted } => {
                 if has_restarted {
                     self.drop_peer_state(origin);
-                    self.streams.expect_invitation(origin, &mut self.net);
+                    self.streams.expect_prompt(origin, &mut self.net);
                     self.streams.end_reliable_stream(origin, record.version.incarnation, &self.local, &mut self.net.cx);
                 }
                 self.net.interest.note_newcomer(origin, &self.net.router, &self.net.cx);
@@ -536,7 +536,7 @@ impl Broker {
     /// A broker's interest, reachability or start phase may have changed.
     fn on_peer_changed(&mut self, broker: BrokerId) {
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
-        self.streams.invite(broker, &mut self.net);
+        self.streams.prompt(broker, &mut self.net);
         self.streams.state_if_needed(broker, &mut self.net);
         self.streams.durables.lookups.repeat_lookups(broker, &mut self.net);
         self.retained.on_core_peer_changed(broker, &self.streams, &mut self.net);

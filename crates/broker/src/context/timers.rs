@@ -59,8 +59,8 @@ pub(crate) enum Timer {
     Resume(BrokerId, Stream),
     /// A fetch of an audit has no response.
     CheckAudit(u64),
-    /// Ask a known source of durable events for an invitation.
-    Invitation(BrokerId),
+    /// Ask a known source of durable events for a prompt.
+    Prompt(BrokerId),
     /// A reader acknowledges its offset in a stream.
     SendAck(BrokerId, Stream),
     /// A fetch of a replay has no response.

@@ -143,8 +143,8 @@ mod tests {
         let request = FeedRequest { feed: a, since: age, after: vec![(BrokerId(7), b)], filter: filter.clone() };
         let (seven, all) = ([1, 2, 3, 4, 5, 6, 9], filter.to_bytes());
         let cases: [(StreamMessage, u8, &[u64], &[u8]); _] = [
-            (StreamMessage::Invite { invitation: a, stated }, 16, &[1, 2], b""),
-            (StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: age, stated }, 17, &seven, b""),
+            (StreamMessage::Prompt { prompt: a, stated }, 16, &[1, 2], b""),
+            (StreamMessage::Fetch { prompt: a, fetch_id: b, after: c, since: age, stated }, 17, &seven, b""),
             (StreamMessage::Live { previous: a, event: event.clone() }, 18, &[1, 2], b"e"),
             (StreamMessage::FetchResponse(part(FetchStatus::Continues)), 19, &seven, b"e"),
             (StreamMessage::FetchResponse(part(FetchStatus::HasMore)), 20, &seven, b"e"),
@@ -157,8 +157,8 @@ mod tests {
                 &all,
             ),
             (StreamMessage::ReplayResponse(part(FetchStatus::CaughtUp)), 27, &seven, b"e"),
-            (StreamMessage::Offer { invitation: a, head: b }, 29, &[1, 2, 3, 4], b""),
-            (StreamMessage::ProxyEnded { invitation: a }, 30, &[1, 2], b""),
+            (StreamMessage::Offer { prompt: a, head: b }, 29, &[1, 2, 3, 4], b""),
+            (StreamMessage::ProxyEnded { prompt: a }, 30, &[1, 2], b""),
             (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
             (

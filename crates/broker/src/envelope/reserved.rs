@@ -24,9 +24,9 @@
 //! | the sequence of a request's id, plus 1 to 3 | a [reply](reply_kind) to that request |
 //! | sequences counting down from [`LAST_CONTROL_SEQUENCE`](crate::capabilities::LAST_CONTROL_SEQUENCE) | the id of a frame that carries no new event |
 //! | sequences above that | the same in release 0.1.1, which knows no [signals](super::signal) |
-//! | invitation 0.0 | a [signal](signal_kind) |
+//! | prompt 0.0 | a [signal](signal_kind) |
 //! | an echo of probe 0 | a statement of [capabilities](crate::capabilities) |
-//! | invitation numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
+//! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
@@ -51,7 +51,7 @@ pub(crate) const CONTROL_MARKER: u8 = 0xe5;
 
 /// Kinds of stream message.
 pub(super) mod stream_kind {
-    pub(crate) const INVITE: u8 = 0;
+    pub(crate) const PROMPT: u8 = 0;
     pub(crate) const FETCH: u8 = 1;
     pub(crate) const LIVE: u8 = 2;
     /// The first of four kinds, one for each status of a fetch response.

@@ -1,6 +1,6 @@
 //! Signals: the stream messages that pace events and ask about requests. They are new in release 0.1.2.
 //!
-//! A signal is encoded as the invitation 0.0, so leaf brokers of release 0.1.1 forward it and proxies of that release
+//! A signal is encoded as the prompt 0.0, so leaf brokers of release 0.1.1 forward it and proxies of that release
 //! ignore it. Its [kind](super::reserved::signal_kind) and further numbers follow:
 //!
 //! | kind | numbers |
@@ -13,8 +13,8 @@
 //! | missed | source, after, until, first, microseconds |
 //! | audited | id |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
-//! | witness | reader, length of the trail, invitation, the reader's position, the trail |
-//! | verdict | reader, invitation, the reader's position, the position to resume after, the end of the loss |
+//! | witness | reader, length of the trail, prompt, the reader's position, the trail |
+//! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
 
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, Numbers, micros};

@@ -7,20 +7,20 @@
 //!
 //! | [kind](super::reserved::stream_kind) | numbers |
 //! | --- | --- |
-//! | invite, proxy ended | invitation |
-//! | fetch | invitation, fetch id, after, microseconds |
+//! | prompt, proxy ended | prompt |
+//! | fetch | prompt, fetch id, after, microseconds |
 //! | live | previous |
 //! | fetch response, replay response | fetch id, previous, at, microseconds |
 //! | ack | upto |
 //! | replay fetch | fetch id, after, microseconds; then the filter |
-//! | offer | invitation, head |
+//! | offer | prompt, head |
 //! | feed, relay | feed, microseconds, number of sources; the id and position of each; then the filter |
 //! | feed event, shared feed event | feed, number, microseconds |
 //! | feed gap | feed, after, number; in a relay also the microseconds of the lost events' least age |
 //! | relay ack | feed, number |
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
-//! An invitation and a fetch may end with the sender's capabilities, which earlier releases ignore. A gap in a response,
+//! A prompt and a fetch may end with the sender's capabilities, which earlier releases ignore. A gap in a response,
 //! a feed or a relay may end with a [`LostRange`], if its receiver has the capability for that.
 //!
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
@@ -86,26 +86,26 @@ pub(crate) fn is_packed(body: &[u8]) -> bool {
 
 /// Whether a body is a leaf path's statement of capabilities. Every attachment has one, so it is not counted as an event.
 pub(crate) fn is_statement(body: &Bytes) -> bool {
-    matches!(body[..], [CONTROL_MARKER, kind, ..] if kind & !NAMED_FLAG == INVITE | DURABLE_FLAG)
+    matches!(body[..], [CONTROL_MARKER, kind, ..] if kind & !NAMED_FLAG == PROMPT | DURABLE_FLAG)
         && StreamMessage::read(body)
             .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Capabilities { .. })))
 }
 
-/// If a frame is an invitation to a reliable stream, returns the stream's source and its incarnation.
+/// If a frame is a source's prompt to fetch from a reliable stream, returns that source and its incarnation.
 pub fn invites_to(frame: &EventFrame) -> Option<(BrokerId, u64)> {
-    invitation_in(frame, Stream::Reliable)
+    prompt_in(frame, Stream::Reliable)
 }
 
-/// If a frame is an invitation to a durable stream, returns the stream's source. Only the simulator needs this.
+/// If a frame is a source's prompt to fetch from a durable stream, returns that source. Only the simulator needs this.
 #[doc(hidden)]
 pub fn invites_to_durable(frame: &EventFrame) -> Option<BrokerId> {
-    invitation_in(frame, Stream::Durable).map(|(source, _)| source)
+    prompt_in(frame, Stream::Durable).map(|(source, _)| source)
 }
 
-fn invitation_in(frame: &EventFrame, kind: Stream) -> Option<(BrokerId, u64)> {
+fn prompt_in(frame: &EventFrame, kind: Stream) -> Option<(BrokerId, u64)> {
     match StreamMessage::read(&frame.event)? {
-        StreamEnvelope { stream, named, message: StreamMessage::Invite { invitation, .. } } if stream == kind => {
-            Some((named.unwrap_or(frame.id.origin), invitation.incarnation))
+        StreamEnvelope { stream, named, message: StreamMessage::Prompt { prompt, .. } } if stream == kind => {
+            Some((named.unwrap_or(frame.id.origin), prompt.incarnation))
         }
         _ => None,
     }
@@ -256,13 +256,13 @@ impl FetchResponse {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamMessage {
     /// The source has a stream that the reader has not fetched from yet.
-    Invite {
-        invitation: Position,
+    Prompt {
+        prompt: Position,
         stated: Capabilities,
     },
     /// The reader requests its events after a position. A first fetch has no position and reaches back by `since`.
     Fetch {
-        invitation: Position,
+        prompt: Position,
         fetch_id: Position,
         after: Position,
         since: Duration,
@@ -288,14 +288,14 @@ pub(crate) enum StreamMessage {
     },
     /// One message of the response to a replay's fetch.
     ReplayResponse(FetchResponse),
-    /// A leaf broker has a stream with events up to `head`. Its proxy numbers invitations starting from `invitation`.
+    /// A leaf broker has a stream with events up to `head`. Its proxy numbers prompts starting from `prompt`.
     Offer {
-        invitation: Position,
+        prompt: Position,
         head: Position,
     },
-    /// The sender of this invitation is no longer the leaf broker's proxy.
+    /// The sender of this prompt is no longer the leaf broker's proxy.
     ProxyEnded {
-        invitation: Position,
+        prompt: Position,
     },
     /// A leaf broker requests a feed for its durable subscriptions.
     Feed(FeedRequest),
@@ -374,10 +374,10 @@ impl StreamMessage {
     pub(crate) fn encode(&self, stream: Stream, named: Option<BrokerId>, is_packed: bool) -> Bytes {
         let head = Header { named, stream, is_packed };
         match self {
-            StreamMessage::Invite { invitation, stated } => head.write(INVITE, &[*invitation], statement(*stated), &[]),
-            StreamMessage::Fetch { invitation, fetch_id, after, since, stated } => {
+            StreamMessage::Prompt { prompt, stated } => head.write(PROMPT, &[*prompt], statement(*stated), &[]),
+            StreamMessage::Fetch { prompt, fetch_id, after, since, stated } => {
                 let more = [micros(*since)].into_iter().chain(statement(*stated));
-                head.write(FETCH, &[*invitation, *fetch_id, *after], more, &[])
+                head.write(FETCH, &[*prompt, *fetch_id, *after], more, &[])
             }
             StreamMessage::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
             StreamMessage::FetchResponse(part) => head.write_response(FETCH_RESPONSE, part),
@@ -386,8 +386,8 @@ impl StreamMessage {
                 head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &for_request(filter).to_bytes())
             }
             StreamMessage::ReplayResponse(part) => head.write_response(REPLAY_RESPONSE, part),
-            StreamMessage::Offer { invitation, head: upto } => head.write(OFFER, &[*invitation, *upto], [], &[]),
-            StreamMessage::ProxyEnded { invitation } => head.write(PROXY_ENDED, &[*invitation], [], &[]),
+            StreamMessage::Offer { prompt, head: upto } => head.write(OFFER, &[*prompt, *upto], [], &[]),
+            StreamMessage::ProxyEnded { prompt } => head.write(PROXY_ENDED, &[*prompt], [], &[]),
             StreamMessage::Feed(request) => head.write_request(FEED, request),
             StreamMessage::Relay(request) => head.write_request(RELAY, request),
             StreamMessage::RelayAck { feed, number } => head.write(RELAY_ACK, &[*feed], [*number], &[]),
@@ -411,7 +411,7 @@ impl StreamMessage {
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };
-                head.write(INVITE, &[Position::default()], [kind].into_iter().chain(numbers), &filter)
+                head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &filter)
             }
         }
     }
@@ -425,14 +425,14 @@ impl StreamMessage {
         let mut numbers = Numbers { rest: body.slice(start..), is_packed };
         let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(numbers.fixed()?)) };
         let message = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
-            INVITE => match numbers.position()? {
-                invitation if invitation != Position::default() => {
-                    StreamMessage::Invite { invitation, stated: numbers.capabilities() }
+            PROMPT => match numbers.position()? {
+                prompt if prompt != Position::default() => {
+                    StreamMessage::Prompt { prompt, stated: numbers.capabilities() }
                 }
                 _ => StreamMessage::Signal(Signal::read(numbers.number()?, numbers)?),
             },
             FETCH => StreamMessage::Fetch {
-                invitation: numbers.position()?,
+                prompt: numbers.position()?,
                 fetch_id: numbers.position()?,
                 after: numbers.position()?,
                 since: numbers.duration()?,
@@ -448,8 +448,8 @@ impl StreamMessage {
                 since: numbers.duration()?,
                 filter: Arc::new(Filter::from_bytes(&numbers.rest).ok()?),
             },
-            OFFER => StreamMessage::Offer { invitation: numbers.position()?, head: numbers.position()? },
-            PROXY_ENDED => StreamMessage::ProxyEnded { invitation: numbers.position()? },
+            OFFER => StreamMessage::Offer { prompt: numbers.position()?, head: numbers.position()? },
+            PROXY_ENDED => StreamMessage::ProxyEnded { prompt: numbers.position()? },
             FEED => StreamMessage::Feed(FeedRequest::read(numbers)?),
             RELAY => StreamMessage::Relay(FeedRequest::read(numbers)?),
             FEED_EVENT => StreamMessage::FeedEvent {

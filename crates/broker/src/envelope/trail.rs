@@ -87,11 +87,11 @@ impl LostRange {
     }
 }
 
-/// A reader presents what it has read to the incarnation that sent an invitation.
+/// A reader presents what it has read to the incarnation that sent a prompt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Witness {
     pub(crate) reader: BrokerId,
-    pub(crate) invitation: Position,
+    pub(crate) prompt: Position,
     /// The reader's position.
     pub(crate) at: Position,
     pub(crate) trail: Trail,
@@ -99,7 +99,7 @@ pub(crate) struct Witness {
 
 impl Witness {
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
-        let positions = [self.invitation, self.at].into_iter().chain(self.trail.positions());
+        let positions = [self.prompt, self.at].into_iter().chain(self.trail.positions());
         [self.reader.0, self.trail.0.len() as u64]
             .into_iter()
             .chain(positions.flat_map(|at| [at.incarnation, at.number]))
@@ -107,9 +107,9 @@ impl Witness {
 
     pub(super) fn read(numbers: &mut Numbers) -> Option<Witness> {
         let (reader, count) = (BrokerId(numbers.number()?), numbers.number()?);
-        let (invitation, at) = (numbers.position()?, numbers.position()?);
+        let (prompt, at) = (numbers.position()?, numbers.position()?);
         let trail = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
-        Some(Witness { reader, invitation, at, trail })
+        Some(Witness { reader, prompt, at, trail })
     }
 }
 
@@ -117,7 +117,7 @@ impl Witness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
     pub(crate) reader: BrokerId,
-    pub(crate) invitation: Position,
+    pub(crate) prompt: Position,
     pub(crate) at: Position,
     /// The position after which the reader continues, if that is not its own.
     pub(crate) resume: Option<Position>,
@@ -128,15 +128,14 @@ pub(crate) struct Verdict {
 impl Verdict {
     /// An absent position is written as 0.0.
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
-        let positions =
-            [self.invitation, self.at, self.resume.unwrap_or_default(), self.lost_until.unwrap_or_default()];
+        let positions = [self.prompt, self.at, self.resume.unwrap_or_default(), self.lost_until.unwrap_or_default()];
         [self.reader.0].into_iter().chain(positions.into_iter().flat_map(|at| [at.incarnation, at.number]))
     }
 
     pub(super) fn read(numbers: &mut Numbers) -> Option<Verdict> {
-        let (reader, invitation, at) = (BrokerId(numbers.number()?), numbers.position()?, numbers.position()?);
+        let (reader, prompt, at) = (BrokerId(numbers.number()?), numbers.position()?, numbers.position()?);
         let [resume, lost_until] =
             [numbers.position()?, numbers.position()?].map(|at| Some(at).filter(|at| *at != Position::default()));
-        Some(Verdict { reader, invitation, at, resume, lost_until })
+        Some(Verdict { reader, prompt, at, resume, lost_until })
     }
 }

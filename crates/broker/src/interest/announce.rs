@@ -333,7 +333,7 @@ impl Interests {
             || router.topology().route(speaker).is_some() && self.has_current_interest(speaker, router)
     }
 
-    /// Whether a reachable broker may have durable events that this core broker has not heard of. A source invites a
+    /// Whether a reachable broker may have durable events that this core broker has not heard of. A source prompts a
     /// reader as soon as it has that reader's subscriptions.
     pub(crate) fn may_discover_sources(&self, router: &Router, cx: &Context) -> bool {
         let topology = router.topology();

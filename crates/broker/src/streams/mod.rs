@@ -10,10 +10,10 @@
 //!
 //! These rules provide the guarantee. The planted faults in `netsim/mutations` show why most of them are needed:
 //!
-//! 1. The source invites every broker that has answered its scope, until that broker fetches. It invites again when
-//!    either side has a new incarnation or has forgotten the other.
+//! 1. The source sends a **prompt** to every broker that has answered its scope, until that broker fetches. It sends a
+//!    new one when either side has a new incarnation or has forgotten the other.
 //! 2. A reader fetches only when the source has acknowledged all its filters. The source accepts only fetches that name
-//!    its latest invitation and are newer than the previous fetch.
+//!    its latest prompt and are newer than the previous fetch.
 //! 3. A reader accepts a response message if it has everything before that message and not the message itself. It
 //!    accepts only responses to fetches sent since its last resync, and no live events until it has caught up.
 //! 4. A reader resyncs when a subscription was confirmed without the source, and when the path to the source breaks.

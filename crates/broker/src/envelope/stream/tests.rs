@@ -16,9 +16,9 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         lost: lost.filter(|_| status == FetchStatus::Gap),
     };
     let mut messages = vec![
-        StreamMessage::Invite { invitation: a, stated: Capabilities::NONE },
-        StreamMessage::Invite { invitation: a, stated },
-        StreamMessage::Fetch { invitation: a, fetch_id: b, after: c, since: span, stated },
+        StreamMessage::Prompt { prompt: a, stated: Capabilities::NONE },
+        StreamMessage::Prompt { prompt: a, stated },
+        StreamMessage::Fetch { prompt: a, fetch_id: b, after: c, since: span, stated },
         StreamMessage::Live { previous: a, event: Bytes::from_static(b"event") },
         StreamMessage::Ack { upto: a },
     ];
@@ -30,8 +30,8 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         since: span,
         filter: Arc::new(Filter::always()),
     });
-    messages.push(StreamMessage::Offer { invitation: a, head: b });
-    messages.push(StreamMessage::ProxyEnded { invitation: a });
+    messages.push(StreamMessage::Offer { prompt: a, head: b });
+    messages.push(StreamMessage::ProxyEnded { prompt: a });
     messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
     messages.push(StreamMessage::SharedFeedEvent {
         feed: a,
@@ -64,8 +64,8 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Audited(a),
         Signal::Standby(3),
         Signal::Capabilities { hop: BrokerId(1), capabilities: stated },
-        Signal::Witness(Witness { reader: BrokerId(1), invitation: a, at: b, trail: [c, a].into_iter().collect() }),
-        Signal::Verdict(Verdict { reader: BrokerId(1), invitation: a, at: b, resume: Some(c), lost_until: None }),
+        Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),
+        Signal::Verdict(Verdict { reader: BrokerId(1), prompt: a, at: b, resume: Some(c), lost_until: None }),
     ];
     messages.extend(signals.map(StreamMessage::Signal));
     messages.push(StreamMessage::FetchResponse(FetchResponse::empty(a, c, b, FetchStatus::Gap)));

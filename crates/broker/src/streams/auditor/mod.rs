@@ -304,7 +304,7 @@ impl Auditor {
         };
         let until = match base.readers.cursors().get(&origin) {
             Some(cursor) if !base.sources.serves(origin) => {
-                Position { incarnation: cursor.invitation().incarnation.saturating_add(1), number: 0 }
+                Position { incarnation: cursor.prompt().incarnation.saturating_add(1), number: 0 }
             }
             _ => base.sources.head(origin),
         };

@@ -72,8 +72,8 @@ impl Streams {
         self.sources.retains_events(cx)
     }
 
-    pub(crate) fn invite(&mut self, broker: BrokerId, net: &mut Network) {
-        self.sources.invite(broker, &mut self.pacer, net);
+    pub(crate) fn prompt(&mut self, broker: BrokerId, net: &mut Network) {
+        self.sources.prompt(broker, &mut self.pacer, net);
     }
 
     pub(crate) fn remove_reader(&mut self, broker: BrokerId) {
@@ -100,8 +100,8 @@ impl Streams {
         self.readers.watch_stored_sources(net);
     }
 
-    pub(crate) fn expect_invitation(&self, source: BrokerId, net: &mut Network) {
-        self.readers.expect_invitation(source, &self.journal, net);
+    pub(crate) fn expect_prompt(&self, source: BrokerId, net: &mut Network) {
+        self.readers.expect_prompt(source, &self.journal, net);
     }
 
     pub(crate) fn is_durable_source(&self, broker: BrokerId, cx: &Context) -> bool {

@@ -180,11 +180,11 @@ impl Streams {
             self.sources.note_leaf_activity(origin, net.cx.now);
         }
         match message {
-            StreamMessage::Offer { invitation, head } => {
+            StreamMessage::Offer { prompt, head } => {
                 if stream == Stream::Durable {
                     self.replays.end_standby(leaf);
                 }
-                self.sources.start_proxy(origin, invitation, head, outlets!(self), net);
+                self.sources.start_proxy(origin, prompt, head, outlets!(self), net);
             }
             StreamMessage::Live { previous, event } if event.is_empty() && self.sources.serves(origin) => {
                 self.sources.on_leaf_position(origin, previous, frame.id.into(), &mut self.pacer, net)
@@ -244,7 +244,7 @@ impl Streams {
         let leaves: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
         for leaf in leaves {
             self.stop_proxy(leaf, net);
-            let away = StreamMessage::ProxyEnded { invitation: Position::default() };
+            let away = StreamMessage::ProxyEnded { prompt: Position::default() };
             net.interest.send_stream_message_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
         }
     }

@@ -96,7 +96,7 @@ impl Streams {
             }
             Timer::Probe(broker, stream) => self.sources.on_probe_due(broker, stream, outlets!(self), net),
             Timer::Resume(broker, stream) => self.sources.on_resume_due(broker, stream, outlets!(self), net),
-            Timer::Invitation(source) => self.readers.on_invitation_due(source, &mut self.pacer, &self.journal, net),
+            Timer::Prompt(source) => self.readers.on_prompt_due(source, &mut self.pacer, &self.journal, net),
             Timer::CheckAudit(fetch) => self.auditor.on_audit_due(fetch, base!(self), net),
             Timer::SendAck(broker, stream) => self.readers.on_ack_due((broker, stream), &mut self.pacer, net),
             Timer::RetryReplay(fetch) => self.replays.on_replay_due(fetch, base!(self), net),
@@ -123,7 +123,7 @@ impl Streams {
         let from = id.origin;
         if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
             self.sources.note_release_of_sender(id, outlets!(self), net);
-            if let StreamMessage::Invite { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
+            if let StreamMessage::Prompt { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
                 net.cx.statements.set(from, stated);
             }
         }
@@ -134,8 +134,8 @@ impl Streams {
             StreamMessage::Fetch { .. } | StreamMessage::Ack { .. } | StreamMessage::ReplayFetch { .. }
         );
         if is_request && named.is_some() && !self.sources.serves(requested) {
-            if let StreamMessage::Fetch { invitation, .. } = message {
-                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { invitation }, net);
+            if let StreamMessage::Fetch { prompt, .. } = message {
+                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { prompt }, net);
             }
             return;
         }
@@ -144,11 +144,11 @@ impl Streams {
             self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
         }
         match message {
-            StreamMessage::Invite { invitation, .. } => self.on_invitation(theirs, from, invitation, local, net),
-            StreamMessage::Fetch { invitation, fetch_id, after, since, .. } => {
+            StreamMessage::Prompt { prompt, .. } => self.on_prompt(theirs, from, prompt, local, net),
+            StreamMessage::Fetch { prompt, fetch_id, after, since, .. } => {
                 self.sources.on_fetch(
                     Response::new(from, requested, fetch_id, None, after),
-                    invitation,
+                    prompt,
                     since,
                     outlets!(self),
                     net,
@@ -172,8 +172,8 @@ impl Streams {
             StreamMessage::ReplayResponse(part) => {
                 Fetchers(&mut self.replays, &mut self.auditor).on_response(part, base!(self), net)
             }
-            StreamMessage::ProxyEnded { invitation } => {
-                if self.readers.on_proxy_ended(theirs, invitation, net) {
+            StreamMessage::ProxyEnded { prompt } => {
+                if self.readers.on_proxy_ended(theirs, prompt, net) {
                     self.replays.check_replays_soon(&mut net.cx);
                 }
             }

@@ -8,47 +8,47 @@ use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::Arrival;
-use crate::streams::readers::{FollowUp, GivenUp, Invited, Moved, Skipped};
+use crate::streams::readers::{FollowUp, GivenUp, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
 
 impl Streams {
-    /// Handles an invitation from a source or its proxy. A new invitation means that the sender has lost its state for
+    /// Handles a prompt from a source or its proxy. A new prompt means that the sender has lost its state for
     /// this reader.
-    pub(super) fn on_invitation(
+    pub(super) fn on_prompt(
         &mut self,
         origin: Origin,
         proxy: BrokerId,
-        invitation: Position,
+        prompt: Position,
         local: &Recipients,
         net: &mut Network,
     ) {
         let present = net.router.topology().incarnation(origin.0);
-        // The invitation can arrive before the link state that announces the new incarnation.
-        self.end_reliable_stream(origin.0, invitation.incarnation, local, &mut net.cx);
+        // The prompt can arrive before the link state that announces the new incarnation.
+        self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx);
         let Some(is_new) = self.readers.admit_source(origin, proxy, &mut self.journal, net) else { return };
         if origin.1 == Stream::Durable && is_new {
             self.replays.add_replay_source(origin.0, base!(self), net);
         }
-        let (known, read) =
-            match self.readers.accept_invitation(origin, proxy, invitation, &mut self.pacer, &self.journal, net) {
-                Invited::Already => return,
-                Invited::TooLate(skipped) => return self.report_gap(origin, skipped, local, &mut net.cx),
-                Invited::Newly { known, read } => (known, read),
-            };
+        let (known, read) = match self.readers.accept_prompt(origin, proxy, prompt, &mut self.pacer, &self.journal, net)
+        {
+            Prompted::Already => return,
+            Prompted::TooLate(skipped) => return self.report_gap(origin, skipped, local, &mut net.cx),
+            Prompted::Newly { known, read } => (known, read),
+        };
         if proxy != origin.0 {
             self.replays.fetch_for_replays(origin.0, base!(self), net);
         }
-        if origin.1 == Stream::Durable && known.incarnation != invitation.incarnation {
+        if origin.1 == Stream::Durable && known.incarnation != prompt.incarnation {
             self.replays.revalidate_replays(origin.0, read, known.number > 0, base!(self), net);
         }
         if !self.readers.is_source_reachable(origin, &self.sources, net) {
-            // The route has vanished while the invitation was on its way.
+            // The route has vanished while the prompt was on its way.
             self.readers.watch_source(origin, net);
         }
-        match present.filter(|&present| invitation.incarnation < present) {
+        match present.filter(|&present| prompt.incarnation < present) {
             Some(present) => self.end_reliable_stream(origin.0, present, local, &mut net.cx),
             None => self.readers.fetch(origin, &mut self.pacer, &self.journal, net),
         }
@@ -86,7 +86,7 @@ impl Streams {
                 self.replays.fetch_for_replays(origin.0, base!(self), net);
             }
         }
-        self.readers.expect_invitation(proxy, &self.journal, net);
+        self.readers.expect_prompt(proxy, &self.journal, net);
         self.replays.check_waiting_replays(base!(self), net);
     }
 

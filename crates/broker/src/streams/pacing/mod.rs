@@ -168,7 +168,7 @@ impl Pacer {
         self.peers.clear();
     }
 
-    /// Whether a broker has sent a probe so recently that it does not need a prompt acknowledgement.
+    /// Whether a broker has sent a probe so recently that it does not need an immediate acknowledgement.
     pub(super) fn is_probed_by(&self, broker: BrokerId, now: Time) -> bool {
         self.peers.get(&broker).and_then(|peer| peer.probed_at).is_some_and(|at| now.since(at) < PACED_ACK_DELAY)
     }

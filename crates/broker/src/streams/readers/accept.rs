@@ -1,4 +1,4 @@
-//! Decides which invitations, live events and responses a cursor accepts.
+//! Decides which prompts, live events and responses a cursor accepts.
 
 use super::cursor::Cursor;
 use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
@@ -21,14 +21,14 @@ pub(crate) struct Skipped {
     pub(crate) latest: Time,
 }
 
-/// The effect of an invitation.
+/// The effect of a prompt.
 #[derive(Debug)]
-pub(crate) enum Invited {
-    /// The cursor has this invitation or a later one.
+pub(crate) enum Prompted {
+    /// The cursor has this prompt or a later one.
     Already,
-    /// The invitation reveals a reliable stream that has ended.
+    /// The prompt reveals a reliable stream that has ended.
     TooLate(Skipped),
-    /// The invitation replaces `known`, and the cursor has to catch up from `read`.
+    /// The prompt replaces `known`, and the cursor has to catch up from `read`.
     Newly { known: Position, read: Position },
 }
 
@@ -68,7 +68,7 @@ fn shares_lineage(proxy: BrokerId, net: &Network) -> bool {
 }
 
 impl Readers {
-    /// Records the source of an invitation. Returns whether it is new, or `None` if there are too many sources.
+    /// Records the source of a prompt. Returns whether it is new, or `None` if there are too many sources.
     pub(crate) fn admit_source(
         &mut self,
         origin: Origin,
@@ -77,11 +77,11 @@ impl Readers {
         net: &mut Network,
     ) -> Option<bool> {
         if let Some(cursor) =
-            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && it.invitation.number == 0)
+            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && it.prompt.number == 0)
             && !shares_lineage(proxy, net)
         {
-            // This source cannot tell whether the runs that never invited this broker had any events.
-            cursor.offset = cursor.offset.max(cursor.invitation);
+            // This source cannot tell whether the runs that never prompted this broker had any events.
+            cursor.offset = cursor.offset.max(cursor.prompt);
         }
         if !self.cursors.contains_key(&origin) && self.cursors.len() >= 2 * net.cx.config.brokers {
             return None;
@@ -93,43 +93,42 @@ impl Readers {
         Some(is_new)
     }
 
-    /// Applies the invitation of an admitted source to its cursor.
-    pub(crate) fn accept_invitation(
+    /// Applies the prompt of an admitted source to its cursor.
+    pub(crate) fn accept_prompt(
         &mut self,
         origin: Origin,
         proxy: BrokerId,
-        invitation: Position,
+        prompt: Position,
         pacer: &mut Pacer,
         journal: &Journal,
         net: &mut Network,
-    ) -> Invited {
+    ) -> Prompted {
         let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
         let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
         cursor.given_up_at = net.cx.uptime();
-        let before = cursor.invited_in;
-        cursor.invited_in = before.max(invitation.incarnation);
-        // A restored source may repeat its incarnation. A former proxy may repeat its invitation, which means nothing.
-        let is_other_run = !is_same_run(invitation, cursor.invitation) && (proxy == origin.0 || cursor.proxy.is_none());
-        let is_lower =
-            invitation.incarnation < cursor.invitation.incarnation || invitation < cursor.invitation && is_other_run;
-        if is_lower && present.is_none_or(|it| it == invitation.incarnation) {
+        let before = cursor.prompted_in;
+        cursor.prompted_in = before.max(prompt.incarnation);
+        // A restored source may repeat its incarnation. A former proxy may repeat its prompt, which means nothing.
+        let is_other_run = !is_same_run(prompt, cursor.prompt) && (proxy == origin.0 || cursor.proxy.is_none());
+        let is_lower = prompt.incarnation < cursor.prompt.incarnation || prompt < cursor.prompt && is_other_run;
+        if is_lower && present.is_none_or(|it| it == prompt.incarnation) {
             // No link state confirms the incarnation of a leaf broker.
             let timeout = if present.is_some() { net.cx.config.unreachable } else { net.cx.config.grace };
-            cursor.note_lower_invitation(invitation, net.cx.now, timeout);
+            cursor.note_lower_prompt(prompt, net.cx.now, timeout);
         }
-        if invitation <= cursor.invitation {
-            let ended = Position { incarnation: cursor.invitation.incarnation, number: 0 };
-            if invitation == cursor.invitation {
-                // The source repeats its invitation until it gets a fetch, so a fetch may have been lost.
+        if prompt <= cursor.prompt {
+            let ended = Position { incarnation: cursor.prompt.incarnation, number: 0 };
+            if prompt == cursor.prompt {
+                // The source repeats its prompt until it gets a fetch, so a fetch may have been lost.
                 self.fetch(origin, pacer, journal, net);
-            } else if origin.1 == Stream::Reliable && before < invitation.incarnation && invitation < ended {
-                // The first invitation of that incarnation has arrived after a later incarnation became known.
-                let between = [Position { number: 0, ..invitation }, ended];
-                return Invited::TooLate(Skipped { between, lost: None, latest: net.cx.now });
+            } else if origin.1 == Stream::Reliable && before < prompt.incarnation && prompt < ended {
+                // The first prompt of that incarnation has arrived after a later incarnation became known.
+                let between = [Position { number: 0, ..prompt }, ended];
+                return Prompted::TooLate(Skipped { between, lost: None, latest: net.cx.now });
             }
-            return Invited::Already;
+            return Prompted::Already;
         }
-        let known = std::mem::replace(&mut cursor.invitation, invitation);
+        let known = std::mem::replace(&mut cursor.prompt, prompt);
         cursor.resync();
         if cursor.trail.is_empty()
             && origin.1 == Stream::Durable
@@ -139,8 +138,8 @@ impl Readers {
         }
         let has_read = cursor.offset != Position::default() || !cursor.trail.is_empty();
         if !(has_lineage && has_read && origin.1 == Stream::Durable) {
-            cursor.verified_in = invitation.incarnation;
-        } else if !is_same_run(known, invitation) && proxy == origin.0 {
+            cursor.verified_in = prompt.incarnation;
+        } else if !is_same_run(known, prompt) && proxy == origin.0 {
             // A restored source may have repeated its incarnation.
             cursor.verified_in = 0;
         }
@@ -149,16 +148,16 @@ impl Readers {
         if proxy != origin.0 {
             self.by_proxy.insert((proxy, origin));
         }
-        Invited::Newly { known, read }
+        Prompted::Newly { known, read }
     }
 
     /// Ends the reliable stream of a source's earlier incarnations, and returns the range that may not have arrived.
     pub(crate) fn end_reliable(&mut self, source: BrokerId, incarnation: u64, now: Time) -> Option<Skipped> {
         let until = Position { incarnation, number: 0 };
-        let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.invitation < until)?;
-        let (had_stream, after) = (cursor.invitation.number > 0, cursor.offset);
-        (cursor.invitation, cursor.needs_catch_up) = (until, true);
-        // A position without an invitation comes from the log.
+        let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.prompt < until)?;
+        let (had_stream, after) = (cursor.prompt.number > 0, cursor.offset);
+        (cursor.prompt, cursor.needs_catch_up) = (until, true);
+        // A position without a prompt comes from the log.
         (had_stream || after.number > 0 && after < until).then(|| {
             cursor.offset = after.max(until);
             Skipped { between: [after, until], lost: None, latest: now }
@@ -184,7 +183,7 @@ impl Readers {
         }
         let has_left_run = cursor.move_to(at, net.cx.now);
         cursor.bytes += bytes;
-        let follow_up = if at.incarnation < cursor.invitation.incarnation {
+        let follow_up = if at.incarnation < cursor.prompt.incarnation {
             // The restarted source did not have this event for its response, so it must validate the new position.
             FollowUp::Resync
         } else if cursor.bytes >= ACK_THRESHOLD_BYTES {

@@ -12,10 +12,10 @@ use std::time::Duration;
 pub(crate) struct Cursor {
     /// The broker to fetch from: the source itself, or the proxy of a leaf. `None` while there is no such broker.
     pub(super) proxy: Option<BrokerId>,
-    /// The latest invitation. Its number is 0 if the source's current incarnation has sent none.
-    pub(super) invitation: Position,
-    /// The highest incarnation of the source that has sent an invitation.
-    pub(super) invited_in: u64,
+    /// The latest prompt. Its number is 0 if the source's current incarnation has sent none.
+    pub(super) prompt: Position,
+    /// The highest incarnation of the source that has sent a prompt.
+    pub(super) prompted_in: u64,
     /// All events for this broker up to here have arrived. A resync keeps it, which prevents duplicates.
     pub(super) offset: Position,
     /// The positions at which the reader has left earlier runs of a durable stream.
@@ -43,15 +43,15 @@ pub(crate) struct Cursor {
     pub(super) acked_at: Time,
     /// The source's downtime for the following events, and the fetch whose response announced it.
     pub(super) downtime: (Position, Duration),
-    /// An invitation from a lower incarnation than the known one, and when it first arrived.
-    pub(super) lower_invitation: Option<(Position, Time)>,
+    /// A prompt from a lower incarnation than the known one, and when it first arrived.
+    pub(super) lower_prompt: Option<(Position, Time)>,
     /// Whether the stream has been read to its end at least once, in this run or an earlier one.
     pub(super) has_been_live: bool,
     /// Whether that has happened in this run.
     pub(super) has_caught_up: bool,
     /// Whether the source has been reported as unreachable since it was last read to its end.
     pub(super) is_given_up: bool,
-    /// The running time of that report, or of a later invitation.
+    /// The running time of that report, or of a later prompt.
     pub(super) given_up_at: Time,
     /// Whether that outage has been counted as a gap.
     pub(super) is_outage_counted: bool,
@@ -60,21 +60,21 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(crate) fn after(offset: Position) -> Cursor {
-        let (invited_in, has_been_live) = (offset.incarnation, offset != Position::default());
-        Cursor { invited_in, offset, needs_catch_up: true, first_valid_fetch: 1, has_been_live, ..Cursor::default() }
+        let (prompted_in, has_been_live) = (offset.incarnation, offset != Position::default());
+        Cursor { prompted_in, offset, needs_catch_up: true, first_valid_fetch: 1, has_been_live, ..Cursor::default() }
     }
 
-    pub(crate) fn invitation(&self) -> Position {
-        self.invitation
+    pub(crate) fn prompt(&self) -> Position {
+        self.prompt
     }
 
-    /// Forgets the known invitation if a lower one has kept arriving for `timeout`. Such an invitation is not a
+    /// Forgets the known prompt if a lower one has kept arriving for `timeout`. Such a prompt is not a
     /// delayed message: the source has lost its data directory's state and started with an earlier clock.
-    pub(super) fn note_lower_invitation(&mut self, invitation: Position, now: Time, timeout: Duration) {
-        match self.lower_invitation.filter(|(known, _)| *known == invitation) {
-            Some((_, first)) if now.since(first) >= timeout => (self.invitation, self.verified_in) = Default::default(),
+    pub(super) fn note_lower_prompt(&mut self, prompt: Position, now: Time, timeout: Duration) {
+        match self.lower_prompt.filter(|(known, _)| *known == prompt) {
+            Some((_, first)) if now.since(first) >= timeout => (self.prompt, self.verified_in) = Default::default(),
             Some(_) => {}
-            None => self.lower_invitation = Some((invitation, now)),
+            None => self.lower_prompt = Some((prompt, now)),
         }
     }
 
@@ -95,19 +95,16 @@ impl Cursor {
         self.offset
     }
 
-    /// Whether the cursor has to catch up, and has an invitation and a broker to fetch from. A source that has gone
-    /// back to an earlier incarnation does not know the invitation.
+    /// Whether the cursor has to catch up, and has a prompt and a broker to fetch from. A source that has gone
+    /// back to an earlier incarnation does not know the prompt.
     pub(super) fn needs_fetch(&self, source: BrokerId, net: &Network) -> bool {
-        let has_gone_back =
-            || net.router.topology().incarnation(source).is_some_and(|it| it < self.invitation.incarnation);
-        self.needs_catch_up
-            && self.invitation.number > 0
-            && self.proxy.is_some_and(|it| it != source || !has_gone_back())
+        let has_gone_back = || net.router.topology().incarnation(source).is_some_and(|it| it < self.prompt.incarnation);
+        self.needs_catch_up && self.prompt.number > 0 && self.proxy.is_some_and(|it| it != source || !has_gone_back())
     }
 
     /// Whether the source has yet to compare the trail with its log.
     pub(crate) fn awaits_verdict(&self) -> bool {
-        self.invitation.number > 0 && self.verified_in != self.invitation.incarnation
+        self.prompt.number > 0 && self.verified_in != self.prompt.incarnation
     }
 
     /// Whether the cursor has been at its position before it was led back.

@@ -41,7 +41,7 @@ impl Readers {
     pub(super) fn is_source_retired(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
         let Some(cursor) = self.cursors.get(&(source, Stream::Durable)) else { return false };
         let given_up_at = cursor.is_given_up.then_some(cursor.given_up_at);
-        let is_absent = cursor.is_given_up || cursor.invitation() == Position::default();
+        let is_absent = cursor.is_given_up || cursor.prompt() == Position::default();
         let last_contact = journal.ledger().sources.get(&source).copied().or(given_up_at);
         is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
     }

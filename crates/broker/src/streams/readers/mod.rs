@@ -11,9 +11,9 @@ mod tests;
 mod trail;
 mod unreachable;
 
-pub(crate) use accept::{FollowUp, Invited, Moved, Skipped};
+pub(crate) use accept::{FollowUp, Moved, Prompted, Skipped};
 pub(crate) use cursor::Cursor;
-pub(crate) use trail::request_invitation;
+pub(crate) use trail::request_prompt;
 pub(crate) use unreachable::GivenUp;
 
 use super::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
@@ -73,10 +73,10 @@ impl Readers {
         self.cursors.iter().filter(asking).count() as u64
     }
 
-    /// Handles the message that the sender of an invitation is no longer a leaf's proxy. The next proxy will invite
+    /// Handles the message that the sender of a prompt is no longer a leaf's proxy. The next proxy will prompt
     /// again. Returns false if the message is stale.
-    pub(super) fn on_proxy_ended(&mut self, origin: Origin, invitation: Position, net: &mut Network) -> bool {
-        let cursor = self.cursors.get_mut(&origin).filter(|cursor| cursor.invitation == invitation);
+    pub(super) fn on_proxy_ended(&mut self, origin: Origin, prompt: Position, net: &mut Network) -> bool {
+        let cursor = self.cursors.get_mut(&origin).filter(|cursor| cursor.prompt == prompt);
         let Some((proxy, cursor)) = cursor.and_then(|cursor| Some((cursor.proxy.take()?, cursor))) else {
             return false;
         };
@@ -151,9 +151,9 @@ impl Readers {
             return;
         }
         (cursor.last_fetch, cursor.incoming) = (cursor.last_fetch + 1, Some(Incoming::default()));
-        let (invitation, fetch_id, after) = (cursor.invitation, net.cx.own_position(cursor.last_fetch), cursor.offset);
+        let (prompt, fetch_id, after) = (cursor.prompt, net.cx.own_position(cursor.last_fetch), cursor.offset);
         let stated = net.cx.stated_capabilities();
-        pacer.send_message(proxy, origin, &StreamMessage::Fetch { invitation, fetch_id, after, since, stated }, net);
+        pacer.send_message(proxy, origin, &StreamMessage::Fetch { prompt, fetch_id, after, since, stated }, net);
     }
 
     /// Handles the timeout of a fetch, which is postponed while its response progresses.

@@ -4,17 +4,17 @@ use crate::streams::fixtures::{PEER, at, network};
 
 const ORIGIN: Origin = (PEER, Stream::Reliable);
 
-/// Readers that have been invited to `ORIGIN`, and have read it up to position 1.
-fn invited(net: &mut Network) -> Readers {
+/// Readers that have been prompted for `ORIGIN`, and have read it up to position 1.
+fn prompted(net: &mut Network) -> Readers {
     let mut readers = Readers { cursors: [(ORIGIN, Cursor::after(at(1)))].into(), ..Readers::default() };
-    readers.accept_invitation(ORIGIN, PEER, at(1), &mut Pacer::default(), &Journal::default(), net);
+    readers.accept_prompt(ORIGIN, PEER, at(1), &mut Pacer::default(), &Journal::default(), net);
     readers
 }
 
 #[test]
 fn live_events_are_accepted_once_and_only_without_a_hole() {
     let (pacer, journal, net) = (&mut Pacer::default(), &mut Journal::default(), &mut network());
-    let mut readers = invited(net);
+    let mut readers = prompted(net);
     assert_eq!(readers.accept_live(ORIGIN, [at(1), at(2)], 1, pacer, journal, net), None, "it has not caught up");
     readers.mark_caught_up(ORIGIN);
     let accepted = [[1, 2], [1, 2], [2, 5], [6, 7], [5, 6]]
@@ -25,7 +25,7 @@ fn live_events_are_accepted_once_and_only_without_a_hole() {
 #[test]
 fn a_response_moves_the_cursor_only_in_order() {
     let net = &mut network();
-    let mut readers = invited(net);
+    let mut readers = prompted(net);
     let mut accept = |fetch, previous, next, status| {
         let part = FetchResponse::empty(at(fetch), at(previous), at(next), status);
         let (moved, follow_up) = readers.accept_response(ORIGIN, &part, &Journal::default(), &net.cx)?;
@@ -40,7 +40,7 @@ fn a_response_moves_the_cursor_only_in_order() {
 #[test]
 fn a_source_is_given_up_once_per_outage() {
     let (sources, journal, net) = (&Sources::default(), &mut Journal::default(), &mut network());
-    let mut readers = invited(net);
+    let mut readers = prompted(net);
     assert_eq!(readers.give_up(ORIGIN, sources, journal, net).map(|it| it.offset), Some(at(1)));
     assert!(readers.give_up(ORIGIN, sources, journal, net).is_none());
     readers.mark_caught_up(ORIGIN);

@@ -12,8 +12,8 @@ use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Position, Time};
 use std::time::Duration;
 
-/// A reachable source that has a durable stream invites its readers within this time, or three round trips.
-const INVITATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// A reachable source that has a durable stream prompts its readers within this time, or three round trips.
+const PROMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Readers {
     /// Whether this broker knows that a source has had a durable stream.
@@ -24,29 +24,23 @@ impl Readers {
     }
 
     /// Whether a reachable core broker has had a durable stream, but its current run does not serve it here.
-    fn lacks_invitation(&self, source: BrokerId, journal: &Journal, net: &Network) -> bool {
+    fn lacks_prompt(&self, source: BrokerId, journal: &Journal, net: &Network) -> bool {
         let (topology, cursor) = (net.router.topology(), self.cursors.get(&(source, Stream::Durable)));
-        let is_invited = cursor.map(|it| it.invitation.incarnation) == topology.incarnation(source);
-        !is_invited && topology.route(source).is_some() && self.knows_stream_of(source, journal, &net.cx)
+        let is_prompted = cursor.map(|it| it.prompt.incarnation) == topology.incarnation(source);
+        !is_prompted && topology.route(source).is_some() && self.knows_stream_of(source, journal, &net.cx)
     }
 
-    /// Starts to wait for the invitation of a source that has restarted or has become reachable.
-    pub(crate) fn expect_invitation(&self, source: BrokerId, journal: &Journal, net: &mut Network) {
-        if self.lacks_invitation(source, journal, net) {
-            let due = net.cx.now + net.retry_delay(source, INVITATION_TIMEOUT);
-            net.cx.timers.set(Timer::Invitation(source), Some(due));
+    /// Starts to wait for the prompt of a source that has restarted or has become reachable.
+    pub(crate) fn expect_prompt(&self, source: BrokerId, journal: &Journal, net: &mut Network) {
+        if self.lacks_prompt(source, journal, net) {
+            let due = net.cx.now + net.retry_delay(source, PROMPT_TIMEOUT);
+            net.cx.timers.set(Timer::Prompt(source), Some(due));
         }
     }
 
-    pub(crate) fn on_invitation_due(
-        &mut self,
-        source: BrokerId,
-        pacer: &mut Pacer,
-        journal: &Journal,
-        net: &mut Network,
-    ) {
-        if self.lacks_invitation(source, journal, net) {
-            request_invitation(source, pacer, net);
+    pub(crate) fn on_prompt_due(&mut self, source: BrokerId, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        if self.lacks_prompt(source, journal, net) {
+            request_prompt(source, pacer, net);
         }
     }
 
@@ -59,18 +53,17 @@ impl Readers {
         };
         let retry = net.retry_delay(if proxy == reader { origin.0 } else { proxy }, cursor.retry.advance());
         net.cx.timers.set(timer, Some(net.cx.now + retry));
-        let witness = Witness { reader, invitation: cursor.invitation, at: cursor.offset, trail: cursor.trail.clone() };
+        let witness = Witness { reader, prompt: cursor.prompt, at: cursor.offset, trail: cursor.trail.clone() };
         pacer.send_message(proxy, origin, &StreamMessage::Signal(Signal::Witness(witness)), net);
     }
 
     /// Moves a cursor as the source's verdict says. Returns false if the cursor does not wait for that verdict.
     pub(crate) fn accept_verdict(&mut self, from: BrokerId, origin: Origin, verdict: &Verdict, now: Time) -> bool {
-        let is_asked =
-            |it: &&mut Cursor| (it.proxy, it.invitation, it.offset) == (Some(from), verdict.invitation, verdict.at);
+        let is_asked = |it: &&mut Cursor| (it.proxy, it.prompt, it.offset) == (Some(from), verdict.prompt, verdict.at);
         let Some(cursor) = self.cursors.get_mut(&origin).filter(is_asked).filter(|it| it.awaits_verdict()) else {
             return false;
         };
-        (cursor.verified_in, cursor.retry, cursor.last_gap) = (cursor.invitation.incarnation, Backoff::INITIAL, None);
+        (cursor.verified_in, cursor.retry, cursor.last_gap) = (cursor.prompt.incarnation, Backoff::INITIAL, None);
         if verdict.at == Position::default() {
             // The first fetch begins at a time, so later positions do not continue this trail.
             cursor.trail = Trail::default();
@@ -118,8 +111,8 @@ impl Readers {
 }
 
 /// Makes a source offer its durable stream, even if it was restored from before the first event. Any fetch does.
-pub(crate) fn request_invitation(source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+pub(crate) fn request_prompt(source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
     let (none, since, stated) = (Position::default(), Duration::ZERO, net.cx.stated_capabilities());
-    let fetch = StreamMessage::Fetch { invitation: none, fetch_id: none, after: none, since, stated };
+    let fetch = StreamMessage::Fetch { prompt: none, fetch_id: none, after: none, since, stated };
     pacer.send_message(source, (source, Stream::Durable), &fetch, net);
 }

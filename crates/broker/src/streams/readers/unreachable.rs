@@ -38,10 +38,9 @@ impl Readers {
             None => false,
             Some(proxy) if proxy == net.cx.identity.id => sources.serves(origin),
             Some(proxy) if proxy != origin.0 => topology.route(proxy).is_some(),
-            // A source that has restarted without its log sends no new invitation.
+            // A source that has restarted without its log sends no new prompt.
             Some(source) => {
-                topology.route(source).is_some()
-                    && topology.incarnation(source) <= Some(cursor.invitation().incarnation)
+                topology.route(source).is_some() && topology.incarnation(source) <= Some(cursor.prompt().incarnation)
             }
         }
     }
@@ -58,11 +57,11 @@ impl Readers {
             return None;
         }
         let cursor = self.cursors.get_mut(&origin)?;
-        let (invitation, offset) = (cursor.invitation(), cursor.offset());
-        // Without an invitation, only the log knows the source: from before this broker's restart.
-        let is_from_log = invitation == Position::default();
+        let (prompt, offset) = (cursor.prompt(), cursor.offset());
+        // Without a prompt, only the log knows the source: from before this broker's restart.
+        let is_from_log = prompt == Position::default();
         // The end of a reliable stream has been reported already.
-        let has_ended = origin.1 == Stream::Reliable && invitation.number == 0 && (!is_from_log || offset.number == 0);
+        let has_ended = origin.1 == Stream::Reliable && prompt.number == 0 && (!is_from_log || offset.number == 0);
         if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {
             return None;
         }

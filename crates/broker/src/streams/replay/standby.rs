@@ -9,7 +9,7 @@ use crate::capabilities::Capability;
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::request_invitation;
+use crate::streams::readers::request_prompt;
 use crate::streams::signals::{UNASKED, send_standby};
 use crate::{BrokerId, Time};
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ impl Replays {
         if question == UNASKED {
             self.standby.answered.insert(leaf, self.standby.last_question);
             if net.supports(leaf, Capability::Lineage) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
-                request_invitation(leaf, base.pacer, net);
+                request_prompt(leaf, base.pacer, net);
             }
         } else if let Some(answered) = self.standby.answered.get_mut(&leaf) {
             *answered = question;

@@ -2,14 +2,14 @@
 //!
 //! A leaf stores its own events and remains their source, whichever parent it connects to. Events that it publishes
 //! while offline therefore arrive later, and a change of parent causes no duplicates. The core broker at the end of the
-//! leaf's path is its **proxy**: it invites readers, matches events, and [forwards](super::leaf_fetch) the fetches that
+//! leaf's path is its **proxy**: it prompts readers, matches events, and [forwards](super::leaf_fetch) the fetches that
 //! its cache of recent events cannot serve. A proxy holds no state that must survive.
 //!
 //! 1. A leaf offers its streams on every new path, once its parent has answered its scope. Offers are numbered, and so
-//!    are the invitations that follow from them, so readers recognise stale messages of a former proxy. No reader gets
+//!    are the prompts that follow from them, so readers recognise stale messages of a former proxy. No reader gets
 //!    an event before the leaf has sent it upstream.
 //! 2. A live event names its predecessor. If the proxy has not received that one, all readers fall behind and fetch.
-//! 3. A proxy invites itself, and reads the leaf's streams like any other reader.
+//! 3. A proxy prompts itself, and reads the leaf's streams like any other reader.
 //! 4. Leaves on the path deliver a live event to their matching subscribers, like any event. They forward all other
 //!    messages. The proxy sends them the matching events that it had to fetch.
 
@@ -42,7 +42,7 @@ impl Sources {
     pub(crate) fn start_proxy(
         &mut self,
         origin: Origin,
-        invitation: Position,
+        prompt: Position,
         head: Position,
         outlets: &mut Outlets,
         net: &mut Network,
@@ -50,9 +50,9 @@ impl Sources {
         self.end_leaf_fetches(origin, outlets, net);
         self.remove_readers_of(origin);
         let head = (head, net.cx.uptime());
-        self.streams[origin] = Source::of_leaf(invitation, head);
-        self.invite_to(origin, net.cx.identity.id, outlets.pacer, net);
-        self.invite_all(origin, outlets.pacer, net);
+        self.streams[origin] = Source::of_leaf(prompt, head);
+        self.prompt_for(origin, net.cx.identity.id, outlets.pacer, net);
+        self.prompt_all(origin, outlets.pacer, net);
     }
 
     /// Caches a live event of a leaf broker and sends it to the readers. Returns it unless it has expired.
@@ -115,9 +115,9 @@ impl Sources {
         self.advance_idle_readers(origin, outlets.pacer, net);
         // Readers must learn that the leaf is gone, so that they can report it if it never returns.
         let readers = self.streams[origin].readers.iter();
-        let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.invitation)).collect();
-        for (broker, invitation) in readers {
-            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { invitation }, net);
+        let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.prompt)).collect();
+        for (broker, prompt) in readers {
+            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { prompt }, net);
         }
         self.remove_readers_of(origin);
         net.cx.timers.set(Timer::EvictEvents(origin), None);

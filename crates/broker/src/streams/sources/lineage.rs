@@ -37,10 +37,10 @@ impl Sources {
         journal: &Journal,
         net: &mut Network,
     ) -> Option<(Verdict, Option<Branch>)> {
-        let Witness { reader, invitation, at, .. } = witness;
-        let mut verdict = Verdict { reader, invitation, at, resume: None, lost_until: None };
-        let is_invited = self.streams[origin].readers.get(&from).is_some_and(|it| it.invitation == invitation);
-        if origin.1 != Stream::Durable || net.interest.uplink.is_none() && (from != reader || !is_invited) {
+        let Witness { reader, prompt, at, .. } = witness;
+        let mut verdict = Verdict { reader, prompt, at, resume: None, lost_until: None };
+        let is_prompted = self.streams[origin].readers.get(&from).is_some_and(|it| it.prompt == prompt);
+        if origin.1 != Stream::Durable || net.interest.uplink.is_none() && (from != reader || !is_prompted) {
             self.answer_stale_witness(from, origin, verdict, pacer, journal, net);
             return None;
         } else if origin.0 != net.cx.identity.id {
@@ -59,7 +59,7 @@ impl Sources {
         Some((verdict, findings.branch))
     }
 
-    /// Handles a trail for an invitation that no longer holds, as a fetch for it would be handled.
+    /// Handles a trail for a prompt that no longer holds, as a fetch for it would be handled.
     fn answer_stale_witness(
         &mut self,
         from: BrokerId,
@@ -72,7 +72,7 @@ impl Sources {
         if origin == net.cx.own_stream(Stream::Durable) {
             self.resume_own_stream(pacer, journal, net);
         } else if !self.serves(origin) {
-            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { invitation: verdict.invitation }, net);
+            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { prompt: verdict.prompt }, net);
         }
     }
 

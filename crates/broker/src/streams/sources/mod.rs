@@ -103,7 +103,7 @@ impl Sources {
             self.resume_after(journal.last_stored(), &net.cx);
             self.move_past_log_gaps(journal, &net.cx);
             net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
-            self.invite_all(own, pacer, net);
+            self.prompt_all(own, pacer, net);
         }
     }
 
@@ -177,7 +177,7 @@ impl Sources {
         net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
-    /// Starts one of this broker's streams at its first event, and invites the other brokers.
+    /// Starts one of this broker's streams at its first event, and prompts the other brokers.
     fn begin_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
         let own = net.cx.own_stream(stream);
         let beginning = net.cx.own_position(0);
@@ -185,13 +185,13 @@ impl Sources {
         if stream == Stream::Reliable {
             self.unconfirmed.start = beginning;
         }
-        self.invite_all(own, pacer, net);
+        self.prompt_all(own, pacer, net);
     }
 
-    fn invite_all(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
+    fn prompt_all(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         let others: Vec<BrokerId> = net.router.topology().reachable().collect();
         for broker in others {
-            self.invite_to(origin, broker, pacer, net);
+            self.prompt_for(origin, broker, pacer, net);
         }
     }
 
@@ -242,15 +242,15 @@ impl Sources {
         wanted.len()
     }
 
-    /// Invites a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
-    pub(super) fn invite(&mut self, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+    /// Prompts a broker that has answered the current scope, or reminds it to fetch if it has fallen behind.
+    pub(super) fn prompt(&mut self, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
         let origins: SmallVec<[Origin; 2]> = self.streams.origins().collect();
         for origin in origins {
-            self.invite_to(origin, broker, pacer, net);
+            self.prompt_for(origin, broker, pacer, net);
         }
     }
 
-    fn invite_to(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+    fn prompt_for(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
         let has_begun = self.serves(origin);
         let is_known = broker == net.cx.identity.id || net.interest.knows_interest_of(broker, &net.router);
         if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
@@ -259,15 +259,15 @@ impl Sources {
         let source = &mut self.streams[origin];
         let incarnation = source.leaf_incarnation.unwrap_or(net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {
-            // A lost run with the same incarnation must not have sent the same invitation.
-            source.invited = 1 + if source.leaf_incarnation.is_some() {
-                source.invited
+            // A lost run with the same incarnation must not have sent the same prompt.
+            source.prompted = 1 + if source.leaf_incarnation.is_some() {
+                source.prompted
             } else {
-                source.invited.max(net.cx.ids.base)
+                source.prompted.max(net.cx.ids.base)
             };
             source.readers.insert(
                 broker,
-                Reader { invitation: Position { incarnation, number: source.invited }, ..Reader::default() },
+                Reader { prompt: Position { incarnation, number: source.prompted }, ..Reader::default() },
             );
         }
         if source.readers.get(&broker).is_some_and(|reader| reader.state != ReaderState::Live) {
@@ -291,7 +291,7 @@ impl Sources {
         for origin in origins {
             self.remove_readers_of(origin);
             if origin.0 != net.cx.identity.id {
-                self.invite_to(origin, net.cx.identity.id, pacer, net);
+                self.prompt_for(origin, net.cx.identity.id, pacer, net);
             }
         }
     }
@@ -328,14 +328,14 @@ impl Sources {
         }
     }
 
-    /// Repeats the invitation, or the last position without its event.
+    /// Repeats the prompt, or the last position without its event.
     fn remind(&mut self, origin: Origin, broker: BrokerId, pacer: &mut Pacer, net: &mut Network) {
         let Some(reader) = self.streams[origin].readers.get_mut(&broker) else { return };
         let (fetch_id, at) = (reader.fetch_id, reader.sent);
         let part = |status| StreamMessage::FetchResponse(FetchResponse::empty(fetch_id, at, at, status));
         let message = match reader.state {
-            ReaderState::Invited => {
-                StreamMessage::Invite { invitation: reader.invitation, stated: net.cx.stated_capabilities() }
+            ReaderState::Prompted => {
+                StreamMessage::Prompt { prompt: reader.prompt, stated: net.cx.stated_capabilities() }
             }
             ReaderState::Behind => part(FetchStatus::HasMore),
             ReaderState::Live => part(FetchStatus::Continues),

@@ -145,7 +145,7 @@ impl Sources {
     pub(crate) fn on_fetch(
         &mut self,
         response: Response,
-        invitation: Position,
+        prompt: Position,
         since: Duration,
         outlets: &mut Outlets,
         net: &mut Network,
@@ -153,7 +153,7 @@ impl Sources {
         let Response { to: from, origin, fetch_id, at: after, .. } = response;
         let is_synced = from == net.cx.identity.id || net.interest.knows_interest_of(from, &net.router);
         let Some(reader) = self.streams[origin].readers.get_mut(&from) else { return };
-        if reader.invitation != invitation || fetch_id <= reader.fetch_id || !is_synced {
+        if reader.prompt != prompt || fetch_id <= reader.fetch_id || !is_synced {
             return;
         }
         reader.fetch_id = fetch_id;

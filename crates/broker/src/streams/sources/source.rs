@@ -31,7 +31,7 @@ pub(super) struct Retained {
 pub(super) enum ReaderState {
     /// The reader has not fetched yet.
     #[default]
-    Invited,
+    Prompted,
     /// The reader has to fetch again.
     Behind,
     /// The reader gets each matching event as it is published.
@@ -41,7 +41,7 @@ pub(super) enum ReaderState {
 /// A source's record of one reader.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    pub(super) invitation: Position,
+    pub(super) prompt: Position,
     /// The id of the last accepted fetch.
     pub(super) fetch_id: Position,
     pub(super) state: ReaderState,
@@ -113,7 +113,7 @@ pub(super) struct Source {
     pub(super) is_held: bool,
     /// The time of the last event or response from that leaf.
     pub(super) heard_at: Time,
-    pub(super) invited: u64,
+    pub(super) prompted: u64,
     /// At a leaf broker: the last event that was sent upstream.
     pub(super) sent_up: Position,
     /// At a leaf broker: the events after `sent_up` that have been evicted from memory.
@@ -130,15 +130,15 @@ pub(super) struct Source {
 
 impl Source {
     /// A proxy's copy of a leaf broker's stream, which has events up to `head`.
-    pub(super) fn of_leaf(invitation: Position, head: (Position, Time)) -> Source {
-        let Position { incarnation, number } = invitation;
+    pub(super) fn of_leaf(prompt: Position, head: (Position, Time)) -> Source {
+        let Position { incarnation, number } = prompt;
         let is_partial = number & PARTIAL_STREAM_BIT != 0;
         Source {
             evicted: Some(head),
             leaf_incarnation: Some(incarnation),
             is_partial,
             pushed_after: Some(head.0),
-            invited: number,
+            prompted: number,
             ..Source::default()
         }
     }
@@ -165,7 +165,7 @@ impl Source {
 
     /// Whether there are readers, and each has fetched. Such a reader reports the end of the stream by itself.
     pub(super) fn is_known_to_all_readers(&self) -> bool {
-        !self.readers.is_empty() && self.readers.values().all(|reader| reader.state != ReaderState::Invited)
+        !self.readers.is_empty() && self.readers.values().all(|reader| reader.state != ReaderState::Prompted)
     }
 
     pub(super) fn head(&self) -> Position {
