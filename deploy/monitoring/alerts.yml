@@ -1,5 +1,5 @@
 # Alert rules for brokers that Prometheus scrapes as the job "enroute".
-# docs/operations/monitoring.md gives the cause and the remedy of each kind of problem, and so does `enroute status`.
+# docs/operations/monitoring.md gives the cause of each kind of problem, and `enroute status` also gives the remedy.
 groups:
   - name: enroute
     rules:

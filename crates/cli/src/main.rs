@@ -16,6 +16,8 @@ mod input;
 mod logging;
 mod memory;
 mod output;
+#[cfg(all(test, feature = "gateway"))]
+mod reference;
 mod runtime;
 mod table;
 mod values;

@@ -1,4 +1,4 @@
-// What the page shows, made of the latest status. docs/operations/monitoring.md says what its members mean.
+// What the page shows, made of the latest status. docs/reference/metrics.md says what its members mean.
 
 /** This broker, `brokers` and `leaves` by their ids, `links` of this broker, `clients`, and `rates`. */
 let network = null;

@@ -1,6 +1,6 @@
 //! `enroute run --http`.
 
-use crate::manual::{blocks, page, run_examples};
+use crate::manual::{blocks, page, run_examples, section};
 use crate::support::{Broker, Running, Scratch, run};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -148,13 +148,12 @@ fn http_manual_and_examples_work() {
     let scratch = Scratch::new("http-manual");
     let mut broker = Broker::start(&["--http", "127.0.0.1:0", "--data-dir", &scratch.path("data")]);
     let gateway = gateway(&mut broker);
-    for name in ["clients/http.md", "clients/http-consumers.md"] {
-        run_examples(&page(name), |command| command.replace("localhost:7480", &gateway));
-    }
-    let consumers = page("clients/http-consumers.md");
-    let script = blocks(&consumers, "sh")[0].replace("localhost:7480", &gateway);
+    let page = page("clients/http.md");
+    run_examples(&page, |command| command.replace("localhost:7480", &gateway));
+    let consumers = section(&page, "Consume durably");
+    let script = blocks(consumers, "sh")[0].replace("localhost:7480", &gateway);
     let printed = String::from_utf8(Command::new("sh").args(["-c", &script]).output().unwrap().stdout).unwrap();
-    assert!(blocks(&consumers, "json")[0].split('…').all(|part| printed.contains(part)), "{printed}");
+    assert!(blocks(consumers, "json")[0].split('…').all(|part| printed.contains(part)), "{printed}");
     for (program, file, found) in [
         ("sh", "events.sh", r#""attributes":{"dep_delay":75,"dest":"SFO"}"#),
         ("python3", "events.py", "late: {'dep_delay': 75, 'dest': 'SFO'}"),

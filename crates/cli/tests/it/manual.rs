@@ -9,7 +9,7 @@ pub(crate) fn page(name: &str) -> String {
 }
 
 /// The text below a heading, up to the next one.
-fn section<'a>(page: &'a str, heading: &str) -> &'a str {
+pub(crate) fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     let (_, rest) = page.split_once(&format!("\n## {heading}\n")).unwrap_or_else(|| panic!("no section '{heading}'"));
     rest.split("\n## ").next().unwrap()
 }
@@ -18,35 +18,6 @@ fn section<'a>(page: &'a str, heading: &str) -> &'a str {
 pub(crate) fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let begin = format!("```{language}\n");
     page.split(&begin).skip(1).map(|rest| rest.split("```").next().unwrap()).collect()
-}
-
-/// The long options that help or a table's first column lists.
-fn options(text: &str) -> BTreeSet<&str> {
-    let lines = text.lines().map(|line| line.trim_start_matches(['|', '`', ' '])).filter(|line| line.starts_with('-'));
-    let words = lines.flat_map(|line| line.split(" | ").next().unwrap().split([' ', ',', '.', '`', '[']));
-    words.filter(|word| word.starts_with("--") && *word != "---").collect()
-}
-
-#[test]
-fn every_option_of_every_command_is_in_the_manual() {
-    let page = page("reference/commands.md");
-    let mut commands = vec![String::new()];
-    while let Some(command) = commands.pop() {
-        let words: Vec<&str> = command.split_whitespace().chain(["--help"]).collect();
-        let help = run(&words, "").stdout;
-        if let Some((_, list)) = help.split_once("\nCommands:\n") {
-            let names = list.lines().map_while(|line| line.split_whitespace().next()).filter(|name| *name != "help");
-            commands.extend(names.map(|name| format!("{command} {name}")));
-            continue;
-        }
-        let known = options(&help);
-        let mut messages = options(section(&page, command.trim()));
-        messages.extend(options(section(&page, "Every command")));
-        if known.contains("--broker") {
-            messages.extend(options(section(&page, "Which broker")));
-        }
-        assert_eq!(messages, known, "docs/reference/commands.md,{command}");
-    }
 }
 
 #[test]
@@ -69,7 +40,7 @@ fn every_setting_is_in_the_manual() {
 #[test]
 fn examples_print_what_the_manual_says() {
     let program = enroute(&[]).get_program().to_str().unwrap().to_owned();
-    for page in ["reference/commands.md", "reference/filters.md", "guides/eventbridge.md"].map(page) {
+    for page in ["reference/command-line.md", "reference/filters.md", "guides/eventbridge.md"].map(page) {
         run_examples(&page, |command| command.replacen("enroute", &program, 1));
     }
 }

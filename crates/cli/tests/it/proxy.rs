@@ -52,7 +52,7 @@ impl Proxy {
     fn start(scratch: &Scratch, upstream: &Broker, credentials: &Credentials, protocol: &str) -> Option<Proxy> {
         let nginx = find_program(&["nginx"])?;
         let ca_file = scratch.write("ca.pem", &format!("\u{feff}{}", credentials.ca.replace('\n', "\r\n")));
-        let recipe = blocks(&page("operations/running.md"), "nginx")[0]
+        let recipe = blocks(&page("operations/clusters.md"), "nginx")[0]
             .replace("/etc/ssl/hub/chain.pem", &scratch.write("chain.pem", &credentials.certificate))
             .replace("/etc/ssl/hub/key.pem", &scratch.write("key.pem", &credentials.key))
             .replace(":7441;", &format!(":{};", upstream.address.split('/').nth(4).unwrap()));

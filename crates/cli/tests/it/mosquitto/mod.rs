@@ -1,7 +1,7 @@
 //! A differential test: Enroute and Mosquitto get the same random MQTT operations, and their clients must see the same.
 //!
 //! A barrier follows each operation, so the test never sleeps. [`View`] removes the differences that the standard
-//! allows, which `docs/guides/mqtt.md` lists. `ENROUTE_MOSQUITTO_SEEDS` sets the number of schedules, and
+//! allows, which `docs/guides/mosquitto.md` lists. `ENROUTE_MOSQUITTO_SEEDS` sets the number of schedules, and
 //! `ENROUTE_TEST_SEED` the first seed.
 
 #![cfg(all(unix, feature = "gateway"))]
