@@ -4,13 +4,18 @@ pub mod allocation;
 mod cases;
 pub mod clustered;
 pub mod documents;
+pub mod mqtt;
 mod namespace;
 mod ports;
+mod process;
 mod programs;
 mod random;
+mod temp_dir;
 
 pub use cases::{MatchCase, match_cases};
 pub use namespace::{in_network_namespace, ip};
 pub use ports::reserve_port;
+pub use process::{ProcessGuard, spawn_line_reader};
 pub use programs::find_program;
 pub use random::{Random, seed};
+pub use temp_dir::TempDir;
