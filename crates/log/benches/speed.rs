@@ -4,6 +4,7 @@
 //! /mnt/disk`.
 
 use enroute_log::{After, Error, Log, Position, Settings};
+use enroute_testkit::TempDir;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,9 @@ const MEASURE_TIME: Duration = Duration::from_secs(3);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let given = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let dir = given.map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from).join("enroute-log-speed");
+    let parent = given.map_or(PathBuf::from(env!("CARGO_TARGET_TMPDIR")), PathBuf::from);
+    std::fs::create_dir_all(&parent)?;
+    let dir = TempDir::new_in(parent, "log-speed")?;
     println!("records of {RECORD_BYTES} bytes, one sync a batch, in {}", dir.display());
     println!("a log that grows to 4 GiB:");
     let mut writer = Writer::new(&dir)?;
@@ -30,8 +33,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for batch in [1, 10, 100, 1_000, 10_000] {
         writer.measure(batch, true, |_, time| time < MEASURE_TIME)?;
     }
-    drop(writer);
-    std::fs::remove_dir_all(&dir)?;
     Ok(())
 }
 

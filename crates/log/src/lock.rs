@@ -35,13 +35,11 @@ mod tests {
 
     #[test]
     fn a_copy_of_the_file_does_not_keep_the_lock() {
-        let dir = std::env::temp_dir().join(format!("enroute-lock-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let dir = enroute_testkit::TempDir::new("lock");
         let lock = Lock::take(&dir).unwrap();
         let _copy = lock.0.try_clone().unwrap();
         assert!(matches!(Lock::take(&dir), Err(Error::InUse { .. })));
         drop(lock);
         assert!(Lock::take(&dir).is_ok());
-        std::fs::remove_dir_all(&dir).unwrap();
     }
 }

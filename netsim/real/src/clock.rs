@@ -51,11 +51,10 @@ mod tests {
 
     #[test]
     fn a_process_uses_its_own_clock() {
-        let folder = std::env::temp_dir().join(format!("enroute-clock-{}", std::process::id()));
+        let folder = enroute_testkit::TempDir::new("clock");
         let clock = Clock::library(&folder).and_then(|library| Clock::new(&library, &folder)).expect("a C compiler");
         clock.set(i64::MIN).expect("written");
         let date = Command::new("date").args(["-u", "+%Y"]).envs(clock.environment()).output().expect("date");
         assert_eq!(String::from_utf8_lossy(&date.stdout).trim(), "1970");
-        std::fs::remove_dir_all(folder).expect("ours");
     }
 }

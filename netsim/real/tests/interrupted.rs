@@ -1,5 +1,6 @@
 //! An interrupted run leaves no files behind.
 
+use enroute_testkit::TempDir;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -9,18 +10,17 @@ const SCENARIO: &str = "[topology]\nshape = \"line\"\nbrokers = 2\n[[step]]\ndo 
 #[test]
 fn an_interrupted_run_removes_its_directory() {
     for signal in ["INT", "TERM"] {
-        let folder = std::env::temp_dir().join(format!("netsim-real-test-{}-{signal}", std::process::id()));
+        let folder = TempDir::new("interrupted");
         let (broker, scenario) = (folder.join("broker"), folder.join("scenario.toml"));
         // This fake broker signals the run and never prints its address.
         let script = format!("#!/bin/sh\necho >\"$TMPDIR/started\"\nkill -{signal} $PPID\nexec tail -f /dev/null\n");
-        fs::create_dir(&folder).expect("a new folder");
         fs::write(&broker, script).and_then(|()| fs::write(&scenario, SCENARIO)).expect("files");
         fs::set_permissions(&broker, fs::Permissions::from_mode(0o755)).expect("a program");
         let run = Command::new(env!("CARGO_BIN_EXE_netsim-real"))
             .arg(&scenario)
             .arg("--enroute")
             .arg(&broker)
-            .env("TMPDIR", &folder)
+            .env("TMPDIR", &*folder)
             .output()
             .expect("it starts");
         assert_eq!(run.status.code(), Some(2), "SIG{signal}: {}", String::from_utf8_lossy(&run.stderr));
@@ -29,6 +29,5 @@ fn an_interrupted_run_removes_its_directory() {
         left.sort();
         let stderr = String::from_utf8_lossy(&run.stderr);
         assert_eq!(left, ["broker", "scenario.toml", "started"], "SIG{signal}: {stderr}");
-        fs::remove_dir_all(&folder).expect("nothing else holds it");
     }
 }

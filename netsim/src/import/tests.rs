@@ -7,21 +7,16 @@ fn import(text: &str) -> (Scenario, String) {
 }
 
 fn import_with(bytes: &[u8], import: &Import) -> Result<(Scenario, String), String> {
-    let name = format!("netsim-import-{}-{:x}", std::process::id(), crate::import::tests::hash(bytes));
-    let path = std::env::temp_dir().join(name);
+    let directory = enroute_testkit::TempDir::new("import");
+    let path = directory.join("topology");
     std::fs::write(&path, bytes).expect("a file");
     let imported = import.read(&path);
-    std::fs::remove_file(&path).expect("a file");
     let Imported { toml, notes } = imported.map_err(|error| error.to_string())?;
     let mut scenario = Scenario::parse(&toml).unwrap_or_else(|error| panic!("{error}\n{toml}"));
     scenario.name.clear();
     let report = Run::new(scenario.clone(), 1).and_then(Run::run).unwrap_or_else(|error| panic!("{error}\n{toml}"));
     assert!(report.is_good(), "{report}");
     Ok((scenario, notes.join("\n")))
-}
-
-fn hash(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(7, |hash: u64, &byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
 }
 
 /// The links with their delays, such as `A-B 5000`.

@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn names_that_look_like_formulas_stay_text() {
-        let folder = std::env::temp_dir().join(format!("netsim-export-{}", std::process::id()));
+        let parent = enroute_testkit::TempDir::new("export");
+        let folder = parent.join("report");
         let client = ClientLine { client: " @SUM(A1)".into(), broker: "b-1".into(), ..ClientLine::default() };
         write(&Report { name: "=1+1".into(), clients: vec![client], ..Report::default() }, &folder).unwrap();
         let [run, clients] = ["run.csv", "clients.csv"].map(|name| std::fs::read_to_string(folder.join(name)).unwrap());
-        std::fs::remove_dir_all(&folder).unwrap();
         assert!(run.contains("\nname,'=1+1\nseed,0\n"), "{run}");
         assert!(clients.contains("\n' @SUM(A1),b-1,0,"), "{clients}");
     }

@@ -168,12 +168,11 @@ mod tests {
 
     #[test]
     fn utf16_is_decoded_and_other_encodings_are_refused() {
-        let path = std::env::temp_dir().join(format!("netsim-text-{}", std::process::id()));
+        let directory = enroute_testkit::TempDir::new("text");
+        let path = directory.join("scenario.toml");
         let read = |bytes: &[u8]| {
             std::fs::write(&path, bytes).expect("a file");
-            let text = read_text(&path).map_err(|error| error.to_string());
-            std::fs::remove_file(&path).expect("a file");
-            text
+            read_text(&path).map_err(|error| error.to_string())
         };
         let utf16: Vec<u8> = "\u{feff}name = 'Zürich'".encode_utf16().flat_map(u16::to_be_bytes).collect();
         assert_eq!(read(&utf16).as_deref(), Ok("name = 'Zürich'"));

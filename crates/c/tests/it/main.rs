@@ -1,6 +1,7 @@
 //! Checks that the header matches the code, and runs the examples in C and Python.
 
 use enroute_node::{AccessRules, Node};
+use enroute_testkit::TempDir;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,13 +18,6 @@ fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
-}
-
-fn empty_directory(name: &str) -> PathBuf {
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("c-{name}"));
-    let _ = std::fs::remove_dir_all(&directory);
-    std::fs::create_dir_all(&directory).unwrap();
-    directory
 }
 
 /// Links a program to the shared library, and returns the command that runs it in `directory`.
@@ -58,7 +52,8 @@ fn c() {
     let shared = [format!("-L{}", library.display()), format!("-Wl,-rpath,{}", library.display()), "-lenroute".into()];
     let archive = [library.join("libenroute.a").display().to_string(), "-lm".into(), "-lpthread".into(), "-ldl".into()];
     for (name, linked) in [("shared", shared.as_slice()), ("static", archive.as_slice())] {
-        let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("device-{name}"));
+        let directory = TempDir::new(name);
+        let program = directory.join("device");
         let mut compiler = Command::new("cc");
         compiler.args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-I"]).arg(here("include"));
         run(compiler.arg(here("examples/device.c")).args(linked).arg("-o").arg(&program));
@@ -77,17 +72,17 @@ fn c() {
 #[cfg(unix)]
 #[test]
 fn an_identity_a_fork_and_an_exit_handler() {
-    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let scratch = TempDir::new("lifecycle");
     let identity = scratch.join("identity");
     let node = Node::builder().data_dir(&identity);
     tokio::runtime::Runtime::new().unwrap().block_on(async { node.start().await.unwrap().shutdown().await });
-    let mut program = compile(&here("tests/it/lifecycle.c"), &empty_directory("lifecycle"));
+    let mut program = compile(&here("tests/it/lifecycle.c"), &scratch);
     assert_eq!(run(program.arg(identity).arg(scratch.join("nothing"))), "{\"n\":1}\n");
 }
 
 #[test]
 fn consumers_publishers_and_requests() {
-    let directory = empty_directory("delivery");
+    let directory = TempDir::new("delivery");
     let mut program = compile(&here("tests/it/delivery.c"), &directory);
     let peer = run(&mut program);
     let rules = format!(
@@ -105,7 +100,7 @@ fn consumers_publishers_and_requests() {
 fn the_example_in_the_manual() {
     let page = std::fs::read_to_string(here("../../docs/clients/c.md")).unwrap();
     let block = |language| page.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
-    let directory = empty_directory("manual");
+    let directory = TempDir::new("manual");
     std::fs::write(directory.join("orders.c"), block("c")).unwrap();
     let mut program = compile(&directory.join("orders.c"), &directory);
     assert_eq!(run(&mut program), block("text"));

@@ -147,7 +147,8 @@ mod tests {
 
     /// Returns the text of a file with this content.
     fn read(bytes: &[u8]) -> Result<String, String> {
-        let mut file = tempfile();
+        let directory = enroute_testkit::TempDir::new("input");
+        let mut file = File::create_new(directory.join("input")).unwrap();
         file.write_all(bytes).unwrap();
         let mut source = Source { file, start: Some(0) };
         let mut texts = Vec::new();
@@ -160,16 +161,6 @@ mod tests {
         }
         assert_eq!(texts[0], texts[1]);
         Ok(texts.remove(0))
-    }
-
-    fn tempfile() -> File {
-        use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("enroute-input-{}-{}", std::process::id(), COUNT.fetch_add(1, Relaxed));
-        let path = std::env::temp_dir().join(name);
-        let file = File::options().read(true).write(true).create_new(true).open(&path).unwrap();
-        std::fs::remove_file(path).unwrap();
-        file
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Closed networks, set up with the manual's commands.
 
 use crate::manual::{blocks, page};
-use crate::support::{Broker, Finished, Running, Scratch, enroute, run, until};
+use crate::support::{Broker, Finished, Running, TempDir, enroute, run, until};
 use serde_json::Value;
 use std::process::Command;
 
 /// A directory for a network's key and its brokers' data directories.
-struct ClosedNetwork(Scratch);
+struct ClosedNetwork(TempDir);
 
 impl ClosedNetwork {
     /// Returns a shell command that runs `line` in the test's directory.
@@ -30,7 +30,7 @@ impl ClosedNetwork {
 #[cfg(unix)]
 #[test]
 fn four_commands_make_a_closed_network_of_three_brokers() {
-    let (page, closed) = (page("operations/security.md"), ClosedNetwork(Scratch::new("closed")));
+    let (page, closed) = (page("operations/security.md"), ClosedNetwork(TempDir::new("closed")));
     let lines: Vec<&str> =
         blocks(&page, "sh").into_iter().find(|it| it.contains("network init")).unwrap().lines().collect();
     assert_eq!(lines.len(), 4);
@@ -69,7 +69,7 @@ fn four_commands_make_a_closed_network_of_three_brokers() {
 
 #[test]
 fn revoked_client_is_disconnected() {
-    let closed = ClosedNetwork(Scratch::new("revoked"));
+    let closed = ClosedNetwork(TempDir::new("revoked"));
     closed.run("enroute network init");
     let broker =
         closed.broker("enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"");
@@ -87,7 +87,7 @@ fn revoked_client_is_disconnected() {
 
 #[test]
 fn an_invitation_is_for_one_broker_and_one_network() {
-    let closed = ClosedNetwork(Scratch::new("invited"));
+    let closed = ClosedNetwork(TempDir::new("invited"));
     assert!(closed.run("enroute invite --data-dir a").stderr.contains("enroute network init"));
     closed.run("enroute network init");
     let line = closed.run("enroute invite --data-dir a").stdout;
@@ -97,7 +97,7 @@ fn an_invitation_is_for_one_broker_and_one_network() {
 
 #[test]
 fn invitation_filters_restrict_a_broker() {
-    let closed = ClosedNetwork(Scratch::new("bound"));
+    let closed = ClosedNetwork(TempDir::new("bound"));
     closed.run("enroute network init");
     for (options, words) in [
         ("--publish 'site ='", "site ="),
@@ -121,7 +121,7 @@ fn invitation_filters_restrict_a_broker() {
 #[test]
 fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
     const START: &str = "enroute run --data-dir a --listen 127.0.0.1:0 --invitation \"$(enroute invite --data-dir a)\"";
-    let closed = ClosedNetwork(Scratch::new("rotated"));
+    let closed = ClosedNetwork(TempDir::new("rotated"));
     let peer = |options: &str| {
         closed.run(&format!("enroute key --json --data-dir a {options}")).json()["peer"].as_str().unwrap().to_owned()
     };
@@ -143,7 +143,7 @@ fn a_rotated_key_gets_a_new_invitation_and_the_old_one_is_revoked() {
 
 #[test]
 fn config_check_warns_if_any_broker_can_bypass_the_rules() {
-    let scratch = Scratch::new("bypass");
+    let scratch = TempDir::new("bypass");
     let allow = "allow = ['12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo']";
     for (settings, warns) in [("", true), (allow, false), ("leaf = ['127.0.0.1:1']", false)] {
         let text = format!("listen = ['0.0.0.0:7440']\n{settings}\n[[access.rule]]\nname = 'a'\nwho = ['*']");

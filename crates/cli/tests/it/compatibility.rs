@@ -1,6 +1,6 @@
 //! Everything that works in version 0.1.0 works in later versions. Files in `testdata/promised` may only be added to.
 
-use crate::support::{Broker, Scratch, enroute, run, until};
+use crate::support::{Broker, TempDir, enroute, run, until};
 use std::fs;
 use std::path::Path;
 
@@ -21,7 +21,7 @@ fn command_lines_are_understood() {
 
 #[test]
 fn exit_codes_keep_their_meaning() {
-    let scratch = Scratch::new("exit-codes");
+    let scratch = TempDir::new("exit-codes");
     let (good, bad) = (scratch.write("good", "{\"a\":1}\n"), scratch.write("bad", "nonsense\n"));
     let none = scratch.path("none");
     let broker = Broker::start(&[]);
@@ -62,7 +62,7 @@ fn configurations_are_accepted() {
 
 #[test]
 fn old_data_directory_keeps_its_identity_and_members() {
-    let scratch = Scratch::new("data-directory");
+    let scratch = TempDir::new("data-directory");
     let data = scratch.path("data");
     fs::create_dir(&data).unwrap();
     for name in ["identity.key", "incarnation"] {
@@ -84,7 +84,7 @@ fn old_data_directory_keeps_its_identity_and_members() {
 /// The log has five orders from an idempotent producer, and a durable subscription that has acknowledged two.
 #[test]
 fn old_log_keeps_its_contents() {
-    let scratch = Scratch::new("log");
+    let scratch = TempDir::new("log");
     let data = scratch.path("data");
     fs::create_dir_all(format!("{data}/log")).unwrap();
     for name in ["data/identity.key", "data/incarnation", "log/00000001.log"] {
@@ -100,7 +100,7 @@ fn old_log_keeps_its_contents() {
 
 #[test]
 fn options_that_release_0_1_1_ignored_draw_a_warning() {
-    let scratch = Scratch::new("ignored");
+    let scratch = TempDir::new("ignored");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     // The ordering key cannot change while this worker is attached.
     let attached = broker.subscriber(&["--durable", "jobs", "--shared", "n > 0"]);

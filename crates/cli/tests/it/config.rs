@@ -1,13 +1,13 @@
 //! `enroute config` and `enroute key`.
 
-use crate::support::{Scratch, run};
+use crate::support::{TempDir, run};
 use enroute_node::{Invitation, Invited, Keypair, read_keypair};
 use std::fs;
 use std::path::Path;
 
 #[test]
 fn the_example_passes_the_check() {
-    let scratch = Scratch::new("example");
+    let scratch = TempDir::new("example");
     let example = run(&["config", "example"], "").succeeds();
     let file = scratch.write("enroute.toml", &example.stdout);
     let check = run(&["config", "check", &file], "");
@@ -16,7 +16,7 @@ fn the_example_passes_the_check() {
 
 #[test]
 fn access_rules_that_never_match_are_warned_of() {
-    let scratch = Scratch::new("never");
+    let scratch = TempDir::new("never");
     let rule = "[[access.rule]]\nname = 'all'\nwho = ['*']\npublish = 'n < 1 AND n > 2'\nsubscribe = 'n > 2'\n";
     let rules = scratch.write("rules.toml", rule);
     let elsewhere = scratch.write("elsewhere.toml", "access_file = 'rules.toml'\n");
@@ -31,7 +31,7 @@ fn access_rules_that_never_match_are_warned_of() {
 
 #[test]
 fn configuration_errors_name_the_place() {
-    let scratch = Scratch::new("errors");
+    let scratch = TempDir::new("errors");
     let file = scratch.write("wrong.toml", "listen = []\n\nlisen = []\n");
     let check = run(&["config", "check", &file], "");
     assert_eq!((check.code, check.stdout.as_str()), (Some(1), ""));
@@ -46,7 +46,7 @@ fn configuration_errors_name_the_place() {
 
 #[test]
 fn the_check_says_where_a_relative_data_directory_is() {
-    let scratch = Scratch::new("relative");
+    let scratch = TempDir::new("relative");
     let check = run(&["config", "check", &scratch.write("enroute.toml", "data_dir = 'state'")], "");
     let place = std::env::current_dir().unwrap().join("state");
     assert!(check.code == Some(0) && check.stderr.contains(place.to_str().unwrap()), "{check:?}");
@@ -54,7 +54,7 @@ fn the_check_says_where_a_relative_data_directory_is() {
 
 #[test]
 fn the_check_refuses_the_identities_that_run_refuses() {
-    let scratch = Scratch::new("identities");
+    let scratch = TempDir::new("identities");
     for name in ["invited", "other", "damaged"] {
         run(&["key", "--data-dir", &scratch.path(name)], "");
     }
@@ -76,7 +76,7 @@ fn the_check_refuses_the_identities_that_run_refuses() {
 
 #[test]
 fn a_key_is_created_once() {
-    let scratch = Scratch::new("key");
+    let scratch = TempDir::new("key");
     let dir = scratch.path("data");
     let first = run(&["key", "--data-dir", &dir], "").succeeds();
     assert!(first.stderr.contains("created"));
@@ -101,7 +101,7 @@ fn a_key_is_created_once() {
 
 #[test]
 fn a_damaged_key_is_reported() {
-    let scratch = Scratch::new("damaged");
+    let scratch = TempDir::new("damaged");
     scratch.write("identity.key", "nonsense");
     let ended = run(&["key", "--data-dir", &scratch.path("")], "");
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), ""));

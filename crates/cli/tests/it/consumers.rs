@@ -1,6 +1,6 @@
 //! `enroute durable`, and the ways in which `enroute sub` attaches, resumes and exits.
 
-use crate::support::{Broker, Running, Scratch, lines, run};
+use crate::support::{Broker, Running, TempDir, lines, run};
 use serde_json::Value;
 use std::ops::RangeInclusive;
 
@@ -21,7 +21,7 @@ fn show(broker: &Broker, name: &str) -> Value {
     serde_json::from_str(&ok(broker, &["durable", "show", name, "--json"])).unwrap()
 }
 
-fn pair(scratch: &Scratch) -> (Broker, Broker) {
+fn pair(scratch: &TempDir) -> (Broker, Broker) {
     let home = Broker::start(&["--data-dir", &scratch.path("home")]);
     let other = Broker::start(&["--data-dir", &scratch.path("other"), "--peer", &home.address]);
     drop(other.subscriber(&["FALSE"]));
@@ -30,7 +30,7 @@ fn pair(scratch: &Scratch) -> (Broker, Broker) {
 
 #[test]
 fn a_subscription_is_managed_from_any_broker() {
-    let scratch = Scratch::new("managed");
+    let scratch = TempDir::new("managed");
     let (home, other) = pair(&scratch);
     store(&home, 1..=5);
     ok(&home, &["durable", "create", "all", "n > 0", "--from", "start"]);
@@ -68,7 +68,7 @@ fn a_subscription_is_managed_from_any_broker() {
 
 #[test]
 fn a_consumer_with_two_addresses_waits_for_its_home_and_finds_it_at_a_new_address() {
-    let scratch = Scratch::new("moving");
+    let scratch = TempDir::new("moving");
     let (home, other) = pair(&scratch);
     let both = format!("{},{}", home.plain_address(), other.address);
     let mut consumer = Running::start(&["sub", "--broker", &both, "--durable", "all", "n > 0"]);
@@ -84,7 +84,7 @@ fn a_consumer_with_two_addresses_waits_for_its_home_and_finds_it_at_a_new_addres
 
 #[test]
 fn a_resume_file_covers_written_lines_and_brokers_that_had_sent_nothing() {
-    let scratch = Scratch::new("resume");
+    let scratch = TempDir::new("resume");
     let (one, other) = pair(&scratch);
     let file = scratch.path("position");
     let resume = ["sub", "n > 0", "--resume-file", &file];
@@ -105,7 +105,7 @@ fn a_resume_file_covers_written_lines_and_brokers_that_had_sent_nothing() {
 
 #[test]
 fn a_failing_program_is_a_failure_and_a_missing_one_uses_no_attempt() {
-    let scratch = Scratch::new("failing");
+    let scratch = TempDir::new("failing");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     ok(&broker, &["durable", "create", "jobs", "n > 0", "--max-attempts", "1"]);
     store(&broker, 1..=1);
@@ -120,7 +120,7 @@ fn a_failing_program_is_a_failure_and_a_missing_one_uses_no_attempt() {
 
 #[test]
 fn a_hanging_program_is_killed_with_its_children_and_later_events_are_handled() {
-    let scratch = Scratch::new("hanging");
+    let scratch = TempDir::new("hanging");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     ok(&broker, &["durable", "create", "jobs", "n > 0", "--max-attempts", "1"]);
     store(&broker, 1..=2);

@@ -1,6 +1,6 @@
 //! Arrays, `--document` and `pub --each`.
 
-use crate::support::{Broker, Scratch};
+use crate::support::{Broker, TempDir};
 use enroute_testkit::documents::widened;
 
 const ORDER: &str = r#"{"order":17,"tags":["rush"],"customer":{"phone":null,"notes":{}},"items":[{"sku":"A","n":1}]}"#;
@@ -37,7 +37,7 @@ fn a_large_array_needs_a_document() {
 
 #[test]
 fn a_large_document_is_routed_from_leaf_to_leaf() {
-    let scratch = Scratch::new("large-documents");
+    let scratch = TempDir::new("large-documents");
     let near = Broker::start(&["--data-dir", &scratch.path("near")]);
     let far = Broker::start(&["--data-dir", &scratch.path("far"), "--peer", &near.address]);
     let source = Broker::start(&["--data-dir", &scratch.path("source"), "--leaf", &near.address]);
@@ -58,7 +58,7 @@ fn a_large_document_is_routed_from_leaf_to_leaf() {
 #[cfg(unix)]
 #[test]
 fn stored_documents_reach_every_kind_of_consumer() {
-    let scratch = Scratch::new("documents");
+    let scratch = TempDir::new("documents");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     for name in ["plain", "jobs"] {
         broker.run(&["durable", "create", name, "order > 0"], "").succeeds();
@@ -108,7 +108,7 @@ fn each_element_of_an_array_is_an_event() {
 
 #[test]
 fn an_import_that_dropped_arrays_resumes() {
-    let scratch = Scratch::new("legacy-import");
+    let scratch = TempDir::new("legacy-import");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     let import = |input: &str| broker.run(&["pub", "--durable", "--producer-id", "import"], input);
     // This is the event that release 0.1.1 made of the first record.

@@ -1,10 +1,10 @@
 //! Durable events across killed processes.
 
-use crate::support::{Broker, Scratch, lines};
+use crate::support::{Broker, TempDir, lines};
 
 #[test]
 fn durable_subscription_survives_killing_both_brokers() {
-    let scratch = Scratch::new("durable");
+    let scratch = TempDir::new("durable");
     let [there, here] = ["there", "here"].map(|name| scratch.path(name));
     let subscribers = Broker::start(&["--data-dir", &there]);
     let publishers = Broker::start(&["--data-dir", &here, "--peer", &subscribers.address]);
@@ -44,7 +44,7 @@ fn durable_subscription_survives_killing_both_brokers() {
 
 #[test]
 fn shared_consumers_get_each_event_once() {
-    let scratch = Scratch::new("shared");
+    let scratch = TempDir::new("shared");
     let data = scratch.path("data");
     let broker = Broker::start(&["--data-dir", &data]);
     let take = |broker: &Broker, count| {
@@ -65,7 +65,7 @@ fn shared_consumers_get_each_event_once() {
 
 #[test]
 fn events_that_a_program_fails_are_redelivered() {
-    let scratch = Scratch::new("handled");
+    let scratch = TempDir::new("handled");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     // Only the first run fails.
     let program = format!("mkdir '{}' 2>&- && {{ echo not yet >&2; exit 1; }}; cat", scratch.path("tried"));
@@ -81,7 +81,7 @@ fn events_that_a_program_fails_are_redelivered() {
 
 #[test]
 fn consumer_is_redirected_to_the_home_broker() {
-    let scratch = Scratch::new("elsewhere");
+    let scratch = TempDir::new("elsewhere");
     let home = Broker::start(&["--data-dir", &scratch.path("home")]);
     let other = Broker::start(&["--peer", &home.address]);
     let near = home.subscriber(&["--durable", "all", "--shared", "--at-once", "1", "n > 0", "--count", "50"]);
@@ -96,7 +96,7 @@ fn consumer_is_redirected_to_the_home_broker() {
 
 #[test]
 fn a_subscription_can_begin_in_the_past() {
-    let scratch = Scratch::new("past");
+    let scratch = TempDir::new("past");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     let prices = "{\"symbol\":\"A\",\"n\":1}\n{\"symbol\":\"B\",\"n\":2}\n{\"symbol\":\"A\",\"n\":3}\n";
     broker.run(&["pub", "--durable"], prices).succeeds();

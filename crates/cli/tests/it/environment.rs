@@ -1,7 +1,7 @@
 //! Configuration by environment variables, with real processes.
 
 use crate::manual::{blocks, page};
-use crate::support::{Broker, Finished, Running, Scratch, enroute, run};
+use crate::support::{Broker, Finished, Running, TempDir, enroute, run};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -25,7 +25,7 @@ fn is_accepted(address: &str, token: &str) -> bool {
 
 #[test]
 fn options_override_variables_which_override_the_file() {
-    let scratch = Scratch::new("precedence");
+    let scratch = TempDir::new("precedence");
     let file = scratch.write("enroute.toml", "name = 'file'\nlisten = ['127.0.0.1:0']");
     let variables = [("CONFIG", file.as_str()), ("NAME", "variable")];
     for (variables, arguments, name) in [
@@ -53,7 +53,7 @@ fn the_check_and_the_broker_refuse_the_same_variables() {
 
 #[test]
 fn a_reload_reads_the_token_file_again() {
-    let scratch = Scratch::new("token-file");
+    let scratch = TempDir::new("token-file");
     let file = scratch.write("token", "\u{feff}first\r\n");
     let variables = [("LISTEN", "127.0.0.1:0"), ("GATEWAY_HTTP", "127.0.0.1:0"), ("TOKEN_FILE", &file)];
     let mut broker = Broker::of(start(&variables, &["run"]));
@@ -70,7 +70,7 @@ fn a_reload_reads_the_token_file_again() {
 
 #[test]
 fn invitations_pass_through_files() {
-    let scratch = Scratch::new("invitation-files");
+    let scratch = TempDir::new("invitation-files");
     let [key, data, client, for_broker, for_client] =
         ["key", "data", "client", "for-broker", "for-client"].map(|name| scratch.path(name));
     run(&["network", "init", "--network-key", &key], "").succeeds();

@@ -1,6 +1,6 @@
 //! `enroute filter`.
 
-use crate::support::{Broker, Running, Scratch, run};
+use crate::support::{Broker, Running, TempDir, run};
 
 const EVAL: &str = include_str!("../../testdata/eval.txt");
 const COVERS: &str = include_str!("../../testdata/covers.txt");
@@ -120,7 +120,7 @@ fn explain_and_trace_give_hints_for_the_shape_of_an_event() {
 #[test]
 fn convert_reads_an_argument_a_file_or_standard_input() {
     let pattern = "\u{feff}{\r\n  \"a\": [1],\r\n  \"b\": [2]\r\n}\r\n";
-    let scratch = Scratch::new("convert");
+    let scratch = TempDir::new("convert");
     let file = scratch.write("pattern.json", pattern);
     for (source, input) in [(vec![pattern], ""), (vec![&*file], ""), (vec!["-"], pattern), (vec![], pattern)] {
         let ended = run(&[vec!["filter", "convert", "--arrays", "b"], source].concat(), input).succeeds();

@@ -1,7 +1,7 @@
 //! `enroute run --http`.
 
 use crate::manual::{blocks, page, run_examples, section};
-use crate::support::{Broker, Running, Scratch, run};
+use crate::support::{Broker, Running, TempDir, run};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -47,7 +47,7 @@ fn posted_events_reach_subscribers() {
 #[test]
 fn an_idempotency_key_and_a_trace_context_survive_a_killed_broker() {
     const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-    let scratch = Scratch::new("http-key");
+    let scratch = TempDir::new("http-key");
     let start = || Broker::start(&["--http", "127.0.0.1:0", "--data-dir", &scratch.path("data")]);
     let publish = |gateway: &str| {
         let headers = format!("idempotency-key: 1\r\ntraceparent: {TRACEPARENT}\r\n");
@@ -73,7 +73,7 @@ fn an_idempotency_key_and_a_trace_context_survive_a_killed_broker() {
 
 #[test]
 fn gateway_table_configures_the_gateway() {
-    let scratch = Scratch::new("gateway");
+    let scratch = TempDir::new("gateway");
     let file = scratch.write("enroute.toml", "listen = ['127.0.0.1:0']\n\n[gateway]\nhttp = '127.0.0.1:0'\n");
     let mut broker = Broker::of(Running::start(&["run", "--config", &file]));
     assert!(post(&gateway(&mut broker), "{}").contains("receipts"));
@@ -83,7 +83,7 @@ fn gateway_table_configures_the_gateway() {
 
 #[test]
 fn the_check_sees_a_gateway_that_is_open_to_others() {
-    let scratch = Scratch::new("open");
+    let scratch = TempDir::new("open");
     let user = run(&["token", "ann"], "").stdout;
     for protocol in ["http", "mqtt"] {
         for (more, code) in [("", 1), ("anonymous = true", 0), (user.as_str(), 0)] {
@@ -111,7 +111,7 @@ MC4CAQAwBQYDK2VwBCIEIAqDT4hdzLcygC/qPKCMgromwCkYFxwfPE6z3zN+SV5d
 
 #[test]
 fn a_certificate_is_checked_with_the_configuration() {
-    let scratch = Scratch::new("certificate");
+    let scratch = TempDir::new("certificate");
     let settings =
         "listen = ['127.0.0.1:0']\n[gateway]\nhttp = '127.0.0.1:0'\ncertificate = 'chain.pem'\nkey = 'key.pem'\n";
     let file = scratch.write("enroute.toml", settings);
@@ -133,7 +133,7 @@ fn a_certificate_is_checked_with_the_configuration() {
 fn token_output_creates_a_user() {
     let made = run(&["token", "a\"b"], "");
     let (_, token) = made.stderr.trim_end().rsplit_once(' ').unwrap();
-    let scratch = Scratch::new("token");
+    let scratch = TempDir::new("token");
     let settings = format!("listen = ['127.0.0.1:0']\n[gateway]\nhttp = '127.0.0.1:0'{}", made.stdout);
     let mut broker = Broker::of(Running::start(&["run", "--config", &scratch.write("enroute.toml", &settings)]));
     let gateway = gateway(&mut broker);
@@ -145,7 +145,7 @@ fn token_output_creates_a_user() {
 #[cfg(unix)]
 #[test]
 fn http_manual_and_examples_work() {
-    let scratch = Scratch::new("http-manual");
+    let scratch = TempDir::new("http-manual");
     let mut broker = Broker::start(&["--http", "127.0.0.1:0", "--data-dir", &scratch.path("data")]);
     let gateway = gateway(&mut broker);
     let page = page("clients/http.md");
@@ -171,7 +171,7 @@ fn http_manual_and_examples_work() {
 #[cfg(unix)]
 #[test]
 fn sighup_applies_users_reports_failures_and_names_what_needs_a_restart() {
-    let scratch = Scratch::new("reload");
+    let scratch = TempDir::new("reload");
     let made = run(&["token", "ann"], "");
     let (_, token) = made.stderr.trim_end().rsplit_once(' ').unwrap();
     let settings = "listen = ['127.0.0.1:0']\n[gateway]\nhttp = '127.0.0.1:0'\n";

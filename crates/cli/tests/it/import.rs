@@ -1,10 +1,9 @@
 //! `enroute config import`, `enroute config password` and `enroute status --devices`.
 
-use crate::support::{Broker, Finished, Running, Scratch, run};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use crate::support::{Broker, DEADLINE, Finished, Running, TempDir, run};
+use enroute_testkit::mqtt::{Client, Connect, Kind};
 
-fn import(scratch: &Scratch, configuration: &str) -> Finished {
+fn import(scratch: &TempDir, configuration: &str) -> Finished {
     scratch.write("passwords", "");
     scratch.write("acl", "pattern a/%c");
     run(&["config", "import", &scratch.write("mosquitto.conf", configuration)], "")
@@ -27,20 +26,16 @@ fn listeners(text: &str) -> Vec<String> {
 }
 
 /// Connects with MQTT 3.1.1, and returns the connection and the return code.
-fn connect(address: &str, password: &str) -> (TcpStream, u8) {
-    let mut body = b"\0\x04MQTT\x04\xc2\0\0".to_vec();
-    for text in ["pump", "ann", password] {
-        body.extend([&[0, text.len() as u8], text.as_bytes()].concat());
-    }
-    let (mut stream, mut ack) = (TcpStream::connect(address).unwrap(), [0; 4]);
-    stream.write_all(&[&[0x10, body.len() as u8], &body[..]].concat()).unwrap();
-    stream.read_exact(&mut ack).unwrap();
-    (stream, ack[3])
+fn connect(address: &str, password: &str) -> (Client, u8) {
+    let mut client = Client::open(address, DEADLINE).unwrap();
+    client.send_connect(&Connect { login: Some(("ann", password)), ..Connect::new("pump") }).unwrap();
+    let code = client.expect(Kind::ConnAck).unwrap().body[1];
+    (client, code)
 }
 
 #[test]
 fn the_table_of_configurations_holds() {
-    let scratch = Scratch::new("import");
+    let scratch = TempDir::new("import");
     for case in include_str!("../../testdata/mosquitto.txt").lines().filter(|line| !line.starts_with('#')) {
         let [input, expected, message] = case.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
             panic!("{case}")
@@ -57,7 +52,7 @@ fn the_table_of_configurations_holds() {
 
 #[test]
 fn included_files_are_read_in_order_and_each_starts_without_a_listener() {
-    let scratch = Scratch::new("include");
+    let scratch = TempDir::new("include");
     std::fs::create_dir(scratch.path("conf.d")).unwrap();
     scratch.write("conf.d/a.conf", "allow_anonymous true\nlistener 1884 127.0.0.1\nmax_inflight_messages 5");
     scratch.write("conf.d/d.conf", "max_queued_messages 10");
@@ -74,7 +69,7 @@ fn included_files_are_read_in_order_and_each_starts_without_a_listener() {
 
 #[test]
 fn an_imported_broker_admits_only_its_users_and_lists_them() {
-    let scratch = Scratch::new("imported");
+    let scratch = TempDir::new("imported");
     scratch.write("users", &run(&["config", "password", "ann"], "secret\r\n").succeeds().stdout);
     let text = import(&scratch, "listener 1883 127.0.0.1\npassword_file users\nacl_file acl").succeeds().stdout;
     let file = scratch.write("enroute.toml", &text.replace(":1883", ":0"));
@@ -86,7 +81,7 @@ fn an_imported_broker_admits_only_its_users_and_lists_them() {
     broker.run(&["sub", "TRUE"], "").fails("local programs");
     broker.run(&["pub"], "{}").fails("local programs");
 
-    let own = pump.local_addr().unwrap().to_string();
+    let own = pump.socket().local_addr().unwrap().to_string();
     for command in [&["status"][..], &["status", "--devices", "ann"]] {
         let text = broker.run(command, "").succeeds().stdout;
         assert!(text.lines().any(|line| line.split_whitespace().take(3).eq(["pump", "ann", &own])), "{text}");
@@ -98,7 +93,7 @@ fn an_imported_broker_admits_only_its_users_and_lists_them() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_password_is_appended_on_a_line_of_its_own() {
-    let scratch = Scratch::new("append");
+    let scratch = TempDir::new("append");
     let (file, password) = (scratch.write("users", "# no line break"), scratch.write("password", "secret"));
     for name in ["ann", "bob"] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_enroute"));

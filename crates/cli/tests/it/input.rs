@@ -1,11 +1,11 @@
 //! The input formats of `enroute pub`.
 
-use crate::support::{Broker, Running, Scratch, run};
+use crate::support::{Broker, Running, TempDir, run};
 use std::fs;
 
 #[test]
 fn files_are_read_whole_whatever_their_form() {
-    let scratch = Scratch::new("forms");
+    let scratch = TempDir::new("forms");
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["n > 0"]);
     let utf16: Vec<u8> = "\u{feff}{\"n\":1}\r\n{\"n\":2.5}\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -42,7 +42,7 @@ fn thousands_are_read_when_the_decimal_sign_is_given() {
 
 #[test]
 fn unreadable_input_gives_one_error() {
-    let scratch = Scratch::new("refused");
+    let scratch = TempDir::new("refused");
     let broker = Broker::start(&[]);
     let zstd = scratch.path("january.jsonl.zst");
     fs::write(&zstd, b"\x28\xb5\x2f\xfd\x24\x26{\"n\":1}\n2}\n").unwrap();
@@ -57,7 +57,7 @@ fn unreadable_input_gives_one_error() {
 
 #[test]
 fn table_without_rows_succeeds() {
-    let scratch = Scratch::new("empty");
+    let scratch = TempDir::new("empty");
     let broker = Broker::start(&[]);
     for (header, names) in [
         ("id,name\n", "id,name"),

@@ -1,6 +1,6 @@
 //! Leaf brokers as processes: attachment, routing in both directions, and uplink failures.
 
-use crate::support::{Broker, Running, Scratch, lines, run, until};
+use crate::support::{Broker, Running, TempDir, lines, run, until};
 
 /// Waits until a leaf is attached to a parent.
 fn wait_until_attached(leaf: &Broker, parent: &Broker) {
@@ -129,7 +129,7 @@ fn leaf_fails_over_without_duplicates() {
 
 #[test]
 fn offline_leaf_buffers_events_and_sends_them_later() {
-    let scratch = Scratch::new("leaf-offline");
+    let scratch = TempDir::new("leaf-offline");
     let data = scratch.path("parent");
     let far = Broker::start(&[]);
     let parent = Broker::start(&["--peer", &far.address, "--data-dir", &data]);
@@ -201,7 +201,7 @@ fn a_broker_is_core_or_leaf() {
     let both = run(&["run", "--leaf", address, "--peer", address], "");
     assert_eq!(both.code, Some(2));
     assert!(both.stderr.contains("--leaf") && both.stderr.contains("--peer"), "{}", both.stderr);
-    let scratch = Scratch::new("leaf-config");
+    let scratch = TempDir::new("leaf-config");
     let file = scratch.write("leaf.toml", &format!("leaf = ['{address}']\npeers = ['{address}']\n"));
     run(&["config", "check", &file], "").fails("leaf");
 }

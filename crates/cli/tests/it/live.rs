@@ -1,6 +1,6 @@
 //! `enroute live`, `enroute table`, and the tables of a broker's configuration.
 
-use crate::support::{Broker, Running, Scratch, run, until};
+use crate::support::{Broker, Running, TempDir, run, until};
 use enroute_real::{Proxy, Wire};
 use enroute_testkit::Random;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ fn tcp_port(address: &str) -> u16 {
 
 #[test]
 fn a_reader_converges_after_a_cut_link_and_a_restart_of_the_table() {
-    let (scratch, runtime) = (Scratch::new("live-faults"), tokio::runtime::Runtime::new().unwrap());
+    let (scratch, runtime) = (TempDir::new("live-faults"), tokio::runtime::Runtime::new().unwrap());
     let hub = Broker::start(&[]);
     let link = runtime.block_on(Proxy::start(Ipv4Addr::LOCALHOST.into(), Wire::default())).unwrap();
     link.lead_to((Ipv4Addr::LOCALHOST, tcp_port(&hub.address)).into());
@@ -100,7 +100,7 @@ fn a_reader_converges_after_a_cut_link_and_a_restart_of_the_table() {
 /// Without the table's announcements, the readers would repeat their asks only after the test's deadline.
 #[test]
 fn readers_resume_promptly_when_the_broker_of_a_table_restarts() {
-    let scratch = Scratch::new("live-restart");
+    let scratch = TempDir::new("live-restart");
     let file = scratch.write("enroute.toml", "[[table]]\nname = 't'\nscope = 'k > 0'\nkey = 'k'\nsince = 'start'");
     let listen = format!("/ip4/127.0.0.1/tcp/{}", enroute_testkit::reserve_port().unwrap());
     let start = || Broker::start_at(&listen, &["--config", &file, "--data-dir", &scratch.path("data")]);
@@ -137,7 +137,7 @@ fn a_private_table_prints_changes_and_silence() {
 
 #[test]
 fn incomplete_results_and_invalid_options_fail() {
-    let scratch = Scratch::new("live-limits");
+    let scratch = TempDir::new("live-limits");
     let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
     broker.run(&["pub", "--durable"], "{\"k\":1}\n{\"k\":2}\n").succeeds();
     let snapshot = ["live", "k > 0", "--key", "k", "--since", "start", "--exit-when-ready", "--stale-after", "1h"];
@@ -180,10 +180,11 @@ fn incomplete_results_and_invalid_options_fail() {
 #[cfg(feature = "gateway")]
 #[test]
 fn http_and_mqtt_clients_get_no_pages_under_a_rule_that_names_no_table() {
-    use std::io::{BufRead, BufReader, Read, Write};
+    use enroute_testkit::mqtt::{Client, Connect, Message};
+    use std::io::{BufRead, BufReader, Write};
     use std::net::TcpStream;
 
-    let scratch = Scratch::new("live-gateway");
+    let scratch = TempDir::new("live-gateway");
     let config = "listen = ['127.0.0.1:0']
         [[table]]
         name = 'north'
@@ -205,28 +206,21 @@ fn http_and_mqtt_clients_get_no_pages_under_a_rule_that_names_no_table() {
         views = [{ topic = 'all', filter = 'secret IS NULL' }]";
     let mut broker = Broker::of(Running::start(&["run", "--config", &scratch.write("enroute.toml", config)]));
     let [http, mqtt] = [(); 2].map(|()| broker.running.line().split_once("://").unwrap().1.to_owned());
-    let send = |address: &str, bytes: &[u8]| {
-        let mut stream = TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(crate::support::DEADLINE)).unwrap();
-        stream.write_all(bytes).unwrap();
-        BufReader::new(stream)
-    };
     let request = |line: &str, body: &str| {
         let text = format!("{line} HTTP/1.1\r\nhost: {http}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        send(&http, text.as_bytes()).lines().map(Result::unwrap)
+        let mut stream = TcpStream::connect(&http).unwrap();
+        stream.set_read_timeout(Some(crate::support::DEADLINE)).unwrap();
+        stream.write_all(text.as_bytes()).unwrap();
+        BufReader::new(stream).lines().map(Result::unwrap)
     };
     for forged in [r#"{"enroute.ask":"north"}"#, r#"{"enroute.table":"north","enroute.reader":0}"#] {
         assert_eq!(request("POST /v1/events", forged).next().unwrap(), "HTTP/1.1 403 Forbidden");
     }
     let mut stream = request("GET /v1/events?filter=secret%20IS%20NULL", "");
     assert_eq!(stream.next().unwrap(), "HTTP/1.1 200 OK");
-    // CONNECT and SUBSCRIBE of MQTT 3.1.1, and then their acknowledgements.
-    let mut device = send(&mqtt, b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01a\x82\x08\0\x01\0\x03all\0");
-    let mut read = |length: usize| {
-        let mut bytes = vec![0; length];
-        device.read_exact(&mut bytes).map(|()| bytes).unwrap()
-    };
-    assert_eq!(read(9), b"\x20\x02\0\0\x90\x03\0\x01\0");
+    let mut device = Client::open(&mqtt, crate::support::DEADLINE).unwrap();
+    device.connect(&Connect::new("a")).unwrap();
+    device.subscribe("all", 0).unwrap();
 
     let mut board = Board::start(&broker, &["--table", "north"]);
     board.wait_for("ready");
@@ -235,5 +229,5 @@ fn http_and_mqtt_clients_get_no_pages_under_a_rule_that_names_no_table() {
     broker.run(&["pub"], r#"{"k":2}"#).succeeds();
     let first = stream.find(|line| line.contains("attributes")).unwrap();
     assert!(first.contains(r#""attributes":{"k":2}"#), "{first}");
-    assert_eq!(read(14), b"\x30\x0c\0\x03all{\"k\":2}");
+    assert_eq!(device.receive().unwrap().message().unwrap(), Message::new("all", r#"{"k":2}"#));
 }

@@ -1,6 +1,6 @@
 //! Checks the manual under `docs` against the program.
 
-use crate::support::{Scratch, enroute, run};
+use crate::support::{TempDir, enroute, run};
 use std::collections::BTreeSet;
 use std::fs;
 
@@ -29,7 +29,7 @@ fn every_setting_is_in_the_manual() {
     let page = page("reference/configuration.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
     assert_eq!(rows.map(|(name, _)| name).collect::<BTreeSet<_>>(), known, "docs/reference/configuration.md");
-    let scratch = Scratch::new("manual");
+    let scratch = TempDir::new("manual");
     for block in blocks(&page, "toml") {
         let check = run(&["config", "check", &scratch.write("enroute.toml", block)], "");
         assert_eq!(check.code, Some(0), "{block}{}", check.stderr);

@@ -1,6 +1,6 @@
 //! Broker processes that form a mesh from the address of one member.
 
-use crate::support::{Broker, Scratch, run, until};
+use crate::support::{Broker, TempDir, run, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ fn wait_for_mesh(what: &str, brokers: &[&Broker]) {
 
 #[test]
 fn mesh_forms_from_one_seed_and_survives_its_loss() {
-    let scratch = Scratch::new("mesh");
+    let scratch = TempDir::new("mesh");
     let data = scratch.path("first");
     let first = Broker::start(&["--data-dir", &data]);
     let others: Vec<Broker> = (0..9).map(|_| Broker::start(&["--peer", first.plain_address()])).collect();
@@ -73,7 +73,7 @@ fn mesh_forms_from_one_seed_and_survives_its_loss() {
 
 #[test]
 fn allow_list_refusal_is_visible_at_both_ends() {
-    let scratch = Scratch::new("refused");
+    let scratch = TempDir::new("refused");
     let key = |name: &str| {
         let data = scratch.path(name);
         let shown = run(&["key", "--data-dir", &data], "").stdout;

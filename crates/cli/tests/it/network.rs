@@ -1,6 +1,6 @@
 //! Brokers, publishers and subscribers as separate processes.
 
-use crate::support::{Broker, JANUARY, Running, Scratch, enroute, run};
+use crate::support::{Broker, JANUARY, Running, TempDir, enroute, run};
 
 #[test]
 fn an_event_goes_from_shell_to_shell() {
@@ -20,7 +20,7 @@ fn an_event_goes_from_shell_to_shell() {
 
 #[test]
 fn status_shows_merging_and_filter_attributes() {
-    let scratch = Scratch::new("merging");
+    let scratch = TempDir::new("merging");
     let file = scratch.write("merging.toml", "merge = true\nmerge_filters = 50\nmerge_false_interest = 0.02\n");
     let broker = Broker::start(&["--config", &file]);
     let text = broker.run(&["status", "--details"], "").stdout;
@@ -157,7 +157,7 @@ fn a_degraded_broker_fails_only_the_check() {
 
 #[test]
 fn a_data_directory_serves_one_broker_at_a_time() {
-    let scratch = Scratch::new("locked");
+    let scratch = TempDir::new("locked");
     let data = scratch.path("data");
     let _broker = Broker::start(&["--data-dir", &data]);
     let second = run(&["run", "--listen", "/ip4/127.0.0.1/tcp/0", "--data-dir", &data], "");
@@ -167,7 +167,7 @@ fn a_data_directory_serves_one_broker_at_a_time() {
 
 #[test]
 fn a_configuration_starts_a_broker_too() {
-    let scratch = Scratch::new("run-config");
+    let scratch = TempDir::new("run-config");
     let file = scratch.write("enroute.toml", "listen = ['/ip4/127.0.0.1/tcp/0']\nkeep_alive_ms = 500\n");
     let broker = Broker::of(Running::start(&["run", "--config", &file]));
     assert!(broker.address.starts_with("/ip4/127.0.0.1/tcp/"));
@@ -208,7 +208,7 @@ fn signals_end_everything_cleanly() {
 
 #[test]
 fn a_subscriber_outlives_its_broker() {
-    let scratch = Scratch::new("restart");
+    let scratch = TempDir::new("restart");
     let data = scratch.path("data");
     let broker = Broker::start(&["--data-dir", &data]);
     let (id, listen) = (broker.id.clone(), broker.plain_address().to_owned());
@@ -247,7 +247,7 @@ fn a_publisher_outlives_its_broker_and_loses_no_line() {
 
 #[test]
 fn a_file_does_not_wait_for_a_broker_for_ever() {
-    let scratch = Scratch::new("gives-up");
+    let scratch = TempDir::new("gives-up");
     let file = scratch.write("events.jsonl", &"{\"n\":1}\n".repeat(100_000));
     let broker = Broker::start(&[]);
     let mut subscriber = broker.subscriber(&["n > 0"]);

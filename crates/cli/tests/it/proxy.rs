@@ -1,7 +1,7 @@
 //! Brokers and clients that connect over secure WebSocket, through a real nginx with the recipe of the manual.
 
 use crate::manual::{blocks, page};
-use crate::support::{Broker, Running, Scratch, enroute, lines, run, until};
+use crate::support::{Broker, Running, TempDir, enroute, lines, run, until};
 use enroute_testkit::find_program;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use std::net::TcpListener;
@@ -49,7 +49,7 @@ struct Proxy {
 
 impl Proxy {
     /// Starts nginx in front of a broker's WebSocket listener. Returns `None` if nginx is not installed.
-    fn start(scratch: &Scratch, upstream: &Broker, credentials: &Credentials, protocol: &str) -> Option<Proxy> {
+    fn start(scratch: &TempDir, upstream: &Broker, credentials: &Credentials, protocol: &str) -> Option<Proxy> {
         let nginx = find_program(&["nginx"])?;
         let ca_file = scratch.write("ca.pem", &format!("\u{feff}{}", credentials.ca.replace('\n', "\r\n")));
         let recipe = blocks(&page("operations/clusters.md"), "nginx")[0]
@@ -92,7 +92,7 @@ fn websocket_broker(more: &[&str]) -> Broker {
 
 #[test]
 fn a_core_broker_a_leaf_and_clients_connect_through_nginx() {
-    let scratch = Scratch::new("proxy");
+    let scratch = TempDir::new("proxy");
     let hub = websocket_broker(&["--data-dir", &scratch.path("hub")]);
     let Some(proxy) = Proxy::start(&scratch, &hub, &Credentials::from_private_ca(), "TLSv1.3") else { return };
     let (url, ca_file) = (proxy.url(), proxy.ca_file.as_str());
@@ -119,7 +119,7 @@ fn a_core_broker_a_leaf_and_clients_connect_through_nginx() {
 
 #[test]
 fn a_consumer_follows_an_announced_url_to_the_home() {
-    let (scratch, credentials) = (Scratch::new("proxy-home"), Credentials::from_private_ca());
+    let (scratch, credentials) = (TempDir::new("proxy-home"), Credentials::from_private_ca());
     let data_dir = scratch.path("home");
     let home = websocket_broker(&["--data-dir", &data_dir]);
     let Some(proxy) = Proxy::start(&scratch, &home, &credentials, "TLSv1.3") else { return };
@@ -144,7 +144,7 @@ fn a_consumer_follows_an_announced_url_to_the_home() {
 
 #[test]
 fn certificates_are_verified() {
-    let (scratch, hub) = (Scratch::new("proxy-trust"), websocket_broker(&[]));
+    let (scratch, hub) = (TempDir::new("proxy-trust"), websocket_broker(&[]));
     let stranger = scratch.write("stranger.pem", &Credentials::self_signed(2999).ca);
     let publish = |url: &str, ca_file: &str| run(&["pub", "--broker", url, "--ca-file", ca_file], "{}");
     for credentials in [Credentials::from_private_ca(), Credentials::self_signed(2999)] {
@@ -167,7 +167,7 @@ fn certificates_are_verified() {
 
 #[test]
 fn mistakes_get_a_hint() {
-    let scratch = Scratch::new("proxy-mistakes");
+    let scratch = TempDir::new("proxy-mistakes");
     run(&["run", "--listen", "wss://127.0.0.1:0"], "").fails("reverse proxy");
     for (file, reason) in
         [(scratch.path("absent"), "absent"), (scratch.write("text", "0 text"), "no valid certificate")]

@@ -1,6 +1,6 @@
 //! Real brokers over links with injected faults: simulator scenarios, chains with killed brokers, and repeated resets.
 
-use crate::support::{DEADLINE, Scratch};
+use crate::support::{DEADLINE, TempDir};
 use enroute_client::{Builder, Client, Delivery};
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_netsim::{ClientLine, Dial, Report, Run, Scenario, Step};
@@ -33,7 +33,7 @@ async fn a_scenario_gives_the_same_deliveries_in_virtual_and_in_real_time() {
         }
     }
     let simulated = Run::new(scenario.clone(), 1).and_then(Run::run).expect("it runs");
-    let scratch = Scratch::new("real-january");
+    let scratch = TempDir::new("real-january");
     let settings = Settings { program: program(), folder: scratch.path("brokers").into(), seed: 1, namespaces: false };
     let real = run(scenario, settings).await.expect("it runs");
     assert!(simulated.is_good(), "{simulated}");
@@ -47,7 +47,7 @@ async fn a_scenario_gives_the_same_deliveries_in_virtual_and_in_real_time() {
 async fn events_arrive_once_despite_process_link_disk_and_clock_faults() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../netsim/scenarios/real/short.toml");
     let trial = Trial::read(Path::new(path)).expect("a scenario");
-    let scratch = Scratch::new("real-short");
+    let scratch = TempDir::new("real-short");
     let settings =
         Settings { program: program(), folder: scratch.path("brokers").into(), seed: trial.seed(), namespaces: false };
     let report = run(trial, settings).await.expect("it runs");
@@ -55,7 +55,7 @@ async fn events_arrive_once_despite_process_link_disk_and_clock_faults() {
 }
 
 /// Starts a tree of brokers with these links.
-async fn start_network(scratch: &Scratch, links: Vec<[usize; 2]>, dial: Dial) -> Network {
+async fn start_network(scratch: &TempDir, links: Vec<[usize; 2]>, dial: Dial) -> Network {
     let plans = Plans {
         brokers: (0..=links.len()).map(|index| format!("b{index}")).collect(),
         links: links.into_iter().map(|ends| (ends, Wire::default())).collect(),
@@ -76,7 +76,7 @@ struct Chain {
     network: Network,
     clients: Vec<Option<Client>>,
     round: i64,
-    _scratch: Scratch,
+    _scratch: TempDir,
 }
 
 /// Matches every event that the chain's clients publish.
@@ -86,7 +86,7 @@ fn everything() -> Filter {
 
 impl Chain {
     async fn start(length: usize) -> Chain {
-        let scratch = Scratch::new(&format!("real-chain-{length}"));
+        let scratch = TempDir::new(&format!("real-chain-{length}"));
         let network = start_network(&scratch, (1..length).map(|index| [index - 1, index]).collect(), Dial::One).await;
         let mut chain = Chain { network, clients: vec![None; length], round: 0, _scratch: scratch };
         for index in 0..length {
@@ -181,7 +181,7 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     const FILTERS: u64 = 10_000;
     const RESETS: usize = 200;
     const PUBLISHERS: usize = 10;
-    let scratch = Scratch::new("real-resets");
+    let scratch = TempDir::new("real-resets");
     let mut network = start_network(&scratch, (1..=PUBLISHERS).map(|index| [0, index]).collect(), Dial::Both).await;
     let connect = |network: &Network, index: usize| Builder::new(network.address(index).expect("it runs")).connect();
     let mut publishers = Vec::new();

@@ -1,6 +1,6 @@
 //! Damaged logs, backups and producer ids, from an operator's view.
 
-use crate::support::{Broker, Finished, Running, Scratch, lines, run};
+use crate::support::{Broker, Finished, Running, TempDir, lines, run};
 use std::fs;
 
 fn publish(brokers: &str, input: String, more: &[&str]) -> Finished {
@@ -20,7 +20,7 @@ fn consume(broker: &Broker, count: u32) -> Finished {
 
 #[test]
 fn a_truncated_log_is_refused_until_it_is_repaired_and_then_reports_a_gap() {
-    let scratch = Scratch::new("truncated");
+    let scratch = TempDir::new("truncated");
     let (data, segment) = (scratch.path("data"), scratch.path("data/log/00000001.log"));
     let broker = with_subscription(&data);
     publish(&broker.address, lines(1..=5), &[]).succeeds();
@@ -48,7 +48,7 @@ fn a_truncated_log_is_refused_until_it_is_repaired_and_then_reports_a_gap() {
 
 #[test]
 fn a_backup_of_a_running_broker_restores_its_events_and_reports_the_rest() {
-    let scratch = Scratch::new("backup");
+    let scratch = TempDir::new("backup");
     let [data, backup] = ["data", "backup"].map(|name| scratch.path(name));
     let original = with_subscription(&data);
     publish(&original.address, lines(1..=5), &[]).succeeds();
@@ -74,7 +74,7 @@ fn a_backup_of_a_running_broker_restores_its_events_and_reports_the_rest() {
 
 #[test]
 fn a_producer_id_resumes_only_the_same_input() {
-    let scratch = Scratch::new("producer-input");
+    let scratch = TempDir::new("producer-input");
     let broker = with_subscription(&scratch.path("data"));
     let job = |input, more: &[&str]| publish(&broker.address, input, &[&["--producer-id", "job"], more].concat());
     let refused = job(lines(1..=3) + "{\"n\":0}\n" + &lines(5..=9), &["--advertise", "n > 0"]);
@@ -93,7 +93,7 @@ fn a_producer_id_resumes_only_the_same_input() {
 
 #[test]
 fn a_producer_stays_with_the_broker_that_has_its_id_unless_failover_is_allowed() {
-    let scratch = Scratch::new("producer-home");
+    let scratch = TempDir::new("producer-home");
     let [home, other] = ["home", "other"].map(|name| Broker::start(&["--data-dir", &scratch.path(name)]));
     let both = format!("{},{}", other.address, home.address);
     let start = |id, more: &[&str]| {

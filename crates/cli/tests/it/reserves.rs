@@ -1,6 +1,6 @@
 //! A broker that runs out of file descriptors or disk space.
 
-use crate::support::{Broker, Scratch, Volume, lines, until};
+use crate::support::{Broker, TempDir, Volume, lines, until};
 use std::fs;
 
 /// Events of 10 kB that no subscription wants.
@@ -17,10 +17,10 @@ fn problems(broker: &Broker) -> Vec<String> {
 #[cfg(feature = "gateway")]
 #[test]
 fn devices_leave_descriptors_for_the_log_and_for_operators() {
-    use std::io::Write;
+    use enroute_testkit::mqtt::{Client, Connect, Kind};
     use std::process::Command;
 
-    let scratch = Scratch::new("descriptors");
+    let scratch = TempDir::new("descriptors");
     let settings = format!("data_dir = '{}'\nretention_age = '1s'", scratch.path("data"));
     let config = scratch.write("enroute.toml", &settings);
     let mut command = Command::new("sh");
@@ -29,8 +29,8 @@ fn devices_leave_descriptors_for_the_log_and_for_operators() {
     let mut broker = Broker::of(crate::support::Running::of(command).read_all());
     let address = broker.running.line().rsplit_once("//").unwrap().1.to_owned();
     let connect = |n: u8| {
-        let mut device = std::net::TcpStream::connect(&address).unwrap();
-        device.write_all(format!("\x10\x0f\0\x04MQTT\x04\x02\0\0\0\x03{n:03}").as_bytes()).unwrap();
+        let mut device = Client::open(&address, crate::support::DEADLINE).unwrap();
+        device.send_connect(&Connect::new(&n.to_string())).unwrap();
         device
     };
     let mut devices: Vec<_> = (0..128).map(connect).collect();
@@ -41,15 +41,12 @@ fn devices_leave_descriptors_for_the_log_and_for_operators() {
     until("retention", || fs::exists(scratch.path("data/log/00000001.log")).unwrap(), |exists| !exists);
     let mut last = devices.pop().unwrap();
     drop(devices);
-    let mut connack = [0; 4];
-    last.set_read_timeout(Some(crate::support::DEADLINE)).unwrap();
-    std::io::Read::read_exact(&mut last, &mut connack).unwrap();
-    assert_eq!(connack, [0x20, 2, 0, 0]);
+    assert_eq!(last.expect(Kind::ConnAck).unwrap().body, [0, 0]);
 }
 
 #[test]
 fn a_nearly_full_disk_refuses_events_and_keeps_everything_else_working() {
-    let scratch = Scratch::new("space");
+    let scratch = TempDir::new("space");
     let Some(volume) = Volume::mount(&scratch, "6m") else { return };
     let (data, other) = (format!("{}/data", volume.path), format!("{}/other", volume.path));
     fs::write(&other, vec![1; 2 << 20]).unwrap();

@@ -1,7 +1,7 @@
 //! Six broker processes in a ring with two chords, with real data. Every subscriber receives exactly its matching
 //! events, once, also after each broker in turn is killed and restarted.
 
-use crate::support::{Broker, JANUARY, Running, Scratch, run, until};
+use crate::support::{Broker, JANUARY, Running, TempDir, run, until};
 use std::io::Write;
 
 const NAMES: [&str; 6] = ["hub", "EWR", "JFK", "LGA", "west", "south"];
@@ -21,7 +21,7 @@ const SUBSCRIPTIONS: [(usize, &str, usize); 6] = [
 
 /// The network's processes.
 struct Ring {
-    scratch: Scratch,
+    scratch: TempDir,
     addresses: Vec<String>,
     brokers: Vec<Option<Broker>>,
 }
@@ -31,7 +31,7 @@ impl Ring {
         // Reserve free ports, because each broker must keep its address across restarts.
         let port = || enroute_testkit::reserve_port().expect("a free port");
         let addresses = NAMES.iter().map(|_| format!("/ip4/127.0.0.1/tcp/{}", port())).collect();
-        let mut ring = Ring { scratch: Scratch::new("six"), addresses, brokers: Vec::new() };
+        let mut ring = Ring { scratch: TempDir::new("six"), addresses, brokers: Vec::new() };
         ring.brokers.resize_with(NAMES.len(), || None);
         for index in 0..NAMES.len() {
             ring.start_one(index);

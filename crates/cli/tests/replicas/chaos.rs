@@ -1,6 +1,6 @@
 //! The short version of `netsim real replicas`.
 
-use crate::support::Scratch;
+use crate::support::TempDir;
 use enroute_real::replicas::{Chaos, FaultKind};
 use enroute_testkit::{in_network_namespace, seed};
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn no_acknowledged_event_is_lost_under_each_kind_of_fault() {
     if !in_network_namespace("chaos::no_acknowledged_event_is_lost_under_each_kind_of_fault") {
         return;
     }
-    let scratch = Scratch::new("chaos");
+    let scratch = TempDir::new("chaos");
     let chaos = Chaos::new(env!("CARGO_BIN_EXE_enroute").into(), scratch.path("run").into(), seed(1), Duration::ZERO);
     let report = tokio::runtime::Runtime::new().unwrap().block_on(chaos.run()).unwrap();
     let logs = ["steps", "0.log", "1.log", "2.log"]

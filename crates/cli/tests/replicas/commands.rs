@@ -1,11 +1,10 @@
 //! The operator's commands, options, probes and reloads.
 
 use crate::set::{Addresses, Set, eventually, request};
-use crate::support::{Running, enroute, run};
+use crate::support::{DEADLINE, Running, enroute, run};
+use enroute_testkit::mqtt::{Client, Connect, Kind};
 use serde_json::Value;
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 fn set_status(set: &Set) -> Value {
     run(&["replicas", "status", "--json", "--replicas", &set.file()], "").json()
@@ -86,11 +85,9 @@ fn the_status_the_metrics_and_the_probes_follow_the_loss_of_replicas() {
     eventually("no leader", || Some(set_status(&set)).filter(|status| status["leader"].is_null()).ok_or(()));
     let status = run(&["replicas", "status", "--replicas", &set.file()], "").fails("has no leader");
     assert!(status.stdout.contains("replica_no_leader: "), "{status:?}");
-    let mut device = TcpStream::connect(mqtt).unwrap();
-    device.write_all(b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01d").unwrap();
-    let mut connack = [0; 4];
-    device.read_exact(&mut connack).unwrap();
-    assert_eq!(connack, [0x20, 2, 0, 3], "server unavailable");
+    let mut device = Client::open(mqtt, DEADLINE).unwrap();
+    device.send_connect(&Connect::new("d")).unwrap();
+    assert_eq!(device.expect(Kind::ConnAck).unwrap().body, [0, 3], "server unavailable");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! On a busy machine an election can happen at any time. A test must therefore repeat what a failover may interrupt,
 //! and must not depend on a replica keeping its role.
 
-use crate::support::{DEADLINE, Finished, Running, Scratch, enroute, run, until};
+use crate::support::{DEADLINE, Finished, Running, TempDir, enroute, run, until};
 use enroute_testkit::reserve_port;
 use serde_json::Value;
 use std::fmt::Debug;
@@ -37,7 +37,7 @@ pub(crate) struct Set {
     /// Further options of `enroute run`, for every replica that starts from now on.
     pub(crate) options: Vec<String>,
     running: [Option<Running>; 3],
-    pub(crate) scratch: Scratch,
+    pub(crate) scratch: TempDir,
 }
 
 impl Set {
@@ -52,7 +52,7 @@ impl Set {
     /// Reserves the ports and the directory of a set.
     pub(crate) fn prepare(name: &str) -> Set {
         let addresses = [(); 3].map(|()| Addresses::reserve());
-        Set { addresses, options: Vec::new(), running: [None, None, None], scratch: Scratch::new(name) }
+        Set { addresses, options: Vec::new(), running: [None, None, None], scratch: TempDir::new(name) }
     }
 
     /// Writes the set file, with these options of `enroute replicas new`.

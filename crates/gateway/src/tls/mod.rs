@@ -176,8 +176,7 @@ mod tests {
 
     #[test]
     fn a_certificate_is_checked_before_clients_see_it() {
-        let directory = std::env::temp_dir().join(format!("enroute-gateway-check-{}", std::process::id()));
-        fs::create_dir_all(&directory).unwrap();
+        let directory = enroute_testkit::TempDir::new("certificates");
         let (certificate, key, other) =
             (directory.join("chain.pem"), directory.join("key.pem"), directory.join("other"));
         let check = |days: u64, key: &Path| {
@@ -203,6 +202,5 @@ mod tests {
             let error = check(days, key).unwrap_err();
             assert!(error.contains(reason), "{error}");
         }
-        fs::remove_dir_all(directory).unwrap();
     }
 }

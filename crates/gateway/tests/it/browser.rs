@@ -2,12 +2,12 @@
 //! `ENROUTE_REQUIRE_TOOLS` is set.
 
 use crate::mqtt::client::Client;
-use crate::site::{Site, scratch, soon, user};
+use crate::site::{Site, soon, user};
 use enroute_node::{AccessRules, Node};
+use enroute_testkit::TempDir;
 use futures::{SinkExt, StreamExt};
 use serde_json::{Value, json};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -24,14 +24,13 @@ struct Browser {
     session: Value,
     /// Whether the page has finished loading.
     is_loaded: bool,
-    profile: PathBuf,
 }
 
 impl Browser {
     /// Returns `None` if no browser is installed.
     async fn open(site: &Site, name: &str) -> Option<Browser> {
         let program = enroute_testkit::find_program(&["chromium", "chromium-browser", "google-chrome"])?;
-        let profile = std::env::temp_dir().join(format!("enroute-page-{name}-{}", std::process::id()));
+        let profile = TempDir::for_test(name);
         let mut command = Command::new(program);
         command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--remote-debugging-port=0"]);
         command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
@@ -51,7 +50,7 @@ impl Browser {
         // Keep draining stderr, so that the browser does not block on it.
         tokio::spawn(async move { while let Ok(Some(_)) = said.next_line().await {} });
         let (socket, _) = soon(connect_async(address)).await.unwrap();
-        let mut browser = Browser { process, socket, last: 0, session: Value::Null, is_loaded: false, profile };
+        let mut browser = Browser { process, socket, last: 0, session: Value::Null, is_loaded: false };
         let page = browser.call("Target.createTarget", json!({ "url": "about:blank" })).await;
         let page = json!({ "targetId": page["targetId"], "flatten": true });
         browser.session = browser.call("Target.attachToTarget", page).await["sessionId"].clone();
@@ -114,7 +113,6 @@ impl Browser {
         self.session = Value::Null;
         self.call("Browser.close", json!({})).await;
         soon(self.process.wait()).await.unwrap();
-        std::fs::remove_dir_all(self.profile).unwrap();
     }
 
     async fn click(&mut self, element: &str) {
@@ -248,7 +246,7 @@ async fn an_administrator_peeks_at_events_and_redelivers_dead_letters() {
     let rules = "[[access.rule]]\nname = 'ann'\nwho = ['user:ann']\npublish = 'TRUE'\nsubscribe = 'TRUE'\n\
                  admin = true\n[[access.rule]]\nname = 'auditor'\nwho = ['user:auditor']\nadmin = true\n";
     let rules = move || AccessRules::from_toml(rules).map_err(|error| error.to_string());
-    let node = Node::builder().data_dir(scratch("dashboard-durable")).access(rules);
+    let node = Node::builder().data_dir(TempDir::for_test("dashboard-durable")).access(rules);
     let site = Site::of(node, &(user("ann", "a") + &user("auditor", "b"))).await;
     let (ann, path) = ("authorization: Bearer a", "/v1/durable/%3Cb%3Eorders%2F%3F");
     let created = site.call(&format!("PUT {path}"), ann, r#"{"filter":"n > 0","max_attempts":1}"#).await;

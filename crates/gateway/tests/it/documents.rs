@@ -1,7 +1,8 @@
 //! Arrays and documents over HTTP.
 
-use crate::site::{Site, Stream, scratch, user};
+use crate::site::{Site, Stream, user};
 use enroute_node::{AccessRules, Node};
+use enroute_testkit::TempDir;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
@@ -46,7 +47,7 @@ async fn arrays_are_kept_in_every_body_format() {
 
 #[tokio::test]
 async fn documents_are_restored_live_and_in_a_replay() {
-    let site = Site::of(Node::builder().data_dir(scratch("gateway-documents")), "").await;
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("gateway-documents")), "").await;
     let live = subscribe(&site, "SIZE(tags) = 1", "&document", "").await;
     let browser = subscribe(&site, "SIZE(tags) = 1", "&document", "accept: text/event-stream").await;
     for options in ["durable&document", "durable"] {

@@ -1,14 +1,15 @@
 //! An MQTT device, a browser and a Rust program, each connected to a different broker.
 
 use crate::mqtt::client::{Client, message};
-use crate::site::{Site, Stream, scratch, soon};
+use crate::site::{Site, Stream, soon};
 use enroute_node::{Node, NodeBuilder};
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::QoS;
 use serde_json::Value;
 
 #[tokio::test]
 async fn mqtt_message_reaches_a_stream_and_a_durable_subscription() {
-    let data = scratch("everywhere");
+    let data = TempDir::for_test("everywhere");
     let broker = |name: &str| Node::builder().name(name).data_dir(data.join(name)).listen("/memory/0".parse().unwrap());
     let beside = |node: NodeBuilder, other: &Node| node.peer(other.addresses()[0].clone());
     let archive = broker("archive").start().await.unwrap();

@@ -1,9 +1,10 @@
 //! Live queries over HTTP.
 
-use crate::site::{Site, Stream, scratch, user};
+use crate::site::{Site, Stream, user};
 use enroute_client::Filter;
 use enroute_client::live::{ServedTable, TableOptions};
 use enroute_node::{AccessRules, Node};
+use enroute_testkit::TempDir;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -52,7 +53,7 @@ fn enter(key: impl Into<Value>, attributes: Value) -> Value {
 
 #[tokio::test]
 async fn rows_enter_change_and_leave() {
-    let site = Site::of(Node::builder().data_dir(scratch("live-rows")), "").await;
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("live-rows")), "").await;
     let stored = json!([{ "id": 1, "v": 2, "n": 7, "a": { "b": [1] } }, { "id": 1, "v": 1, "n": 0 }]);
     post(&site, "events?durable", stored).await;
     let query = "filter=v%3E0&key=id&order=v&since=start&where=n%3E:least&:least:=5&select=a,n";
@@ -118,12 +119,12 @@ async fn a_full_private_table_evicts() {
 
 #[tokio::test]
 async fn a_private_table_shows_nothing_beyond_its_readers_rights() {
-    let acl = scratch("live-acl").join("acl");
+    let acl = TempDir::for_test("live-acl").join("acl");
     let lines = "user root\ntopic #\nuser ann\ntopic read a/#\ntopic deny a/secret\nuser bob\ntopic read #\n";
     std::fs::write(&acl, lines).unwrap();
     let users = [user("root", "root"), user("ann", "ann"), user("bob", "bob")].concat();
     let settings = format!("acl_file = '{}'\n{users}subscribe = 'hidden IS NULL'", acl.display());
-    let site = Site::of(Node::builder().data_dir(scratch("live-rights")), &settings).await;
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("live-rights")), &settings).await;
     let _table = north(&site).await;
     let publish = async |topic: &str, body| post(&site, &format!("topics/{topic}?durable&token=root"), body).await;
     publish("a/secret", json!({ "id": "stored", "hidden": true })).await;

@@ -8,7 +8,6 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use std::future::Future;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -19,14 +18,6 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Returns the TOML entry of a user.
 pub(crate) fn user(name: &str, token: &str) -> String {
     format!("[[users]]\nname = '{name}'\ntoken = '{}'\n", TokenHash::of(token))
-}
-
-/// Returns a scratch directory without the data of earlier runs.
-pub(crate) fn scratch(name: &str) -> PathBuf {
-    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let _ = std::fs::remove_dir_all(&directory);
-    std::fs::create_dir_all(&directory).unwrap();
-    directory
 }
 
 pub(crate) struct Site {

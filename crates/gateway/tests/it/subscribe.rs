@@ -1,7 +1,8 @@
 //! `GET /v1/events`.
 
-use crate::site::{Site, Stream, scratch, soon};
+use crate::site::{Site, Stream, soon};
 use enroute_node::{Event, Interested, Node, NodeConfig};
+use enroute_testkit::TempDir;
 use serde_json::json;
 
 fn event(n: i64) -> Event {
@@ -111,7 +112,7 @@ async fn invalid_filters_are_reported() {
 
 #[tokio::test]
 async fn last_event_id_resumes_a_stream() {
-    let data = scratch("resume");
+    let data = TempDir::for_test("resume");
     let site = Site::of(Node::builder().data_dir(&data), "").await;
     let path = "/v1/events?filter=n%20%3E%201&filter=n%20%3E%203";
     let mut stream = Stream::open(&site, path, "accept: text/event-stream").await;
@@ -133,7 +134,7 @@ async fn last_event_id_resumes_a_stream() {
 
 #[tokio::test]
 async fn a_stream_resumes_although_its_filters_together_exceed_a_limit() {
-    let site = Site::of(Node::builder().data_dir(scratch("resume-many")), "").await;
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("resume-many")), "").await;
     let filters: Vec<_> = (1..=100).map(|n| format!("filter=title%20MATCHES%20'.*word{n}y.*'")).collect();
     let path = format!("/v1/events?{}", filters.join("&"));
     let id = Stream::open(&site, &path, "accept: text/event-stream").await.first_id().await;
@@ -150,10 +151,11 @@ async fn a_stream_resumes_although_its_filters_together_exceed_a_limit() {
 
 #[tokio::test]
 async fn an_id_holds_the_last_durable_event_of_every_broker() {
-    let far = Node::builder().data_dir(scratch("resume-far")).listen("/memory/0".parse().unwrap());
+    let far = Node::builder().data_dir(TempDir::for_test("resume-far")).listen("/memory/0".parse().unwrap());
     let far = Site::of(far, "").await;
     let near =
-        Site::of(Node::builder().data_dir(scratch("resume-near")).peer(far.node.addresses()[0].clone()), "").await;
+        Site::of(Node::builder().data_dir(TempDir::for_test("resume-near")).peer(far.node.addresses()[0].clone()), "")
+            .await;
     crate::site::soon(near.node.joined(1)).await.unwrap();
     let mut stream = Stream::open(&near, "/v1/events?filter=TRUE", "accept: text/event-stream").await;
     let (mut id, mut events) = (stream.first_id().await, Vec::new());
@@ -182,7 +184,7 @@ async fn without_storage_durable_fails_and_resume_continues_live() {
 
 #[tokio::test]
 async fn a_replay_from_an_unreachable_broker_reports_the_gap() {
-    let site = Site::of(Node::builder().data_dir(scratch("gap")), "").await;
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("gap")), "").await;
     let event = "eb24c97cd14991e5-1797912809028-1";
     let mut stream = Stream::open(&site, &format!("/v1/events?filter=TRUE&since={event}"), "").await;
     let notice = stream.json().await;

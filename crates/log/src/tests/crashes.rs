@@ -3,7 +3,7 @@
 use super::{append, commit, numbers};
 use crate::disk::{Disk, RealDisk};
 use crate::{Log, Settings, recovery};
-use enroute_testkit::Random;
+use enroute_testkit::{Random, TempDir};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -74,10 +74,9 @@ impl Disk for CrashingDisk {
 
 #[test]
 fn a_crash_at_any_step_loses_nothing_that_was_stored() {
-    let dir = std::env::temp_dir().join(format!("enroute-log-crashes-{}", std::process::id()));
+    let dir = TempDir::new("crashes");
     let images = Arc::new(Mutex::new(Images { stored: 0, all: Vec::new(), random: Random(0) }));
-    fs::create_dir_all(&dir).unwrap();
-    let crashing = CrashingDisk { dir: dir.clone(), images: images.clone() };
+    let crashing = CrashingDisk { dir: dir.to_path_buf(), images: images.clone() };
     let (mut log, _) = recovery::open(&dir, SETTINGS, Box::new(crashing)).unwrap();
     let mut number = 0;
     while number < 300 {
@@ -103,7 +102,6 @@ fn a_crash_at_any_step_loses_nothing_that_was_stored() {
         }
         check(&dir, step, image.stored);
     }
-    fs::remove_dir_all(&dir).unwrap();
 }
 
 fn check(dir: &Path, step: usize, stored: u64) {

@@ -6,6 +6,7 @@ mod crashes;
 use crate::disk::{Disk, RealDisk};
 use crate::recovery::{self, Recovered};
 use crate::{After, Error, Log, Position, Settings};
+use enroute_testkit::TempDir;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -59,7 +60,7 @@ struct Fixture {
 
 impl Fixture {
     fn new(name: &str) -> Fixture {
-        let dir = std::env::temp_dir().join(format!("enroute-log-faults-{}-{name}", std::process::id()));
+        let dir = TempDir::for_test(name).join("log");
         let room = Arc::new(u64::MAX.into());
         Fixture { faults: FaultyDisk { dir, room, is_failing: Arc::default(), written: Arc::default() } }
     }
@@ -70,12 +71,6 @@ impl Fixture {
 
     fn make_room(&self, bytes: u64) {
         self.faults.room.store(bytes, Relaxed);
-    }
-}
-
-impl Drop for Fixture {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.faults.dir);
     }
 }
 

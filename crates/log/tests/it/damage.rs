@@ -1,8 +1,8 @@
 //! Tests of torn writes and corrupted data.
 
-use crate::support::{Directory, at, open, positions, positions_after, store};
+use crate::support::{at, open, positions, positions_after, restore, snapshot, store};
 use enroute_log::{After, Error, Log, Position};
-use enroute_testkit::Random;
+use enroute_testkit::{Random, TempDir};
 use std::fs;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,19 +15,19 @@ fn up_to(number: u64) -> Vec<Position> {
 
 #[test]
 fn a_write_torn_at_any_byte_is_removed() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     store(&mut log, 1, 1..4);
-    let before = dir.files();
+    let before = snapshot(&dir);
     store(&mut log, 1, 4..7);
     drop(log);
-    let after = dir.files();
+    let after = snapshot(&dir);
     let file = dir.join("00000001.log");
     let changed: Vec<usize> = (0..before[&file].len()).filter(|i| before[&file][*i] != after[&file][*i]).collect();
     for torn in changed[0]..=changed[changed.len() - 1] {
         let mut bytes = after[&file].clone();
         bytes[torn..].fill(0);
-        dir.restore(&after);
+        restore(&dir, &after);
         fs::write(&file, bytes).unwrap();
         let mut log = open(&dir, SEGMENT_BYTES).unwrap();
         assert_eq!(positions(&log).0, up_to(4), "torn at {torn}");
@@ -43,7 +43,7 @@ fn a_write_torn_at_any_byte_is_removed() {
 /// write leaves all following headers intact.
 #[test]
 fn only_a_prefix_of_a_torn_commit_remains() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let write = |log: &mut Log, numbers: RangeInclusive<u64>, length: usize| {
         for number in numbers {
             log.append(at(1, number), &vec![7; length]).unwrap();
@@ -79,7 +79,7 @@ fn only_a_prefix_of_a_torn_commit_remains() {
 
 #[test]
 fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     let mut commits = Vec::new();
     for commit in 0..47 {
@@ -87,11 +87,11 @@ fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
         if log.wants_checkpoint() {
             log.begin_segment(b"a checkpoint").unwrap();
         }
-        commits.push(dir.files());
+        commits.push(snapshot(&dir));
     }
     drop(log);
     let all = up_to(236);
-    let files = dir.files();
+    let files = snapshot(&dir);
     let segments: Vec<_> = files.keys().filter(|path| path.extension().is_some()).collect();
     assert!(segments.len() > 2);
     let (mut told, mut named) = (0, 0);
@@ -101,7 +101,7 @@ fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
         let byte = random.below(files[file].len() as u64) as usize;
         let mut damaged = files.clone();
         damaged.get_mut(file).unwrap()[byte] ^= 1 << random.below(8);
-        dir.restore(&damaged);
+        restore(&dir, &damaged);
         // A lower bound on the entries that were committed before this byte was written.
         let good =
             commits.iter().take_while(|then| then.get(file).is_none_or(|then| then.iter().skip(byte).all(|b| *b == 0)));
@@ -126,7 +126,7 @@ fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
                     damaged_file == *file && offset <= byte as u64,
                     "seed {seed}: byte {byte}, but {offset} is named"
                 );
-                assert_eq!(dir.files(), damaged, "seed {seed}: nothing may change");
+                assert_eq!(snapshot(&dir), damaged, "seed {seed}: nothing may change");
                 named += 1;
             }
             Err(error) => panic!("seed {seed}: {error}"),
@@ -137,7 +137,7 @@ fn a_flipped_bit_is_reported_or_costs_only_the_last_commit() {
 
 #[test]
 fn the_hint_for_a_damaged_segment_works() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     for commit in 0..5 {
         store(&mut log, 1, commit * 5 + 1..commit * 5 + 6);
@@ -158,7 +158,7 @@ fn the_hint_for_a_damaged_segment_works() {
 
 #[test]
 fn a_segment_that_a_crash_left_unfinished_does_not_count() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     store(&mut log, 1, 1..4);
     drop(log);
@@ -172,7 +172,7 @@ fn a_segment_that_a_crash_left_unfinished_does_not_count() {
 
 #[test]
 fn a_missing_segment_is_reported() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, SEGMENT_BYTES).unwrap();
     for number in 1..4 {
         store(&mut log, 1, number..number + 1);

@@ -1,7 +1,8 @@
 //! Logs of every released format must open. Any change to the bytes needs a new format version.
 
-use crate::support::{Directory, at, open, store};
+use crate::support::{at, open, store};
 use enroute_log::{Error, Log, Settings};
+use enroute_testkit::TempDir;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,7 +23,7 @@ fn write_example(dir: &Path) {
 
 #[test]
 fn format_1_opens() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     for file in fs::read_dir(data()).unwrap().map(|file| file.unwrap().path()) {
         fs::copy(&file, dir.join(file.file_name().unwrap())).unwrap();
     }
@@ -39,7 +40,7 @@ fn format_1_opens() {
 /// `UPDATE_EXPECT=1` creates the expected files if they are missing.
 #[test]
 fn format_1_is_written_unchanged() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     write_example(&dir);
     for name in ["00000001.log", "00000002.log"] {
         let written = fs::read(dir.join(name)).unwrap();
@@ -53,7 +54,7 @@ fn format_1_is_written_unchanged() {
 
 #[test]
 fn a_newer_format_is_refused_by_name() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     write_example(&dir);
     let file = dir.join("00000002.log");
     let mut bytes = fs::read(&file).unwrap();
@@ -67,7 +68,7 @@ fn a_newer_format_is_refused_by_name() {
 
 #[test]
 fn a_raised_format_applies_from_the_next_segment_and_survives_a_restart_and_a_repair() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let files = enroute_log::LogFiles::new(dir.join("log"), dir.join("state"));
     let (settings, at) = (enroute_log::Settings { segment_bytes: 512 }, enroute_log::Position { life: 1, number: 1 });
     let (mut log, ..) = files.open(settings).unwrap();

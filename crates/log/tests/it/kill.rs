@@ -1,8 +1,8 @@
 //! Repeatedly kills a process that writes to one log. Every commit that it reported must survive.
 
-use crate::support::{Directory, at, entry, open};
+use crate::support::{at, entry, open};
 use enroute_log::{After, Error, Log, Settings};
-use enroute_testkit::Random;
+use enroute_testkit::{ProcessGuard, Random, TempDir};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -38,14 +38,11 @@ fn writer() {
 
 #[test]
 fn committed_entries_survive_a_kill() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     for life in 1..=20 {
-        let mut writer = Command::new(std::env::current_exe().unwrap())
-            .args(["kill::writer", "--exact", "--nocapture"])
-            .env(DIRECTORY, &*dir)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["kill::writer", "--exact", "--nocapture"]).env(DIRECTORY, &*dir).stdout(Stdio::piped());
+        let mut writer = ProcessGuard::spawn(&mut command).unwrap();
         let lines = BufReader::new(writer.stdout.take().unwrap()).lines().map(Result::unwrap);
         let mut stored = lines.filter_map(|line| line.strip_prefix("stored ")?.parse::<u64>().ok());
         let awaited = Random(life).below(100) as usize;

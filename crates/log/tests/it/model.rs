@@ -1,7 +1,8 @@
 //! Compares random sequences of calls with a plain list.
 
-use crate::support::{Directory, at, entry, open};
+use crate::support::{at, entry, open};
 use enroute_log::{After, Entry, Log, Position};
+use enroute_testkit::TempDir;
 use proptest::prelude::*;
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ proptest! {
 
     #[test]
     fn a_log_is_a_list(steps in prop::collection::vec(step(), 1..60)) {
-        let dir = Directory::new();
+        let dir = TempDir::new("log");
         let mut log = open(&dir, 1_000).unwrap();
         let (mut model, mut next) = (Model::default(), at(1, 1));
         for step in steps {

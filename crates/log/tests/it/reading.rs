@@ -1,13 +1,14 @@
 //! Tests of where reads start and end, also while the log grows and shrinks.
 
-use crate::support::{Directory, at, entry, open, positions, store};
+use crate::support::{at, entry, open, positions, store};
 use enroute_log::{After, Error, Log, Position, ReadResult, Reader, Settings};
+use enroute_testkit::TempDir;
 use std::sync::{Arc, Weak, mpsc};
 use std::thread;
 use std::time::Duration;
 
 /// Ten commits of two entries, one each second, in five segments.
-fn ten_seconds(dir: &Directory) -> Log {
+fn ten_seconds(dir: &TempDir) -> Log {
     let mut log = open(dir, 1_000_000).unwrap();
     for second in 1..=10 {
         for number in [second * 2 - 1, second * 2] {
@@ -27,7 +28,7 @@ fn numbers(log: &Log, after: After) -> Vec<u64> {
 
 #[test]
 fn a_read_starts_at_the_requested_point() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let log = ten_seconds(&dir);
     for number in 0..=21 {
         let expected: Vec<u64> = (number + 1..=20).collect();
@@ -45,7 +46,7 @@ fn a_read_starts_at_the_requested_point() {
 
 #[test]
 fn a_read_stops_at_its_size_limit() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let log = ten_seconds(&dir);
     let first = log.read(After::Position(at(0, 0)), 1).unwrap();
     assert!(!first.end && first.entries.len() == 2, "{first:?}");
@@ -56,7 +57,7 @@ fn a_read_stops_at_its_size_limit() {
 
 #[test]
 fn whole_segments_are_deleted_and_reads_report_it() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = ten_seconds(&dir);
     let bytes = log.bytes();
     log.delete_before(at(1, 4)).unwrap();
@@ -94,7 +95,7 @@ fn check_next(reached: &mut Position, found: &ReadResult) {
 
 #[test]
 fn readers_follow_a_writer_that_adds_and_deletes_segments() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, 4_096).unwrap();
     let (tell, told) = mpsc::channel();
     let reader = log.reader();
@@ -125,7 +126,7 @@ fn readers_follow_a_writer_that_adds_and_deletes_segments() {
 /// Deleted segments are overwritten, sometimes during a read. Eight readers delay each other enough to hit that case.
 #[test]
 fn readers_at_the_front_never_see_damage() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = open(&dir, 4_096).unwrap();
     let read = |reader: Reader, writer: Weak<()>| {
         while writer.strong_count() > 0 {
@@ -154,7 +155,7 @@ fn readers_at_the_front_never_see_damage() {
 
 #[test]
 fn invalid_calls_are_refused() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let (mut log, _) = Log::open(&dir, Settings::default()).unwrap();
     assert!(matches!(log.append(at(0, 0), b""), Err(Error::NotAscending { .. })));
     log.append(at(1, 1), b"").unwrap();

@@ -1,8 +1,8 @@
 //! Damage that only the state file reveals, and repairs.
 
-use crate::support::{Directory, at, open, positions, store};
+use crate::support::{at, open, positions, store};
 use enroute_log::{Error, Log, LogFiles, Report, Settings};
-use enroute_testkit::Random;
+use enroute_testkit::{Random, TempDir};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,13 +11,13 @@ const SETTINGS: Settings = Settings { segment_bytes: 4_096 };
 
 /// Entries 1 to 80 in four segments, five to a commit. Each checkpoint is the number of the entry before it.
 struct Example {
-    dir: Directory,
+    dir: TempDir,
     files: LogFiles,
 }
 
 impl Example {
     fn new() -> Example {
-        let dir = Directory::new();
+        let dir = TempDir::new("log");
         let files = LogFiles::new(dir.join("log"), dir.join("state"));
         let (mut log, ..) = files.open(SETTINGS).unwrap();
         for first in (1..80).step_by(5) {
@@ -182,7 +182,7 @@ fn time_and_downtime_survive_runs_without_commits() {
 
 #[test]
 fn batches_of_one_commit_keep_their_times_and_are_lost_one_by_one() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let files = LogFiles::new(dir.join("log"), dir.join("log.state"));
     let (mut log, ..) = files.open(Settings { segment_bytes: 4_096 }).unwrap();
     for number in 1..=3 {

@@ -1,9 +1,9 @@
 //! Reads that skip blocks, compared with plain reads. The summary of a block is the first byte of each of its entries.
 
-use crate::support::{Directory, at};
+use crate::support::at;
 use bytes::Bytes;
 use enroute_log::{After, Entry, Error, Log, LogFiles, Position, Selector, Settings, Summariser, SummarySettings};
-use enroute_testkit::{Random, seed};
+use enroute_testkit::{Random, TempDir, seed};
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -35,18 +35,18 @@ impl Selector for StartsWith {
     }
 }
 
-fn files(dir: &Directory) -> LogFiles {
+fn files(dir: &TempDir) -> LogFiles {
     LogFiles::new(dir.join("log"), dir.join("state"))
 }
 
-fn open(dir: &Directory) -> Log {
+fn open(dir: &TempDir) -> Log {
     let (mut log, ..) = files(dir).open(Settings { segment_bytes: 4_096 }).unwrap();
     let summariser = || Box::new(FirstBytes(Vec::new())) as _;
     log.keep_summaries(SummarySettings { dir: dir.join("summaries"), version: 1, block_bytes: 300, summariser });
     log
 }
 
-fn summary_file(dir: &Directory, number: u64) -> PathBuf {
+fn summary_file(dir: &TempDir, number: u64) -> PathBuf {
     dir.join(format!("summaries/{number:08}.summary"))
 }
 
@@ -61,7 +61,7 @@ fn commit(log: &mut Log, first_bytes: impl IntoIterator<Item = u8>) {
 }
 
 /// Three segments of 100 entries, in which entries 100 × n + 91 to 100 × n + 95 start with `rare`.
-fn filled(dir: &Directory, rare: u8) -> Log {
+fn filled(dir: &TempDir, rare: u8) -> Log {
     let mut log = open(dir);
     for index in 0..60 {
         if index > 0 && index % 20 == 0 {
@@ -120,7 +120,7 @@ fn rebuild(log: &mut Log) {
 }
 
 /// Overwrites an entry in the middle of a segment.
-fn damage(dir: &Directory, number: u64) {
+fn damage(dir: &TempDir, number: u64) {
     let path = dir.join(format!("log/{number:08}.log"));
     let mut bytes = fs::read(&path).unwrap();
     bytes[68 + 8 * 228 + 100] ^= 1;
@@ -131,7 +131,7 @@ fn damage(dir: &Directory, number: u64) {
 
 #[test]
 fn blocks_are_skipped_before_and_after_a_restart() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let (outcome, examined) = compare(&mut filled(&dir, 7), 7);
     assert!(outcome.selected.len() == 15 && examined <= 45, "{examined}");
     assert_eq!(compare(&mut open(&dir), 7), (outcome, examined));
@@ -139,7 +139,7 @@ fn blocks_are_skipped_before_and_after_a_restart() {
 
 #[test]
 fn missing_damaged_and_foreign_summaries_cost_only_time_and_are_rebuilt() {
-    let (dir, other) = (Directory::new(), Directory::new());
+    let (dir, other) = (TempDir::new("log"), TempDir::new("log"));
     let expected = compare(&mut filled(&dir, 7), 7);
     drop(filled(&other, 8));
     // The other log has the same positions and times, so only the files' metadata tells the two apart.
@@ -170,7 +170,7 @@ fn missing_damaged_and_foreign_summaries_cost_only_time_and_are_rebuilt() {
 
 #[test]
 fn damage_in_a_block_without_a_match_is_reported_until_it_is_repaired() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     let mut log = filled(&dir, 7);
     compare(&mut log, 7);
     damage(&dir, 1);
@@ -192,7 +192,7 @@ fn damage_in_a_block_without_a_match_is_reported_until_it_is_repaired() {
 
 #[test]
 fn summaries_are_deleted_with_their_segment_even_if_another_release_deleted_it() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     filled(&dir, 7).delete_before(at(1, 101)).unwrap();
     assert!(!summary_file(&dir, 1).exists() && summary_file(&dir, 2).exists());
     files(&dir).open(Settings::default()).unwrap().0.delete_before(at(1, 201)).unwrap();
@@ -202,7 +202,7 @@ fn summaries_are_deleted_with_their_segment_even_if_another_release_deleted_it()
 
 #[test]
 fn a_directory_that_cannot_be_written_stops_neither_the_log_nor_the_rebuild() {
-    let dir = Directory::new();
+    let dir = TempDir::new("log");
     fs::write(dir.join("summaries"), "not a directory").unwrap();
     let mut log = filled(&dir, 7);
     assert_eq!(compare(&mut log, 7).0.selected.len(), 15);
@@ -212,7 +212,7 @@ fn a_directory_that_cannot_be_written_stops_neither_the_log_nor_the_rebuild() {
 
 #[test]
 fn reads_that_skip_equal_plain_reads_after_any_history() {
-    let (dir, mut random) = (Directory::new(), Random(seed(1)));
+    let (dir, mut random) = (TempDir::new("log"), Random(seed(1)));
     let mut log = open(&dir);
     for _ in 0..300 {
         let newest = log.newest().number;

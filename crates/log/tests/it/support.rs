@@ -1,59 +1,25 @@
-//! Temporary directories, and helpers that fill and read logs.
+//! Helpers that fill, read and copy logs.
 
 use enroute_log::{After, Error, Log, Position, Settings};
 use enroute_testkit::Random;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A temporary directory, which is removed on drop.
-pub(crate) struct Directory(PathBuf);
-
-impl Directory {
-    pub(crate) fn new() -> Directory {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        let name = format!("enroute-log-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).unwrap();
-        Directory(path)
-    }
-
-    /// All files with their contents.
-    pub(crate) fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
-        let paths = fs::read_dir(&self.0).unwrap().map(|file| file.unwrap().path());
-        paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
-    }
-
-    /// Restores a result of [`Directory::files`].
-    pub(crate) fn restore(&self, files: &BTreeMap<PathBuf, Vec<u8>>) {
-        for path in self.files().keys().filter(|path| !files.contains_key(*path)) {
-            fs::remove_file(path).unwrap();
-        }
-        for (path, bytes) in files {
-            fs::write(path, bytes).unwrap();
-        }
-    }
+/// All files with their contents.
+pub(crate) fn snapshot(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
+    paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
-impl std::ops::Deref for Directory {
-    type Target = Path;
-
-    fn deref(&self) -> &Path {
-        &self.0
+/// Restores a result of [`snapshot`].
+pub(crate) fn restore(dir: &Path, files: &BTreeMap<PathBuf, Vec<u8>>) {
+    for path in snapshot(dir).keys().filter(|path| !files.contains_key(*path)) {
+        fs::remove_file(path).unwrap();
     }
-}
-
-impl AsRef<Path> for Directory {
-    fn as_ref(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+    for (path, bytes) in files {
+        fs::write(path, bytes).unwrap();
     }
 }
 

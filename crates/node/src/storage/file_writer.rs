@@ -100,16 +100,15 @@ mod tests {
 
     #[test]
     fn a_failed_write_is_retried() {
-        let path = std::env::temp_dir().join(format!("enroute-disk-{}", std::process::id()));
+        let path = enroute_testkit::TempDir::new("files");
         fs::create_dir_all(path.join("members/in the way")).unwrap();
         let unwritten = BTreeMap::from([("incarnation", "7".to_owned()), ("members", "many".to_owned())]);
-        let files = Files { data_dir: DataDir::open(&path).unwrap(), unwritten, is_failing: false }.write();
+        let files = Files { data_dir: DataDir::open(&*path).unwrap(), unwritten, is_failing: false }.write();
         assert_eq!((files.unwritten.keys().collect::<Vec<_>>(), files.is_failing), (vec![&"members"], true));
         fs::remove_dir_all(path.join("members")).unwrap();
         let files = files.write();
         assert!(files.unwritten.is_empty() && !files.is_failing);
         let read = ["incarnation", "members"].map(|name| fs::read_to_string(path.join(name)).unwrap());
         assert_eq!(read, ["7", "many"]);
-        fs::remove_dir_all(path).unwrap();
     }
 }

@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn limits_apply_to_stored_bytes_and_to_running_time() {
-        let dir = std::env::temp_dir().join(format!("enroute-retention-{}", std::process::id()));
+        let dir = enroute_testkit::TempDir::new("retention");
         let (limits, hours) = (Limits { bytes: MIB, age: Duration::from_hours(8) }, Duration::from_hours);
         let (mut log, _) = Log::open(&dir, limits.log_settings()).unwrap();
         let store = |log: &mut Log, number, running| {
@@ -89,6 +89,5 @@ mod tests {
         assert_eq!(limits.due(&log, hours(10)), Some(Due { upto, is_over_size: false }));
         store(&mut log, 2, hours(3));
         assert_eq!(limits.due(&log, hours(3)), Some(Due { upto, is_over_size: true }));
-        std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -3,6 +3,7 @@
 use enroute_client::Builder;
 use enroute_filter::{Event, Filter};
 use enroute_node::{AccessRules, Client, Multiaddr, Node, NodeBuilder, NodeConfig, NodeStatus, PeerId, SlowSubscriber};
+use enroute_testkit::TempDir;
 use parking_lot::Mutex;
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -189,13 +190,9 @@ pub(crate) fn number(event: &Event) -> i64 {
     }
 }
 
-/// A path for a test's directory, cleared of any earlier run.
+/// A path for a data directory, which does not exist yet and is removed when the test ends.
 pub(crate) fn directory(name: &str) -> PathBuf {
-    let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
-    if path.exists() {
-        std::fs::remove_dir_all(&path).expect("what an earlier run left can be removed");
-    }
-    path
+    TempDir::for_test(name).join("data")
 }
 
 /// Checks that an event from one client reaches another.

@@ -5,14 +5,13 @@
 
 use super::disk::Limits;
 use super::{Disk, Monitor};
-use enroute_testkit::Random;
+use enroute_testkit::{Random, TempDir};
 use parking_lot::Mutex;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 const SECTOR_BYTES: u64 = 512;
@@ -29,7 +28,7 @@ pub(crate) struct TestDisk(Mutex<Arc<Simulation>>);
 
 /// A disk from one start of its machine to the next failure.
 pub(super) struct Simulation {
-    dir: PathBuf,
+    dir: TempDir,
     state: Mutex<State>,
     monitor: Monitor,
 }
@@ -68,7 +67,7 @@ impl TestDisk {
 
     /// The data directory, until the next failure.
     pub(crate) fn path(&self) -> PathBuf {
-        self.0.lock().dir.clone()
+        self.0.lock().dir.to_path_buf()
     }
 
     pub(crate) fn set_full(&self, is_full: bool) {
@@ -139,12 +138,9 @@ impl TestDisk {
 
 impl Simulation {
     fn new(seed: u64) -> Arc<Simulation> {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
         // In memory, the syncs of directories take no time.
         let base = Some(PathBuf::from("/dev/shm")).filter(|it| it.is_dir()).unwrap_or_else(std::env::temp_dir);
-        let dir = base.join(format!("enroute-disk-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)));
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir(&dir).unwrap();
+        let dir = TempDir::new_in(base, "disk").unwrap();
         let state = State {
             random: Random(seed),
             unsynced: Vec::new(),
@@ -209,12 +205,6 @@ impl Simulation {
         while started.elapsed() < self.state.lock().delay {
             tokio::time::sleep(Duration::from_millis(10)).await; // sleep: as above
         }
-    }
-}
-
-impl Drop for Simulation {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 

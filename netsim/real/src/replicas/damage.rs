@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_file_is_damaged_in_turn_within_its_used_part() {
-        let directory = std::env::temp_dir().join(format!("enroute-damage-{}", std::process::id()));
+        let directory = enroute_testkit::TempDir::new("damage");
         fs::create_dir_all(directory.join("log")).unwrap();
         let (names, content) = (["manifest", "log/01.log", "log/02.log", "log/03.log"], [7, 7, 0, 0, 0, 0, 0, 0]);
         let (mut damage, mut random) = (Damage::default(), seeded(1, "damage"));
@@ -93,6 +93,5 @@ mod tests {
         }
         assert_eq!(damage.counts.values().collect::<Vec<_>>(), [&2; 4]);
         assert_eq!(damage.counts[&("log/*.log".to_owned(), Method::FlipBit)], 2);
-        fs::remove_dir_all(directory).unwrap();
     }
 }

@@ -312,12 +312,12 @@ mod tests {
 
     #[test]
     fn utf16_configuration_is_read() {
-        let file = std::env::temp_dir().join(format!("enroute-config-{}", std::process::id()));
+        let directory = enroute_testkit::TempDir::new("config");
+        let file = directory.join("enroute.toml");
         let text = "\u{feff}name = 'Zürich'\r\n";
         let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(&file, bytes).unwrap();
         let loaded = load(Some(&file), &Environment::default());
-        std::fs::remove_file(&file).unwrap();
         assert_eq!(loaded.unwrap_or_else(|_| panic!("refused")).settings.name.as_deref(), Some("Zürich"));
     }
 

@@ -1,7 +1,7 @@
 //! A device that keeps MQTT's client state across its connections, and records what it sends and receives.
 
-use super::client::{CONNACK, Connection, DISCONNECT, Message, PUBACK, PUBCOMP, PUBREC, PUBREL, Packet, SUBACK};
 use enroute_testkit::Random;
+use enroute_testkit::mqtt::{Client, Kind, Message, Packet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Mutex;
@@ -45,8 +45,8 @@ pub(super) struct Device<'a> {
 #[derive(Default)]
 struct Session {
     is_subscribed: bool,
-    /// The message in flight, and whether the broker has sent PUBREC for it.
-    sending: Option<(Message, bool)>,
+    /// The number of the message in flight, which is its packet id, and whether the broker has sent PUBREC for it.
+    sending: Option<(u16, bool)>,
     /// The packet ids of received QoS 2 messages that the broker has not released.
     unreleased: BTreeSet<u16>,
 }
@@ -60,12 +60,12 @@ impl Device<'_> {
         let (mut session, mut half_open) = (Session::default(), None);
         let (name, status) = (format!("device-{}", self.index), format!("status/{}", self.index));
         while !self.orders.is_over.load(SeqCst) {
-            let opened = Connection::open(port, &name, self.recipient.is_none(), Some((&status, "offline")));
+            let opened = super::open(port, &name, self.recipient.is_none(), Some((&status, "offline")));
             let Ok(mut connection) = opened else { continue };
             let is_voluntary = self.converse(&mut connection, &mut session, &mut random).is_ok();
             self.record().is_online = false;
             match random.below(3) {
-                0 if is_voluntary => drop(connection.send(DISCONNECT, &[])),
+                0 if is_voluntary => drop(connection.send(Kind::Disconnect, &[])),
                 // The broker does not notice that the device has left this connection.
                 1 if is_voluntary => drop(half_open.replace(connection)),
                 _ => {}
@@ -74,19 +74,20 @@ impl Device<'_> {
     }
 
     /// Uses a connection until it fails, or until the device decides to leave it.
-    fn converse(&self, connection: &mut Connection, session: &mut Session, random: &mut Random) -> io::Result<()> {
+    fn converse(&self, connection: &mut Client, session: &mut Session, random: &mut Random) -> io::Result<()> {
         let (mut is_accepted, mut has_reported) = (false, false);
         while !self.orders.is_over.load(SeqCst) {
-            match connection.poll()? {
-                Some(Packet::Other(CONNACK, answer)) if answer & 0xff != 0 => return Err(io::ErrorKind::Other.into()),
-                Some(Packet::Other(CONNACK, answer)) => {
-                    is_accepted = true;
-                    self.resume(connection, session, answer >> 8 == 1)?;
+            if let Some(packet) = connection.poll()? {
+                match packet.kind {
+                    Kind::ConnAck if packet.body[1] != 0 => return Err(io::ErrorKind::Other.into()),
+                    Kind::ConnAck => {
+                        is_accepted = true;
+                        self.resume(connection, session, packet.body[0] == 1)?;
+                    }
+                    Kind::SubAck => session.is_subscribed = true,
+                    Kind::PubAck if packet.id()? == ONLINE_ID => has_reported = true,
+                    _ => self.on_packet(&packet, connection, session)?,
                 }
-                Some(Packet::Other(SUBACK, _)) => session.is_subscribed = true,
-                Some(Packet::Other(PUBACK, ONLINE_ID)) => has_reported = true,
-                Some(packet) => self.on_packet(packet, connection, session)?,
-                None => {}
             }
             let number = {
                 let mut record = self.record();
@@ -100,10 +101,9 @@ impl Device<'_> {
                 break;
             }
             match self.recipient {
-                Some(recipient) if session.sending.is_none() => {
-                    let (topic, payload, id) = (format!("data/{recipient}"), number.to_string(), number as u16);
-                    let message = Message { topic, payload, qos: 2 - (number % 2) as u8, id, is_retained: false };
-                    connection.publish(&session.sending.insert((message, false)).0, false)?;
+                Some(_) if session.sending.is_none() => {
+                    session.sending = Some((number as u16, false));
+                    self.send_data(connection, number as u16, false)?;
                 }
                 Some(_) => {}
                 // It soon keeps still, so that no later report can hide a stale will.
@@ -113,50 +113,52 @@ impl Device<'_> {
         Ok(())
     }
 
-    fn resume(&self, connection: &mut Connection, session: &Session, is_present: bool) -> io::Result<()> {
+    fn send_data(&self, connection: &mut Client, id: u16, dup: bool) -> io::Result<()> {
+        let topic = format!("data/{}", self.recipient.expect("only a device with a recipient sends data"));
+        connection.send_message(&Message { qos: 2 - (id % 2) as u8, id, dup, ..Message::new(&topic, &id.to_string()) })
+    }
+
+    fn resume(&self, connection: &mut Client, session: &Session, is_present: bool) -> io::Result<()> {
         let payload = {
             let mut record = self.record();
             record.connections += 1;
             record.lost_sessions += u64::from(session.is_subscribed && !is_present);
             format!("online {}", record.connections)
         };
-        match &session.sending {
-            Some((message, false)) => connection.publish(message, true)?,
-            Some((message, true)) => connection.send(PUBREL, &message.id.to_be_bytes())?,
+        match session.sending {
+            Some((id, false)) => self.send_data(connection, id, true)?,
+            Some((id, true)) => connection.send_ack(Kind::PubRel, id)?,
             None => {}
         }
         if self.recipient.is_some() && !session.is_subscribed {
-            connection.subscribe(&format!("data/{}", self.index), 2)?;
+            connection.send_subscribe(&format!("data/{}", self.index), 2, &[])?;
         }
         let topic = format!("status/{}", self.index);
-        connection.publish(&Message { topic, payload, qos: 1, id: ONLINE_ID, is_retained: true }, false)
+        connection.send_message(&Message { qos: 1, id: ONLINE_ID, retain: true, ..Message::new(&topic, &payload) })
     }
 
-    fn on_packet(&self, packet: Packet, connection: &mut Connection, session: &mut Session) -> io::Result<()> {
-        match packet {
-            Packet::Publish(Message { payload, qos, id, .. }) => {
-                if qos < 2 || session.unreleased.insert(id) {
-                    *self.record().received.entry(payload.parse().expect("a number")).or_default() += 1;
+    fn on_packet(&self, packet: &Packet, connection: &mut Client, session: &mut Session) -> io::Result<()> {
+        let id = packet.id().expect("a valid packet");
+        match packet.kind {
+            Kind::Publish => {
+                let message = packet.message()?;
+                if message.qos < 2 || session.unreleased.insert(id) {
+                    *self.record().received.entry(message.text().parse().expect("a number")).or_default() += 1;
                 }
-                connection.send(if qos < 2 { PUBACK } else { PUBREC }, &id.to_be_bytes())?;
             }
-            Packet::Other(PUBREL, id) => {
-                session.unreleased.remove(&id);
-                connection.send(PUBCOMP, &id.to_be_bytes())?;
-            }
-            Packet::Other(PUBREC, id) => {
-                if let Some((_, is_received)) = session.sending.as_mut().filter(|(message, _)| message.id == id) {
+            Kind::PubRel => _ = session.unreleased.remove(&id),
+            Kind::PubRec => {
+                if let Some((_, is_received)) = session.sending.as_mut().filter(|(sent, _)| *sent == id) {
                     *is_received = true;
                 }
-                connection.send(PUBREL, &id.to_be_bytes())?;
             }
-            Packet::Other(PUBACK | PUBCOMP, id) => {
-                if session.sending.take_if(|(message, _)| message.id == id).is_some() {
+            Kind::PubAck | Kind::PubComp => {
+                if session.sending.take_if(|(sent, _)| *sent == id).is_some() {
                     self.record().published += 1;
                 }
             }
-            Packet::Other(first, _) => panic!("device {} got the packet {first:#x}", self.index),
+            _ => panic!("device {} got {packet:?}", self.index),
         }
-        Ok(())
+        packet.response().map_or(Ok(()), |response| connection.send_ack(response, id))
     }
 }

@@ -8,17 +8,16 @@
 //!
 //! `ENROUTE_TRIAL_PROGRAM` names another `enroute` program, and `ENROUTE_TEST_SEED` another seed.
 
-mod client;
 mod device;
 
-use client::{CONNACK, Connection, Packet};
 use device::{Device, Orders, Record};
-use enroute_testkit::{Random, find_program, seed};
+use enroute_testkit::mqtt::{Client, Connect, Kind, Message};
+use enroute_testkit::{ProcessGuard, Random, TempDir, find_program, seed};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::io;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::path::Path;
+use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -29,33 +28,12 @@ const MESSAGES_PER_ROUND: u64 = 20;
 const CLEAN_SHARE: usize = 4;
 /// Longer than any successful step takes, even on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(120);
+/// A read returns after this time without a packet, so that a device can look at its orders.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// A reader of retained messages starts again after this many polls without one.
 const MAX_IDLE_POLLS: usize = 60;
 /// Debian builds nginx's TCP proxy as this module.
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
-
-/// A process that ends with the trial.
-struct Process(Child);
-
-impl Process {
-    fn start(command: &mut Command, log: &Path) -> Process {
-        let log = File::options().create(true).append(true).open(log).expect("a log file");
-        Process(command.stdout(log.try_clone().expect("a log file")).stderr(log).spawn().expect("it starts"))
-    }
-
-    fn stop(&mut self, signal: &str) {
-        let kill = Command::new("sh").args(["-c", &format!("kill -{signal} {}", self.0.id())]).status();
-        assert!(kill.expect("sh runs").success());
-        self.0.wait().expect("it ends");
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
 
 /// Ends the devices however the trial ends.
 struct Dismissal<'a>(&'a Orders);
@@ -67,7 +45,7 @@ impl Drop for Dismissal<'_> {
 }
 
 struct Site {
-    directory: PathBuf,
+    directory: TempDir,
     links: [u16; 3],
     mqtt: [u16; 3],
     balancer: u16,
@@ -75,25 +53,24 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("load-balancer");
-        let _ = fs::remove_dir_all(&directory);
-        fs::create_dir_all(&directory).expect("a directory");
+        let directory = TempDir::new("load-balancer").keep_on_panic();
         let port = || enroute_testkit::reserve_port().expect("a free port");
         Site { directory, links: [port(), port(), port()], mqtt: [port(), port(), port()], balancer: port() }
     }
 
-    fn start_broker(&self, index: usize) -> Process {
+    fn start_broker(&self, index: usize) -> ProcessGuard {
         let program = std::env::var_os("ENROUTE_TRIAL_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_enroute").into());
         let (mut command, local) = (Command::new(program), |port: u16| format!("127.0.0.1:{port}"));
         command.args(["run", "--listen", &local(self.links[index]), "--mqtt", &local(self.mqtt[index])]);
         command.args([1, 2].into_iter().flat_map(|next| ["--peer".into(), local(self.links[(index + next) % 3])]));
         command.arg("--data-dir").arg(self.directory.join(index.to_string()));
-        let process = Process::start(&mut command, &self.directory.join(format!("{index}.log")));
+        let log = self.directory.join(format!("{index}.log"));
+        let process = ProcessGuard::spawn_with_log(&mut command, &log).expect("it starts");
         wait_for(|| TcpStream::connect(local(self.mqtt[index])).map(drop).map_err(|error| error.to_string()));
         process
     }
 
-    fn start_balancer(&self, nginx: &Path) -> Process {
+    fn start_balancer(&self, nginx: &Path) -> ProcessGuard {
         let module =
             if Path::new(STREAM_MODULE).exists() { format!("load_module {STREAM_MODULE};") } else { String::new() };
         let servers = self.mqtt.map(|port| format!("server 127.0.0.1:{port} max_fails=0;")).join(" ");
@@ -102,10 +79,11 @@ impl Site {
              stream {{ upstream brokers {{ random; {servers} }} server {{ listen 127.0.0.1:{}; proxy_pass brokers; }} }}",
             self.balancer
         );
-        fs::write(self.directory.join("nginx.conf"), config).expect("a file");
+        self.directory.write("nginx.conf", &config);
         let mut command = Command::new(nginx);
-        command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(&self.directory);
-        let process = Process::start(&mut command, &self.directory.join("nginx.log"));
+        command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(&*self.directory);
+        let log = self.directory.join("nginx.log");
+        let process = ProcessGuard::spawn_with_log(&mut command, &log).expect("it starts");
         wait_for(|| TcpStream::connect(("127.0.0.1", self.balancer)).map(drop).map_err(|error| error.to_string()));
         process
     }
@@ -124,11 +102,19 @@ fn ensure(holds: bool, complaint: impl FnOnce() -> String) -> Result<(), String>
     if holds { Ok(()) } else { Err(complaint()) }
 }
 
+/// Connects and sends CONNECT. The will is retained, and has QoS 1.
+fn open(port: u16, id: &str, is_clean: bool, will: Option<(&str, &str)>) -> io::Result<Client> {
+    let will = will.map(|(topic, payload)| Message { qos: 1, retain: true, ..Message::new(topic, payload) });
+    let mut client = Client::open(("127.0.0.1", port), POLL_INTERVAL)?;
+    client.send_connect(&Connect { is_clean, will, ..Connect::new(id) })?;
+    Ok(client)
+}
+
 /// Connects directly to a broker, and waits for its CONNACK.
-fn connect(port: u16, id: &str, will: Option<(&str, &str)>) -> Connection {
-    let mut connection = Connection::open(port, id, true, will).expect("the broker listens");
+fn connect(port: u16, id: &str, will: Option<(&str, &str)>) -> Client {
+    let mut connection = open(port, id, true, will).expect("the broker listens");
     wait_for(|| match connection.poll().expect("the broker accepts the client") {
-        Some(Packet::Other(CONNACK, 0)) => Ok(()),
+        Some(packet) if packet.kind == Kind::ConnAck && packet.body == [0, 0] => Ok(()),
         other => Err(format!("{id} got {other:?} instead of CONNACK")),
     });
     connection
@@ -137,10 +123,12 @@ fn connect(port: u16, id: &str, will: Option<(&str, &str)>) -> Connection {
 /// Reads the retained messages that match a pattern, until there are `count` or no more come.
 fn retained(port: u16, pattern: &str, count: usize) -> BTreeMap<String, String> {
     let (mut observer, mut messages, mut idle) = (connect(port, "observer", None), BTreeMap::new(), 0);
-    observer.subscribe(pattern, 0).expect("the broker runs");
+    observer.send_subscribe(pattern, 0, &[]).expect("the broker runs");
     while messages.len() < count && idle < MAX_IDLE_POLLS {
-        match observer.poll().expect("the broker runs") {
-            Some(Packet::Publish(message)) => _ = messages.insert(message.topic, message.payload),
+        match &observer.poll().expect("the broker runs") {
+            Some(packet) if let Ok(message) = packet.message() => {
+                _ = messages.insert(message.topic.to_owned(), message.text())
+            }
             _ => idle += 1,
         }
     }
@@ -175,7 +163,7 @@ fn no_message_is_lost_or_doubled_and_no_will_is_stale() {
     let senders = count - count / CLEAN_SHARE;
     let all = |what: &str, holds: &dyn Fn(usize, &Record) -> bool| {
         let failing = (0..count).find(|index| !holds(*index, &records[*index].lock().unwrap()));
-        ensure(failing.is_none(), || format!("device {failing:?} {what}; seed {seed}, logs in {:?}", site.directory))
+        ensure(failing.is_none(), || format!("device {failing:?} {what}; seed {seed}, logs in {:?}", &*site.directory))
     };
     // A will that reaches every broker shows that they have formed one network.
     for (index, port) in site.mqtt.into_iter().enumerate() {
@@ -198,7 +186,8 @@ fn no_message_is_lost_or_doubled_and_no_will_is_stale() {
             let halfway = (messages - MESSAGES_PER_ROUND / 2) * senders as u64;
             let published = || records[..senders].iter().map(|it| it.lock().unwrap().published).sum::<u64>();
             wait_for(|| ensure(published() >= halfway, || format!("the devices have stalled in round {round}")));
-            brokers[victim].stop(if round % 4 == 2 { "TERM" } else { "KILL" });
+            brokers[victim].signal(if round % 4 == 2 { "TERM" } else { "KILL" });
+            brokers[victim].wait().expect("it ends");
             brokers[victim] = site.start_broker(victim);
             wait_for(|| all("has not finished", &|_, record| record.is_online && record.published == messages));
             wait_for(|| all("lacks messages", &|index, it| index >= senders || it.received.len() as u64 == messages));

@@ -6,13 +6,13 @@
 
 #![cfg(all(unix, feature = "gateway"))]
 
-mod client;
+mod recorder;
 mod schedule;
 mod server;
 
-use crate::support::Scratch;
-use client::{Received, Seen};
+use crate::support::TempDir;
 use enroute_testkit::{find_program, seed};
+use recorder::{Received, Seen};
 use schedule::{CLIENTS, OBSERVER, Operation, schedule};
 use server::Server;
 use std::path::Path;
@@ -96,8 +96,8 @@ fn lacks_dup_flag(ours: &Seen, theirs: &Seen) -> bool {
 
 /// Returns the number of messages that were compared, or the first difference with the steps that led to it.
 fn compare(mosquitto: &Path, seed: u64) -> Result<usize, String> {
-    let mut reference = Server::new(Some(mosquitto.to_owned()), Scratch::new(&format!("mosquitto-{seed}")));
-    let mut enroute = Server::new(None, Scratch::new(&format!("not-mosquitto-{seed}")));
+    let mut reference = Server::new(Some(mosquitto.to_owned()), TempDir::new(&format!("mosquitto-{seed}")));
+    let mut enroute = Server::new(None, TempDir::new(&format!("not-mosquitto-{seed}")));
     let (mut history, mut compared, mut is_after_restart) = (String::new(), 0, [false; CLIENTS]);
     let [mut is_after_shutdown, mut may_add_retain_flag] = [[false; CLIENTS]; 2];
     for (number, step @ (actor, operation)) in schedule(seed, STEPS).iter().enumerate() {

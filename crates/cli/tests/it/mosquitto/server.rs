@@ -1,8 +1,8 @@
 //! A server process with its clients, which performs the steps of a schedule.
 
-use super::client::{BARRIER, Client, Seen, Socket};
+use super::recorder::{BARRIER, Recorder, Seen, Socket};
 use super::schedule::{CLIENTS, Connect, Message, OBSERVER, Operation, Step, is_v5};
-use crate::support::{Broker, DEADLINE, Running, Scratch};
+use crate::support::{Broker, DEADLINE, Running, TempDir};
 use std::io;
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
@@ -14,13 +14,13 @@ pub(super) struct Server {
     mosquitto: Option<PathBuf>,
     /// The process, and the address or the socket path at which it listens.
     process: Option<(Running, String)>,
-    clients: [Option<Client>; CLIENTS],
+    clients: [Option<Recorder>; CLIENTS],
     barriers: u64,
-    scratch: Scratch,
+    scratch: TempDir,
 }
 
 impl Server {
-    pub(super) fn new(mosquitto: Option<PathBuf>, scratch: Scratch) -> Server {
+    pub(super) fn new(mosquitto: Option<PathBuf>, scratch: TempDir) -> Server {
         let mut server = Server { mosquitto, process: None, clients: Default::default(), barriers: 0, scratch };
         server.start();
         server
@@ -60,7 +60,7 @@ impl Server {
         Ok(Box::new(socket))
     }
 
-    fn client(&mut self, client: usize) -> &mut Client {
+    fn client(&mut self, client: usize) -> &mut Recorder {
         self.clients[client].as_mut().expect("the schedule has connected it")
     }
 
@@ -71,7 +71,7 @@ impl Server {
             self.clients[client].take().unwrap().disconnect(false)?;
             return self.connect(client, &Connect { is_clean: false, ..connect.clone() });
         }
-        let connected = Client::connect(self.open_socket()?, &format!("client{client}"), is_v5(client), connect)?;
+        let connected = Recorder::connect(self.open_socket()?, &format!("client{client}"), is_v5(client), connect)?;
         self.clients[client].replace(connected).map_or(Ok(()), |mut previous| previous.wait_until_closed())
     }
 

@@ -2,13 +2,12 @@
 
 mod broker;
 mod process;
-mod scratch;
 #[cfg(target_os = "linux")]
 mod volume;
 
 pub(crate) use broker::Broker;
+pub(crate) use enroute_testkit::TempDir;
 pub(crate) use process::{Finished, Running, enroute, run};
-pub(crate) use scratch::Scratch;
 #[cfg(target_os = "linux")]
 pub(crate) use volume::Volume;
 

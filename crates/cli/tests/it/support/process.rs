@@ -1,12 +1,12 @@
 //! Starts the program and reads its output.
 
 use super::DEADLINE;
+use enroute_testkit::{ProcessGuard, spawn_line_reader};
 #[cfg(unix)]
 use rustix::process::{Pid, WaitOptions, waitpid};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
+use std::io::{Read, Write};
+use std::process::{ChildStdin, Command, Stdio};
+use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
 /// The exit code and output of a finished process.
@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: &[&str], input: impl AsRef<[u8]>) -> Finished {
 
 /// A running process, which is killed on drop.
 pub(crate) struct Running {
-    child: Child,
+    child: ProcessGuard,
     stdin: Option<ChildStdin>,
     stdout: Lines,
     stderr: Lines,
@@ -81,7 +81,8 @@ impl Running {
 
     /// Spawns a command with pipes that are not read yet.
     pub(crate) fn of(mut command: Command) -> Running {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = ProcessGuard::spawn(&mut command).unwrap();
         let nothing = || Lines::of(std::io::empty());
         Running { stdin: child.stdin.take(), child, stdout: nothing(), stderr: nothing() }
     }
@@ -150,8 +151,7 @@ impl Running {
     /// Sends a signal by name. For `STOP`, waits until the process has stopped.
     #[cfg(unix)]
     pub(crate) fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([&format!("-{name}"), &self.child.id().to_string()]).status().unwrap();
-        assert!(sent.success());
+        self.child.signal(name);
         if name == "STOP" {
             // On a busy machine, its threads keep running for a while.
             let waited = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap();
@@ -181,13 +181,6 @@ impl Running {
     }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// The lines of an output, read by a thread so that waits can time out.
 struct Lines {
     receiver: Receiver<String>,
@@ -196,11 +189,7 @@ struct Lines {
 
 impl Lines {
     fn of(output: impl Read + Send + 'static) -> Lines {
-        let (sender, receiver) = channel();
-        thread::spawn(move || {
-            BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
-        });
-        Lines { receiver, taken: String::new() }
+        Lines { receiver: spawn_line_reader(output), taken: String::new() }
     }
 
     fn next(&mut self) -> Result<String, String> {

@@ -1,8 +1,9 @@
 //! The administration of durable subscriptions.
 
 use super::{Api, listed, site, values};
-use crate::site::{Site, scratch, soon};
+use crate::site::{Site, soon};
 use enroute_node::Node;
+use enroute_testkit::TempDir;
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -57,7 +58,7 @@ async fn a_purge_includes_the_events_that_the_gateway_holds() {
 
 #[tokio::test]
 async fn a_load_balancer_cannot_create_a_second_home() {
-    let data = scratch("api-homes");
+    let data = TempDir::for_test("api-homes");
     let node = |name: &str| Node::builder().data_dir(data.join(name)).listen("/memory/0".parse().unwrap());
     let first = Site::of(node("first"), "").await;
     let second = Site::of(node("second").peer(first.node.addresses()[0].clone()), "").await;
@@ -85,7 +86,7 @@ async fn a_load_balancer_cannot_create_a_second_home() {
 
 #[tokio::test]
 async fn a_gap_is_repeated_until_the_client_has_seen_a_later_event() {
-    let data = scratch("api-gap");
+    let data = TempDir::for_test("api-gap");
     let node = |name: &str| Node::builder().data_dir(data.join(name)).listen("/memory/0".parse().unwrap());
     let home = Site::of(node("home"), "").await;
     let source = Site::of(node("source").peer(home.node.addresses()[0].clone()), "").await;

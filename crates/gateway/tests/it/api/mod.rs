@@ -6,15 +6,16 @@ mod publishing;
 mod requests;
 mod rights;
 
-use crate::site::{HttpResponse, Site, scratch};
+use crate::site::{HttpResponse, Site};
 use enroute_node::Node;
+use enroute_testkit::TempDir;
 use serde_json::{Value, json};
 
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 /// Starts a broker with a data directory of this name.
 async fn site(name: &str, settings: &str) -> Site {
-    Site::of(Node::builder().data_dir(scratch(&format!("api-{name}"))), settings).await
+    Site::of(Node::builder().data_dir(TempDir::for_test(&format!("api-{name}"))), settings).await
 }
 
 /// An HTTP client that sends the same headers with each request.

@@ -2,8 +2,9 @@
 
 use super::{Api, TRACEPARENT, listed, site};
 use crate::mqtt::client::{Client, with_qos};
-use crate::site::{Site, Stream, scratch, user};
+use crate::site::{Site, Stream, user};
 use enroute_node::Node;
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::QoS;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,7 +14,7 @@ const KEY: &str = "idempotency-key: order-17";
 
 #[tokio::test]
 async fn a_key_covers_one_body_of_one_user_across_a_restart() {
-    let (directory, users) = (scratch("api-keys"), format!("anonymous = true\n{}", user("ann", "secret")));
+    let (directory, users) = (TempDir::for_test("api-keys"), format!("anonymous = true\n{}", user("ann", "secret")));
     let site = Site::of(Node::builder().data_dir(&directory), &users).await;
     Api::new(&site).ok("PUT /v1/durable/:all", json!({ "filter": "n > 0" })).await;
     let interrupted = site.call("POST /v1/events", KEY, r#"{"n":1}{"n":2}{"n":"#).await;

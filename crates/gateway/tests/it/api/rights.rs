@@ -1,9 +1,10 @@
 //! Users, access rules and other origins.
 
 use super::{Api, listed, site, values};
-use crate::site::{Site, scratch, user};
+use crate::site::{Site, user};
 use enroute_node::{AccessRules, Node};
 use enroute_protocol::{guard_arrays, guard_dead_letters, guard_tables};
+use enroute_testkit::TempDir;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
@@ -47,7 +48,7 @@ async fn access_rules_decide_who_uses_a_name() {
     let rules = Arc::new(Mutex::new(RULES.to_owned()));
     let shared = Arc::clone(&rules);
     let read = move || AccessRules::from_toml(&shared.lock().unwrap()).map_err(|error| error.to_string());
-    let node = Node::builder().data_dir(scratch("api-rules")).access(read);
+    let node = Node::builder().data_dir(TempDir::for_test("api-rules")).access(read);
     let site = Site::of(node, &(user("ann", "ann's") + &user("bob", "bob's"))).await;
     let [ann, bob] = ann_and_bob(&site);
 
@@ -150,7 +151,7 @@ async fn an_allowed_origin_can_use_every_method_and_header() {
 
 #[tokio::test]
 async fn an_acl_file_limits_consumers() {
-    let file = scratch("api-acl-file").join("acl");
+    let file = TempDir::for_test("api-acl-file").join("acl");
     std::fs::write(&file, "user ann\ntopic #\nuser bob\ntopic read a/#\ntopic deny a/secret\n").unwrap();
     let site = site("acl", &format!("acl_file = {file:?}\n{}{}", user("ann", "ann's"), user("bob", "bob's"))).await;
     let [ann, bob] = ann_and_bob(&site);

@@ -8,12 +8,15 @@ use rmqtt_codec::v5::{
     PublishProperties, Subscribe, SubscriptionOptions,
 };
 use std::num::NonZeroU16;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::codec::{Decoder, Encoder};
 
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
+
 pub(crate) struct Client {
-    stream: TcpStream,
+    stream: Box<dyn Transport>,
     codec: Codec,
     read: BytesMut,
 }
@@ -36,8 +39,11 @@ pub(crate) fn with_qos(qos: QoS) -> SubscriptionOptions {
 
 impl Client {
     pub(super) async fn open(site: &Site) -> Client {
-        let stream = TcpStream::connect(site.gateway.mqtt_address().unwrap()).await.unwrap();
-        Client { stream, codec: Codec::default(), read: BytesMut::new() }
+        Client::over(TcpStream::connect(site.gateway.mqtt_address().unwrap()).await.unwrap())
+    }
+
+    pub(crate) fn over(stream: impl Transport + 'static) -> Client {
+        Client { stream: Box::new(stream), codec: Codec::default(), read: BytesMut::new() }
     }
 
     /// Connects, and also returns the CONNACK.
@@ -56,9 +62,19 @@ impl Client {
     }
 
     pub(crate) async fn send(&mut self, packet: impl Into<Packet>) {
+        self.try_send(packet.into()).await.unwrap();
+    }
+
+    /// Sends a packet, and returns the next one unless the connection ends.
+    pub(crate) async fn ask(&mut self, packet: Packet) -> Option<Packet> {
+        self.try_send(packet).await.ok()?;
+        self.next_or_end().await
+    }
+
+    async fn try_send(&mut self, packet: Packet) -> std::io::Result<()> {
         let mut bytes = BytesMut::new();
-        self.codec.encode(packet.into(), &mut bytes).unwrap();
-        self.send_bytes(&bytes).await;
+        self.codec.encode(packet, &mut bytes).unwrap();
+        self.stream.write_all(&bytes).await
     }
 
     /// Publishes a QoS 1 message and checks that the next packet is a successful PUBACK.
@@ -82,7 +98,7 @@ impl Client {
         self.next_or_end().await.expect("the connection has ended")
     }
 
-    pub(super) async fn next_or_end(&mut self) -> Option<Packet> {
+    pub(crate) async fn next_or_end(&mut self) -> Option<Packet> {
         loop {
             if let Some((packet, _)) = self.codec.decode(&mut self.read).unwrap() {
                 return Some(packet);

@@ -2,9 +2,10 @@
 
 use super::client::{Client, message, with_qos};
 use crate::documents::with_long_array;
-use crate::site::{Site, scratch};
+use crate::site::Site;
 use enroute_filter::Event;
 use enroute_node::Node;
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::Packet;
 
@@ -27,7 +28,7 @@ async fn filters_select_live_and_retained_messages_by_their_arrays() {
 
 #[tokio::test]
 async fn filters_select_large_live_and_retained_messages() {
-    for node in [Node::builder(), Node::builder().data_dir(scratch("mqtt-large-documents"))] {
+    for node in [Node::builder(), Node::builder().data_dir(TempDir::for_test("mqtt-large-documents"))] {
         let site = Site::of(node, "mqtt = '127.0.0.1:0'").await;
         let (mut sender, mut reader) = (Client::new(&site, "sender").await, Client::new(&site, "reader").await);
         // The unwanted messages fill more than one page of the lookup.

@@ -2,8 +2,9 @@
 
 use super::client::{Client, id, message, persistent, will, with_qos};
 use super::sessions::comes_back;
-use crate::site::{Site, scratch};
+use crate::site::Site;
 use enroute_node::{AccessRules, Node, NodeBuilder};
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Packet};
 use std::sync::Arc;
@@ -30,7 +31,7 @@ async fn site(node: NodeBuilder) -> Site {
 
 #[tokio::test]
 async fn a_session_waits_for_its_client() {
-    for node in [Node::builder(), Node::builder().data_dir(scratch("local-session"))] {
+    for node in [Node::builder(), Node::builder().data_dir(TempDir::for_test("local-session"))] {
         let site = site(node).await;
         comes_back(&site).await;
         let own = site.node.client().await.unwrap();
@@ -41,7 +42,7 @@ async fn a_session_waits_for_its_client() {
 
 #[tokio::test]
 async fn a_client_returns_from_another_gateway() {
-    let first = site(Node::builder().data_dir(scratch("local-return"))).await;
+    let first = site(Node::builder().data_dir(TempDir::for_test("local-return"))).await;
     let second = Site::in_front_of(Arc::clone(&first.node), SETTINGS, Some("gateway")).await;
     let (mut stale, _) = Client::connect(&first, persistent("reader")).await;
     stale.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
@@ -61,7 +62,7 @@ async fn a_client_returns_from_another_gateway() {
 
 #[tokio::test]
 async fn a_backlog_outlives_the_gateway_and_is_converted_in_the_end() {
-    let mut site = site(Node::builder().data_dir(scratch("local-restart"))).await;
+    let mut site = site(Node::builder().data_dir(TempDir::for_test("local-restart"))).await;
     let (mut reader, _) = Client::connect(&site, persistent("reader")).await;
     reader.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
     reader.disconnect().await;

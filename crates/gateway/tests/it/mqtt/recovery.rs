@@ -1,10 +1,11 @@
 //! Sessions and wills after a restart, a crash and an upgrade.
 
 use super::client::{Client, ack, id, message, persistent, release, subscription, will, with_qos};
-use crate::site::{Site, scratch};
+use crate::site::Site;
 use enroute_filter::Event;
 use enroute_node::Node;
 use enroute_session::Mode;
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::RetainHandling::NoAtSubscribe;
 use rmqtt_codec::v5::{Connect, Packet, SubscriptionOptions};
@@ -66,7 +67,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 async fn fresh(name: &str, stop: Stop) -> Broker {
-    Broker::start(scratch(&format!("mqtt-{name}-{stop:?}")).join("data")).await
+    Broker::start(TempDir::for_test(&format!("mqtt-{name}-{stop:?}")).join("data")).await
 }
 
 #[tokio::test]
@@ -203,7 +204,7 @@ async fn the_will_of_a_connected_client_is_published() {
 /// The names and filters are those that release 0.1.1 gave to the durable subscriptions of a session.
 #[tokio::test]
 async fn sessions_of_the_previous_release_are_converted() {
-    let directory = scratch("mqtt-migration");
+    let directory = TempDir::for_test("mqtt-migration");
     let long = "x".repeat(300);
     let hashed = "mqtt f7c3a7cb60f319f03c0f744d215314cd03310142ff513ec8dc6bdc1e6e3b3748";
     let node = Node::builder().data_dir(&directory).start().await.unwrap();

@@ -1,10 +1,11 @@
 //! Permissions also apply to retained messages and persistent sessions.
 
 use super::client::{Client, id, message, with_qos};
-use crate::site::{Site, Stream, scratch, soon};
+use crate::site::{Site, Stream, soon};
 use enroute_filter::Event;
 use enroute_node::{AccessRules, Node, NodeBuilder};
 use enroute_session::{OpenMode, OpenSession, SessionEntry, SessionEvent};
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, Packet, Subscribe};
 use std::sync::{Arc, Mutex};
@@ -66,7 +67,7 @@ async fn an_event_whose_topic_contradicts_its_levels_reaches_no_topic_subscriber
 
 #[tokio::test]
 async fn a_persistent_session_continues_with_a_narrower_rule_or_filter() {
-    let directory = scratch("gateway-narrowed");
+    let directory = TempDir::for_test("gateway-narrowed");
     let rights = Arc::new(Mutex::new("subscribe = 'TRUE'"));
     let site = Site::of(node(&rights).data_dir(&directory), "mqtt = '127.0.0.1:0'").await;
     let connect = || Connect { session_expiry_interval_secs: 100, ..Connect::default() }.client_id("a".to_owned());

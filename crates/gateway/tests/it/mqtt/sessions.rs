@@ -1,9 +1,10 @@
 //! Persistent sessions, wills and keep-alive.
 
 use super::client::{Client, ack, id, message, persistent, will, with_qos};
-use crate::site::{Site, scratch, soon};
+use crate::site::{Site, soon};
 use enroute_node::{Node, NodeBuilder};
 use enroute_session::{OpenSession, SessionChange, SessionEntry};
+use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Connect, DisconnectReasonCode, LastWill, Packet, PublishProperties, Unsubscribe};
 use std::num::NonZeroU32;
@@ -47,7 +48,7 @@ async fn a_session_waits_in_memory() {
 
 #[tokio::test]
 async fn a_session_waits_on_disk() {
-    let directory = scratch("gateway-mqtt");
+    let directory = TempDir::for_test("gateway-mqtt");
     let site = Site::of(Node::builder().data_dir(&directory), "mqtt = '127.0.0.1:0'").await;
     comes_back(&site).await;
     let mut sender = Client::new(&site, "b").await;

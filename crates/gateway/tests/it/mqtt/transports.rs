@@ -1,8 +1,9 @@
 //! MQTT over WebSocket and TLS.
 
 use super::client::{Client, message, with_qos};
-use crate::site::{Site, scratch, soon};
+use crate::site::{Site, soon};
 use bytes::BytesMut;
+use enroute_testkit::TempDir;
 use futures::{SinkExt, StreamExt};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd, generate_simple_self_signed};
 use rmqtt_codec::types::QoS;
@@ -62,7 +63,7 @@ async fn a_renewed_certificate_encrypts_both_ports() {
     let (mut expired, key_pair) =
         (CertificateParams::new(["localhost".to_owned()]).unwrap(), KeyPair::generate().unwrap());
     expired.not_after = date_time_ymd(2020, 1, 1);
-    let directory = scratch("gateway-tls");
+    let directory = TempDir::for_test("gateway-tls");
     let (certificate, key) = (directory.join("chain.pem"), directory.join("key.pem"));
     std::fs::write(&certificate, expired.self_signed(&key_pair).unwrap().pem()).unwrap();
     std::fs::write(&key, key_pair.serialize_pem()).unwrap();

@@ -81,13 +81,13 @@ async fn system_topics_need_their_own_subscription_and_right() {
     let mut admin = Device::new(&site, "admin", Some("sha512")).await;
     assert!(!admin.publish("$SYS/broker/uptime").await && admin.publish("$SYS/broker/connection/bridge/state").await);
     admin.subscribe(&["$SYS/+/version", "$SYS/broker/clients/connected"], QoS::AtMostOnce).await;
-    let first = admin.message().await;
+    let first = admin.client.message().await;
     assert_eq!((&*first.topic, &*first.payload, first.retain), ("$SYS/broker/clients/connected", &b"2"[..], true));
     let mut third = Device::new(&site, "third", None).await;
-    let changed = admin.message().await;
+    let changed = admin.client.message().await;
     assert_eq!((&*changed.payload, changed.retain), (&b"3"[..], false));
     assert!(third.publish("a").await);
-    assert_eq!(plain.message().await.topic, "a");
+    assert_eq!(plain.client.message().await.topic, "a");
 }
 
 #[tokio::test]
@@ -97,5 +97,5 @@ async fn an_access_rule_narrows_the_system_topics() {
     let site = Site::of(node, "mqtt = '127.0.0.1:0'").await;
     let mut device = Device::new(&site, "device", None).await;
     device.subscribe(&["$SYS/#"], QoS::AtMostOnce).await;
-    assert_eq!(device.message().await.topic, "$SYS/broker/uptime", "the version would come first");
+    assert_eq!(device.client.message().await.topic, "$SYS/broker/uptime", "the version would come first");
 }

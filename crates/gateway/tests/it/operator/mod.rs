@@ -5,17 +5,15 @@ mod devices;
 mod listeners;
 mod users;
 
-use crate::mqtt::client::message;
-use crate::site::{Site, scratch, soon};
-use bytes::BytesMut;
-use rmqtt_codec::types::{Publish, QoS};
-use rmqtt_codec::v5::{Codec, Connect, Packet, Subscribe, SubscriptionOptions};
+use crate::mqtt::client::{Client, Transport, message};
+use crate::site::Site;
+use enroute_testkit::TempDir;
+use rmqtt_codec::types::QoS;
+use rmqtt_codec::v5::{Connect, Packet, Subscribe, SubscriptionOptions};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::path::PathBuf;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_util::codec::{Decoder, Encoder};
 
 /// The users `sha512`, `pbkdf2`, `long salt` and `argon2id`, each with the password `secret`.
 const PASSWORDS: &str = include_str!("../../../testdata/passwords.txt");
@@ -23,14 +21,9 @@ const PASSWORDS: &str = include_str!("../../../testdata/passwords.txt");
 const NOT_AUTHORIZED: u8 = 0x87;
 const SERVER_BUSY: u8 = 0x89;
 
-trait Transport: AsyncRead + AsyncWrite + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Unpin> Transport for S {}
-
-/// An MQTT 5 client over any transport.
+/// A client that has logged in.
 struct Device {
-    stream: Box<dyn Transport>,
-    codec: Codec,
-    input: BytesMut,
+    client: Client,
 }
 
 /// A directory with the files that a configuration names.
@@ -38,7 +31,7 @@ struct Files(PathBuf);
 
 impl Files {
     fn new(test: &str) -> Files {
-        Files(scratch(&format!("operator-{test}")))
+        Files(TempDir::for_test(&format!("operator-{test}")))
     }
 
     /// Writes a file, and returns the setting of the same name.
@@ -60,8 +53,8 @@ fn reload(site: &Site, settings: &str) {
 impl Device {
     /// Connects, or returns the reason code. It is `None` if the connection ends without a CONNACK.
     async fn over(stream: impl Transport + 'static, connect: Connect) -> Result<Device, Option<u8>> {
-        let mut device = Device { stream: Box::new(stream), codec: Codec::default(), input: BytesMut::new() };
-        match device.ask(connect.into()).await {
+        let mut device = Device { client: Client::over(stream) };
+        match device.client.ask(connect.into()).await {
             Some(Packet::ConnectAck(ack)) if ack.reason_code as u8 == 0 => Ok(device),
             Some(Packet::ConnectAck(ack)) => Err(Some(ack.reason_code as u8)),
             _ => Err(None),
@@ -77,30 +70,13 @@ impl Device {
         Device::at(site.gateway.mqtt_address().unwrap(), login(id, user, user.and(Some("secret")))).await.unwrap()
     }
 
-    /// Sends a packet and returns the next one.
-    async fn ask(&mut self, packet: Packet) -> Option<Packet> {
-        let mut bytes = BytesMut::new();
-        self.codec.encode(packet, &mut bytes).unwrap();
-        self.stream.write_all(&bytes).await.ok()?;
-        self.next().await
-    }
-
-    async fn next(&mut self) -> Option<Packet> {
-        loop {
-            if let Some((packet, _)) = self.codec.decode(&mut self.input).unwrap() {
-                return Some(packet);
-            }
-            soon(self.stream.read_buf(&mut self.input)).await.ok().filter(|count| *count > 0)?;
-        }
-    }
-
     async fn is_connected(&mut self) -> bool {
-        matches!(self.ask(Packet::PingRequest).await, Some(Packet::PingResponse))
+        matches!(self.client.ask(Packet::PingRequest).await, Some(Packet::PingResponse))
     }
 
     /// Returns whether a message is accepted.
     async fn publish(&mut self, topic: &str) -> bool {
-        match self.ask(message(topic, "x", QoS::AtLeastOnce).into()).await {
+        match self.client.ask(message(topic, "x", QoS::AtLeastOnce).into()).await {
             Some(Packet::PublishAck(ack)) => (ack.reason_code as u8) < 0x80,
             other => panic!("{other:?}"),
         }
@@ -110,17 +86,10 @@ impl Device {
         let options = SubscriptionOptions { qos, ..SubscriptionOptions::default() };
         let topic_filters = patterns.iter().map(|pattern| ((*pattern).into(), options)).collect();
         let subscribe = Subscribe { packet_id: NonZeroU16::MIN, id: None, user_properties: Vec::new(), topic_filters };
-        match self.ask(Packet::Subscribe(subscribe)).await {
+        match self.client.ask(Packet::Subscribe(subscribe)).await {
             Some(Packet::SubscribeAck(ack)) => {
                 assert!(ack.status.iter().all(|status| (*status as u8) < 0x80), "{ack:?}")
             }
-            other => panic!("{other:?}"),
-        }
-    }
-
-    async fn message(&mut self) -> Publish {
-        match self.next().await {
-            Some(Packet::Publish(publish)) => *publish,
             other => panic!("{other:?}"),
         }
     }

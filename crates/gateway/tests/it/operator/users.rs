@@ -38,7 +38,7 @@ async fn an_acl_file_decides_each_delivery_over_mqtt_and_http() {
     for topic in ["forbidden", "own/a/secret", "own/b/x", "own/a/x"] {
         assert!(admin.publish(topic).await);
     }
-    assert_eq!(pump.message().await.topic, "own/a/x");
+    assert_eq!(pump.client.message().await.topic, "own/a/x");
     assert_eq!(stream.json().await["attributes"]["topic"], "own/b/x");
     assert!(!pump.publish("own/b/x").await && !pump.publish("own/a/secret").await);
     for request in ["POST /v1/topics/own/a/x", "POST /v1/events"] {
@@ -59,7 +59,7 @@ async fn a_member_of_a_group_does_not_take_the_messages_that_it_is_denied() {
     }
     for _ in 0..8 {
         assert!(sender.publish("jobs/secret").await);
-        assert_eq!(allowed.message().await.topic, "jobs/secret");
+        assert_eq!(allowed.client.message().await.topic, "jobs/secret");
     }
     assert!(denied.is_connected().await, "its next packet answers the ping");
 }
@@ -80,7 +80,7 @@ async fn a_member_of_a_group_that_loses_a_right_leaves_its_message_to_the_others
     reload(&site, &settings);
     for _ in 0..4 {
         assert!(sender.publish("jobs/secret").await);
-        assert_eq!(allowed.message().await.topic, "jobs/secret");
+        assert_eq!(allowed.client.message().await.topic, "jobs/secret");
     }
     assert!(!narrowed.is_connected().await);
 }
@@ -100,7 +100,7 @@ async fn a_delayed_will_needs_the_right_when_it_is_due() {
     files.setting("acl_file", &format!("{ACL}pattern deny own/denied"));
     reload(&site, &settings);
     drop(devices);
-    assert_eq!(watcher.message().await.topic, "own/allowed");
+    assert_eq!(watcher.client.message().await.topic, "own/allowed");
 }
 
 #[tokio::test]
@@ -139,7 +139,7 @@ async fn a_reload_disconnects_only_the_clients_that_it_must() {
     assert!(!removed.is_connected().await, "its user is gone");
     assert!(!narrowed.is_connected().await, "it must subscribe again to receive the news");
     assert!(writer.publish("news/a").await && writer.publish("news/b").await);
-    assert_eq!(reader.message().await.topic, "news/b");
+    assert_eq!(reader.client.message().await.topic, "news/b");
     Device::new(&site, "new", Some("other")).await;
 
     reload(&site, "");
@@ -167,7 +167,7 @@ async fn mosquitto_decides_the_same_with_the_same_files() {
     let acl = files.setting("acl_file", include_str!("../../../testdata/acl.txt"));
     let site = Site::mqtt(&format!("anonymous = true\n{passwords}{acl}")).await;
     // A socket's path is limited to about 100 bytes. `user` has an effect only for root.
-    let socket = std::env::temp_dir().join(format!("enroute-mosquitto-{}", std::process::id()));
+    let socket = enroute_testkit::TempDir::for_test("mosquitto").join("socket");
     let options = "user root\nallow_anonymous true\npassword_file password_file\nacl_file acl_file";
     files.setting("mosquitto.conf", &format!("listener 0 {}\n{options}\n", socket.display()));
     let mut command = Command::new(mosquitto);
@@ -184,5 +184,4 @@ async fn mosquitto_decides_the_same_with_the_same_files() {
         let mut theirs = Device::over(stream, login(id, user, user.and(Some("secret")))).await.unwrap();
         assert_eq!(Device::new(&site, id, user).await.publish(topic).await, theirs.publish(topic).await, "{case}");
     }
-    std::fs::remove_file(socket).unwrap();
 }

@@ -197,8 +197,8 @@ async fn purging_keeps_entries_behind_the_snapshot_until_their_events_are_delete
 
 #[tokio::test]
 async fn the_real_disk_stores_on_its_own_thread() {
-    let path = std::env::temp_dir().join(format!("enroute-real-disk-{}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&path);
+    let parent = enroute_testkit::TempDir::new("real-disk");
+    let path = parent.join("data");
     let directory = Directory::lock(Disk::real(), &path).unwrap();
     let store = directory.open(SET, &key()).unwrap();
     store.raft.clone().save_vote(&vote(2)).await.unwrap();
@@ -209,5 +209,4 @@ async fn the_real_disk_stores_on_its_own_thread() {
     let reopened = directory.open(SET, &key()).unwrap();
     assert_eq!((reopened.id, Model::of(&reopened).await), (store.id, stored));
     reopened.close().await;
-    std::fs::remove_dir_all(path).unwrap();
 }

@@ -5,6 +5,10 @@
 //! matcher for `enroute-bench match --shapes`.
 
 mod jetstream;
+mod mosquitto;
+/// Included by path, like `role`.
+#[path = "../../../testkit/src/mqtt/mod.rs"]
+#[allow(dead_code, unused_imports)]
 mod mqtt;
 mod nats;
 #[cfg(feature = "nats-library")]
@@ -59,7 +63,7 @@ fn play(role: Role) -> Result<(), Failure> {
                 #[cfg(feature = "nats-library")]
                 "nats-library" | "nats-tls" => serve_publisher(&mut nats_library::Publisher::connect(&address, body)?),
                 name if name.starts_with("mosquitto") => {
-                    serve_publisher(&mut mqtt::Publisher::connect(name, &address, body)?)
+                    serve_publisher(&mut mosquitto::Publisher::connect(name, &address, body)?)
                 }
                 _ => return Err(left_out(&system)),
             }
@@ -72,7 +76,7 @@ fn play(role: Role) -> Result<(), Failure> {
             "jetstream" => jetstream::subscribe(&address, connections),
             #[cfg(feature = "nats-library")]
             "nats-library" | "nats-tls" => nats_library::subscribe(&address, connections),
-            name if name.starts_with("mosquitto") => mqtt::subscribe(name, &address, connections),
+            name if name.starts_with("mosquitto") => mosquitto::subscribe(name, &address, connections),
             _ => Err(left_out(&system)),
         },
         #[cfg(not(feature = "zenoh"))]

@@ -9,11 +9,13 @@ use crate::forward::process::Process;
 use crate::report::median;
 use crate::table::rounded;
 use crate::workload::flights::json_lines;
+use enroute_testkit::mqtt::{Client, Connect, Kind, Message, Version};
+use enroute_testkit::{ProcessGuard, TempDir};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Timeout for a connection, a read or a subscriber.
@@ -62,17 +64,11 @@ impl DataPath {
     }
 }
 
-/// The records, one per line, in memory and in a file that is removed on drop.
+/// The records, one per line, in memory and in a file.
 struct Input {
     text: String,
     count: usize,
     file: PathBuf,
-}
-
-impl Drop for Input {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.file);
-    }
 }
 
 /// Runs the benchmark and prints the table.
@@ -89,7 +85,8 @@ fn measure_all(options: &Options) -> Result<(), Failure> {
     let programs: Vec<&PathBuf> =
         [options.enroute.as_ref().unwrap_or(&beside)].into_iter().chain(&options.baseline).collect();
     let text = json_lines().split_inclusive('\n').cycle().take(options.events).collect();
-    let file = std::env::temp_dir().join(format!("enroute-bench-{}.jsonl", std::process::id()));
+    let directory = TempDir::new_in(std::env::temp_dir(), "json")?;
+    let file = directory.join("flights.jsonl");
     let input = Input { text, count: options.events, file };
     fs::File::create_new(&input.file)?.write_all(input.text.as_bytes())?;
 
@@ -127,15 +124,7 @@ struct Broker<'p> {
 }
 
 /// An `enroute sub` that is killed on drop.
-struct Subscriber(Child);
-
-impl Drop for Subscriber {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+struct Subscriber(ProcessGuard);
 
 impl Subscriber {
     fn wait(mut self) -> Result<(), Failure> {
@@ -199,7 +188,7 @@ impl Broker<'_> {
     /// Returns when the subscriber has printed its first message, which confirms the subscription.
     fn subscribe(&self, filter: &str, count: usize) -> Result<Subscriber, Failure> {
         let limits = ["--count", &count.to_string(), "--timeout", &format!("{TIMEOUT:?}")];
-        let mut subscriber = Subscriber(self.client("sub").args(limits).arg(filter).spawn()?);
+        let mut subscriber = Subscriber(ProcessGuard::spawn(self.client("sub").args(limits).arg(filter))?);
         subscriber.0.stderr.as_mut().ok_or("no output")?.read_exact(&mut [0])?;
         Ok(subscriber)
     }
@@ -216,20 +205,14 @@ impl Broker<'_> {
 
     /// Speaks MQTT 3.1.1. The last message has QoS 1, so its acknowledgement marks the end.
     fn publish_mqtt(&self, input: &Input) -> Result<(), Failure> {
-        const TOPIC: &[u8] = b"\0\x0bnyc/flights";
-        let mut socket = std::io::BufWriter::with_capacity(64 << 10, connect(self.mqtt_port)?);
-        socket.write_all(b"\x10\x0d\0\x04MQTT\x04\x02\0\0\0\x01b")?;
+        let mut client = Client::open((Ipv4Addr::LOCALHOST, self.mqtt_port), TIMEOUT)?;
+        client.connect(&Connect::new("b"))?;
         for line in input.text.lines() {
-            // Every record needs two bytes for the packet's length.
-            let length = TOPIC.len() + line.len();
-            for part in [&[0x30, length as u8 | 0x80, (length >> 7) as u8], TOPIC, line.as_bytes()] {
-                socket.write_all(part)?;
-            }
+            client.queue(&Message::new("nyc/flights", line).encode(Version::V3))?;
         }
-        socket.write_all(b"\x32\x05\0\x01e\0\x01")?;
-        let mut replies = [0; 8];
-        socket.into_inner()?.read_exact(&mut replies)?;
-        if replies == *b"\x20\x02\0\0\x40\x02\0\x01" { Ok(()) } else { Err(format!("MQTT replies {replies:?}").into()) }
+        client.send_message(&Message { qos: 1, id: 1, ..Message::new("e", "") })?;
+        client.expect(Kind::PubAck)?;
+        Ok(())
     }
 
     /// Receives what `pub` publishes as JSON lines. Server-sent events use the same encoder.

@@ -10,6 +10,7 @@ use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::workload::flights;
 use enroute_filter::{Filter, JsonReader};
+use enroute_testkit::TempDir;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -56,20 +57,16 @@ struct Sample {
 /// If a program fails, or a replay lacks events.
 pub fn run(options: &Options) -> Result<(), String> {
     crate::allocation::stop_counting();
-    let dir = std::env::temp_dir().join(format!("enroute-bench-replay-{}", std::process::id()));
-    let result = measure(options, &dir).map_err(|error| error.to_string());
-    // The directory may not have been created.
-    let _ = fs::remove_dir_all(&dir);
-    result
+    measure(options).map_err(|error| error.to_string())
 }
 
-fn measure(options: &Options, dir: &Path) -> Result<(), Failure> {
+fn measure(options: &Options) -> Result<(), Failure> {
+    let dir = TempDir::new_in(std::env::temp_dir(), "replay")?;
     let records = match &options.input {
         Some(path) => fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?,
         None => repeat_january(options.months),
     };
     let (queries, input) = (queries(&records)?, dir.join("flights.jsonl"));
-    fs::create_dir_all(dir)?;
     fs::write(&input, &records)?;
     let own = options.enroute.clone().unwrap_or(std::env::current_exe()?.with_file_name("enroute"));
     let programs: Vec<&PathBuf> = std::iter::once(&own).chain(&options.baseline).collect();

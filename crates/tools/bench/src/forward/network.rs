@@ -4,8 +4,9 @@ use crate::forward::foreign::Reference;
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
 pub use crate::forward::servers::find;
-use crate::forward::servers::{Chain, DataDirectory, generate_certificate};
+use crate::forward::servers::{Chain, broker_directory, data_directory, generate_certificate};
 use crate::workload::Workload;
+use enroute_testkit::TempDir;
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -150,7 +151,7 @@ pub struct Network {
     /// The matches of the latest events that the background subscriptions did not receive. Negative for a surplus.
     pub missing_matches: i64,
     /// Declared last, so that the brokers exit before their files are deleted.
-    _data: DataDirectory,
+    _data: TempDir,
 }
 
 /// Number of filters from which `enroute run` enables huge pages.
@@ -198,18 +199,18 @@ impl Network {
     /// # Errors
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
-        let data = DataDirectory::new(&format!("forward-{}", system.name()))?;
+        let data = data_directory(&format!("forward-{}", system.name()))?;
         let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::default());
         for number in 1..=case.brokers {
             let name = format!("broker {number}");
             let port = free_port()?;
             let upstream = brokers.last().map(|broker| broker.address.clone());
-            let data_dir = system.has_directory().then(|| data.directory(number)).transpose()?;
+            let data_dir = system.has_directory().then(|| broker_directory(&data, number)).transpose()?;
             if let Some(directory) = data_dir.as_deref().filter(|_| system.has_certificate()) {
                 generate_certificate(directory)?;
             }
             brokers.push(match system.server() {
-                Some(_) => chain.start(&name, system, port, &data.directory(number)?)?,
+                Some(_) => chain.start(&name, system, port, &broker_directory(&data, number)?)?,
                 None => {
                     let role = Role::Broker { system: system.name().into(), port, upstream, data_dir };
                     programs.start(&name, system, case, &role)?

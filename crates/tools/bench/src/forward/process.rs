@@ -1,14 +1,14 @@
 //! A child process of a measurement, with its CPU time and memory.
 
-use crate::driver::cannot_write;
 use crate::forward::role::Ready;
+use enroute_testkit::{ProcessGuard, spawn_line_reader};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ pub struct Process {
     pub name: String,
     /// The address that the process reported when it was ready.
     pub address: String,
-    child: Child,
+    child: ProcessGuard,
     input: Option<ChildStdin>,
     lines: Receiver<String>,
 }
@@ -37,8 +37,8 @@ impl Process {
     /// If it cannot be started, or is not ready in time.
     pub fn start(name: &str, command: &mut Command, role: &impl Serialize) -> Result<Process, String> {
         let role = serde_json::to_string(role).expect("numbers and strings");
-        let child = command.arg(role).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        let mut child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
+        command.arg(role).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = ProcessGuard::spawn(command).map_err(|error| error.to_string())?;
         let input = child.stdin.take();
         let output = child.stdout.take().ok_or("no output")?;
         let mut process =
@@ -54,7 +54,7 @@ impl Process {
     /// If the server cannot be started, or is not ready in time.
     pub fn start_server(name: &str, command: &mut Command, port: u16, ready: &str) -> Result<Process, String> {
         let command = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| format!("cannot start {name}: {error}"))?;
+        let mut child = ProcessGuard::spawn(command).map_err(|error| error.to_string())?;
         let said = child.stderr.take().ok_or("no output")?;
         let address = format!("127.0.0.1:{port}");
         let process = Process { name: name.into(), address, child, input: None, lines: spawn_line_reader(said) };
@@ -76,10 +76,7 @@ impl Process {
         directory: &Path,
     ) -> Result<Process, String> {
         let log = directory.join(format!("{name}.log"));
-        let open =
-            || fs::File::options().create(true).append(true).open(&log).map_err(|error| cannot_write(&log, &error));
-        let child = command.stdin(Stdio::null()).stdout(open()?).stderr(open()?).spawn();
-        let child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
+        let child = ProcessGuard::spawn_with_log(command, &log).map_err(|error| error.to_string())?;
         let address = format!("127.0.0.1:{}", ports[0]);
         let mut process = Process { name: name.into(), address, child, input: None, lines: channel().1 };
         let deadline = Instant::now() + RESPONSE_TIMEOUT;
@@ -130,26 +127,5 @@ impl Process {
         let text = fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
         line.split_whitespace().next().and_then(|kilobytes| kilobytes.parse::<u64>().ok()).unwrap_or(0) * 1024
-    }
-}
-
-/// Reads lines on a separate thread, so that the child never blocks on a full pipe.
-fn spawn_line_reader(output: impl Read + Send + 'static) -> Receiver<String> {
-    let (sender, lines) = channel();
-    std::thread::spawn(move || {
-        for line in BufReader::new(output).lines().map_while(Result::ok) {
-            if sender.send(line).is_err() {
-                return;
-            }
-        }
-    });
-    lines
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -4,40 +4,23 @@ use crate::driver::cannot_write;
 use crate::forward::network::{System, free_port};
 use crate::forward::process::Process;
 use crate::forward::role::with_trust;
+use enroute_testkit::TempDir;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The default path of the program with the clients of other systems.
 pub(crate) const PEERS: &str = "crates/tools/bench/peers/target/release/enroute-bench-peers";
 
-/// A directory for the brokers' files, deleted on drop.
-#[derive(Debug)]
-pub(crate) struct DataDirectory(PathBuf);
-
-impl DataDirectory {
-    /// Uses this program's directory, because the system's temporary directory may be in memory.
-    pub(crate) fn new(name: &str) -> Result<DataDirectory, String> {
-        create_directory(beside_this_program(&format!("{name}-{}", std::process::id()))?).map(DataDirectory)
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-
-    /// Creates the directory of one broker of a chain.
-    pub(crate) fn directory(&self, number: usize) -> Result<PathBuf, String> {
-        create_directory(self.0.join(number.to_string()))
-    }
+/// Creates a directory for the brokers' files beside this program, because the system's temporary directory may be in
+/// memory, where a durable write costs nothing.
+pub(crate) fn data_directory(label: &str) -> Result<TempDir, String> {
+    let parent = beside_this_program("")?;
+    TempDir::new_in(&parent, label).map_err(|error| cannot_write(&parent, &error))
 }
 
-impl Drop for DataDirectory {
-    fn drop(&mut self) {
-        // The results are still valid if the files cannot be deleted.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-fn create_directory(path: PathBuf) -> Result<PathBuf, String> {
+/// Creates the directory of one of several brokers.
+pub(crate) fn broker_directory(parent: &Path, number: usize) -> Result<PathBuf, String> {
+    let path = parent.join(number.to_string());
     std::fs::create_dir_all(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
     Ok(path)
 }

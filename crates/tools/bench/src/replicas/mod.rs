@@ -9,7 +9,7 @@ mod jetstream;
 use crate::Failure;
 use crate::driver::{count, seconds};
 use crate::forward::process::Process;
-use crate::forward::servers::{DataDirectory, find};
+use crate::forward::servers::{broker_directory, data_directory, find};
 use crate::machine::Circumstances;
 use crate::report::median;
 use crate::table::rounded;
@@ -80,13 +80,14 @@ pub fn run(options: &Options) -> Result<(), String> {
 
 fn measure(options: &Options) -> Result<(), Failure> {
     let nats = options.nats_server.clone().or_else(|| find("nats-server")).ok_or("nats-server is not on PATH")?;
-    let directory = DataDirectory::new("replicas")?;
-    let mut systems: Vec<Box<dyn System>> = vec![Box::new(enroute::ReplicaSet::create(directory.directory(0)?)?)];
+    let directory = data_directory("replicas")?;
+    let mut systems: Vec<Box<dyn System>> =
+        vec![Box::new(enroute::ReplicaSet::create(broker_directory(&directory, 0)?)?)];
     let version = jetstream::version(&nats)?;
     if jetstream::can_sync(&version) {
-        systems.push(Box::new(jetstream::Cluster::create(&nats, &version, true, directory.directory(1)?)?));
+        systems.push(Box::new(jetstream::Cluster::create(&nats, &version, true, broker_directory(&directory, 1)?)?));
     }
-    systems.push(Box::new(jetstream::Cluster::create(&nats, &version, false, directory.directory(2)?)?));
+    systems.push(Box::new(jetstream::Cluster::create(&nats, &version, false, broker_directory(&directory, 2)?)?));
     let mut contenders = systems.into_iter().map(Contender::start).collect::<Result<Vec<_>, _>>()?;
 
     for _ in 0..options.rounds {

@@ -18,7 +18,6 @@ use enroute_node::Compression;
 use futures::future::join_all;
 use scenarios::{Outcome, Scenario};
 use site::{Setup, System};
-use std::path::PathBuf;
 
 /// The options of `enroute-bench uplink`.
 #[derive(Args, Debug)]
@@ -39,16 +38,6 @@ enum CompressionOption {
     Auto,
     On,
     Off,
-}
-
-/// A directory that is removed on drop.
-struct Scratch(PathBuf);
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // A failure cannot be handled here, and leaves only files behind.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }
 
 /// Runs the scenarios and prints their table.
@@ -88,16 +77,14 @@ pub fn run(options: &Options) -> Result<(), String> {
 type Row = (Scenario, Vec<Result<Outcome, Failure>>);
 
 fn measure(options: &Options) -> Result<Vec<Row>, Failure> {
-    // The system's temporary directory may be in memory, where a durable write costs nothing.
-    let scratch = Scratch(std::env::current_exe()?.with_file_name(format!("uplink-{}", std::process::id())));
-    std::fs::create_dir_all(&scratch.0)?;
-    servers::generate_certificate(&scratch.0)?;
+    let directory = servers::data_directory("uplink")?;
+    servers::generate_certificate(&directory)?;
     let compression = match options.compression {
         CompressionOption::Auto => Compression::Auto,
         CompressionOption::On => Compression::On,
         CompressionOption::Off => Compression::Off,
     };
-    let (setup, is_quick) = (&Setup { directory: scratch.0.clone(), compression }, options.quick);
+    let (setup, is_quick) = (&Setup { directory: directory.to_path_buf(), compression }, options.quick);
     let row = async |scenario: Scenario| -> Row {
         let runs = System::ALL.map(|system| tokio::spawn(scenario.run(system, setup.clone(), is_quick)));
         (scenario, join_all(runs).await.into_iter().map(|outcome| outcome?).collect())

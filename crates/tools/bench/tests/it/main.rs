@@ -7,7 +7,6 @@ use enroute_bench::measure::{Plan, measure};
 use enroute_bench::paper::{self, Part};
 use enroute_bench::report::Report;
 use enroute_bench::workload::Workload;
-use std::path::Path;
 use std::time::Duration;
 
 #[global_allocator]
@@ -87,7 +86,8 @@ fn bytes_in_use_are_counted() {
 
 #[test]
 fn the_papers_experiments_give_pages_whose_plots_exist() {
-    let output = Path::new(env!("CARGO_TARGET_TMPDIR")).join("paper");
+    let directory = enroute_testkit::TempDir::new("paper");
+    let output = directory.join("pages");
     let pages = [
         (Part::Ppsmtboad1, "ppsmtboad-1.md", 1),
         (Part::Ppsmtboad2, "ppsmtboad-2.md", 1),

@@ -11,7 +11,7 @@ use crate::clock::process_seconds;
 use crate::driver::count;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
-use crate::forward::servers::{DataDirectory, PEERS, enroute_command, start_epmd, start_rabbitmq};
+use crate::forward::servers::{PEERS, data_directory, enroute_command, start_epmd, start_rabbitmq};
 use crate::table::{Rates, Sample, rounded};
 use crate::workload::flights::json_lines;
 use enroute_client::{Client, Mode, connect};
@@ -79,14 +79,14 @@ pub fn run(options: &Options) -> Result<(), String> {
 
 fn measure(options: &Options) -> Result<(), Failure> {
     let (flights, events) = read_flights()?;
-    let directory = DataDirectory::new("filtering")?;
+    let directory = data_directory("filtering")?;
     let (port, ports) = (free_port()?, Ports { amqp: free_port()?, stream: free_port()? });
     let mut command = enroute_command(port)?;
-    command.arg("--data-dir").arg(directory.path().join("enroute"));
-    let epmd = start_epmd(directory.path())?;
+    command.arg("--data-dir").arg(directory.join("enroute"));
+    let epmd = start_epmd(&directory)?;
     let brokers = [
-        Process::start_listener("Enroute", &mut command, &[port], directory.path())?,
-        start_rabbitmq(ports.amqp, ports.stream, &epmd, directory.path())?,
+        Process::start_listener("Enroute", &mut command, &[port], &directory)?,
+        start_rabbitmq(ports.amqp, ports.stream, &epmd, &directory)?,
     ];
     let mut peer = Process::start("RabbitMQ's client", Command::new(&options.peers).arg("rabbitmq"), &ports)?;
     peer.ask::<()>(&flights)?;

@@ -4,20 +4,23 @@
 //! reason to drop any. A run fails unless the number and the bytes of the received messages equal those sent. The
 //! brokers take turns in each round.
 
-mod client;
-
 use crate::Failure;
 use crate::clock::process_seconds;
 use crate::driver::count;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
-use crate::forward::servers::{DataDirectory, enroute_command, start_mosquitto, start_rumqttd};
+use crate::forward::servers::{data_directory, enroute_command, start_mosquitto, start_rumqttd};
 use crate::table::{Rates, Sample};
-use client::{Client, TIMEOUT};
+use enroute_testkit::mqtt::{Client, Connect, Kind, Message, Packet, Version};
+use std::io;
+use std::net::{Shutdown, TcpStream};
+use std::path::Path;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// The time without progress after which a message counts as lost.
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages per write.
 const BATCH_SIZE: usize = 50;
 /// The number of distinct batches, which a publisher sends in a cycle. They exceed the QoS 1 window, so no packet id is
@@ -72,6 +75,24 @@ struct Pair {
     batches: Vec<(Vec<u8>, usize)>,
 }
 
+/// The packets of one read.
+#[derive(Default)]
+struct Received {
+    packets: usize,
+    /// The bytes of topics and payloads.
+    message_bytes: usize,
+}
+
+/// Closes a connection on drop, even while another thread reads from it.
+struct Closer(TcpStream);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        // The broker may have closed the connection first.
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
 /// Runs the benchmark and prints the table.
 ///
 /// # Errors
@@ -82,7 +103,7 @@ pub fn run(options: &Options) -> Result<(), String> {
 }
 
 fn measure(options: &Options) -> Result<(), Failure> {
-    let directory = DataDirectory::new("mqtt")?;
+    let directory = data_directory("mqtt")?;
     let brokers = options.systems.iter().map(|system| start(*system, &directory)).collect::<Result<Vec<_>, _>>()?;
     let mut table = Rates::new("load", "messages/s", &brokers);
     for (number, load) in LOADS.iter().enumerate() {
@@ -103,16 +124,16 @@ fn measure(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-fn start(system: System, directory: &DataDirectory) -> Result<Process, String> {
+fn start(system: System, directory: &Path) -> Result<Process, String> {
     let port = free_port()?;
     match system {
         System::Enroute => {
             let mut command = enroute_command(0)?;
             command.args(["--mqtt", &format!("127.0.0.1:{port}")]);
-            Process::start_listener("Enroute", &mut command, &[port], directory.path())
+            Process::start_listener("Enroute", &mut command, &[port], directory)
         }
-        System::Rumqttd => start_rumqttd(port, directory.path()),
-        System::Mosquitto => start_mosquitto("Mosquitto", port, directory.path()),
+        System::Rumqttd => start_rumqttd(port, directory),
+        System::Mosquitto => start_mosquitto("Mosquitto", port, directory),
     }
 }
 
@@ -136,17 +157,18 @@ fn measure_load(broker: &Process, load: &Load, prefix: &str, round: usize, time:
 
 impl Pair {
     fn connect(address: &str, load: &Load, prefix: &str, id: &str) -> Result<Pair, Failure> {
-        let mut subscriber = Client::connect(address, &format!("{id}sub"))?;
+        let mut subscriber = connect(address, &format!("{id}sub"))?;
         subscriber.subscribe(&format!("{prefix}/{}", if load.topics > 1 { "+" } else { "sensor0" }), load.qos)?;
         let mut batches = vec![(Vec::new(), 0); BATCHES];
         for number in 0..BATCHES * BATCH_SIZE {
             let topic = format!("{prefix}/sensor{}", number % load.topics);
             let payload = if load.is_json { reading(number) } else { "x".repeat(300) };
             let (packets, bytes) = &mut batches[number / BATCH_SIZE];
-            packets.extend(client::publish(&topic, payload.as_bytes(), load.qos, number as u16 + 1));
+            let message = Message { qos: load.qos, id: number as u16 + 1, ..Message::new(&topic, &payload) };
+            packets.extend(message.encode(Version::V3));
             *bytes += topic.len() + payload.len();
         }
-        Ok(Pair { publisher: Client::connect(address, &format!("{id}pub"))?, subscriber, batches })
+        Ok(Pair { publisher: connect(address, &format!("{id}pub"))?, subscriber, batches })
     }
 
     /// Publishes until `end`, waits for the deliveries, and returns their number.
@@ -154,16 +176,16 @@ impl Pair {
         let Pair { mut publisher, mut subscriber, batches } = self;
         let window = WINDOWS[usize::from(load.qos)] / load.publishers;
         let (reporter, reports) = channel();
-        let _closer = subscriber.closer()?;
-        thread::spawn(move || while subscriber.receive().is_ok_and(|received| reporter.send(received).is_ok()) {});
+        let _closer = Closer(subscriber.socket().try_clone()?);
+        thread::spawn(move || while receive(&mut subscriber).is_ok_and(|received| reporter.send(received).is_ok()) {});
         let (mut sent, mut acknowledged, mut received, mut sent_bytes, mut received_bytes) = (0, 0, 0, 0, 0);
         for (packets, bytes) in batches.iter().cycle() {
-            publisher.write(packets)?;
+            publisher.send_encoded(packets)?;
             (sent, sent_bytes) = (sent + BATCH_SIZE, sent_bytes + bytes);
             let is_last = Instant::now() >= end;
             let awaited = if is_last { sent } else { (sent + BATCH_SIZE).saturating_sub(window) };
             while load.qos > 0 && acknowledged < awaited {
-                acknowledged += publisher.receive()?.packets;
+                acknowledged += receive(&mut publisher)?.packets;
             }
             while received < awaited {
                 let report = reports.recv_timeout(TIMEOUT);
@@ -181,6 +203,27 @@ impl Pair {
         }
         Ok(sent)
     }
+}
+
+/// Connects with a keep-alive interval that outlasts the run.
+fn connect(address: &str, id: &str) -> io::Result<Client> {
+    let mut client = Client::open(address, TIMEOUT)?;
+    client.connect(&Connect { keep_alive: u16::MAX, ..Connect::new(id) })?;
+    Ok(client)
+}
+
+/// Waits for a packet, and counts and acknowledges all that have arrived with it.
+fn receive(client: &mut Client) -> io::Result<Received> {
+    let (mut packet, mut received) = (Packet::default(), Received::default());
+    while received.packets == 0 || client.has_packet() {
+        client.receive_and_acknowledge(&mut packet)?;
+        received.packets += 1;
+        if packet.kind == Kind::Publish {
+            let message = packet.message()?;
+            received.message_bytes += message.topic.len() + message.payload.len();
+        }
+    }
+    client.flush().map(|()| received)
 }
 
 fn reading(number: usize) -> String {
