@@ -142,7 +142,7 @@ impl Streams {
         }
     }
 
-    /// Changes a session and publishes an event, atomically. The caller has [checked](Durables::check_edit) both.
+    /// Changes a session and publishes an event, atomically. The caller has checked both.
     pub(crate) fn change_session(
         &mut self,
         name: &Arc<str>,

@@ -1,6 +1,6 @@
 //! Paces the events that streams send, so that a backlog waits at its sender and not in the queues of a slow link.
 //!
-//! A broker has one **outbox** for each receiver and kind of stream. The outbox has a [window](window), and a queue for
+//! A broker has one **outbox** for each receiver and kind of stream. The outbox has a [window], and a queue for
 //! each **flow** that waits for room in it. Flows take turns, and each keeps its order. Other traffic bypasses the
 //! outboxes, so it finds short queues on the links. Requests and acknowledgements bypass them too.
 //!

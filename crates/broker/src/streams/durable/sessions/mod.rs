@@ -42,7 +42,7 @@ const MAX_JOINED_FILTERS: usize = 1_024;
 /// A session that stays due is reported again after this time.
 const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The state that is derived from the [`SessionTable`], or that ends with the incarnation.
+/// The state that is derived from the sessions in the ledger, or that ends with the incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct SessionStore {
     /// The subscriptions, by session and key.
