@@ -2,6 +2,7 @@
 
 use crate::{NodeConfig, Settings};
 use bytes::Bytes;
+use enroute_broker::software::Software;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, WatchId};
 use enroute_filter::Limits;
 use enroute_wire::{BROKER_VERSIONS, Hello, ShortText};
@@ -12,8 +13,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Name and version of this software.
 const SOFTWARE: &str = concat!("enroute-node ", env!("CARGO_PKG_VERSION"));
-/// Separates the software from the broker's name in the text that neighbours and clients receive.
-const NAME_SEPARATOR: &str = " on ";
 
 /// This broker, as its tasks and its peers know it.
 pub(crate) struct LocalBroker {
@@ -45,7 +44,7 @@ impl LocalBroker {
         start_nonce: u64,
     ) -> LocalBroker {
         LocalBroker {
-            software: ShortText::clip(format!("{SOFTWARE}{NAME_SEPARATOR}{}", settings.display_name())),
+            software: ShortText::clip(Software::broker(SOFTWARE, &settings.display_name()).to_string()),
             config,
             settings,
             broker: BrokerId::of_peer(&peer.to_string()),
@@ -140,8 +139,8 @@ impl LocalBroker {
 
 /// A broker's label for logs and the status: its name and id, or only its id if it sent no name.
 pub(crate) fn broker_label(broker: BrokerId, software: &str) -> String {
-    match software.split_once(NAME_SEPARATOR) {
-        Some((_, name)) if !name.is_empty() => format!("{name} ({broker})"),
+    match Software::parse_broker(software).name {
+        Some(name) if !name.is_empty() => format!("{name} ({broker})"),
         _ => broker.to_string(),
     }
 }
