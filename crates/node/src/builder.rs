@@ -53,7 +53,7 @@ pub struct NodeBuilder {
     keypair: Option<Keypair>,
     access: RuleSource,
     /// The source of a replica's connections, and the addresses of all replicas.
-    relayed: Option<(Handover, Vec<Multiaddr>)>,
+    proxied: Option<(Handover, Vec<Multiaddr>)>,
 }
 
 impl NodeBuilder {
@@ -162,12 +162,12 @@ impl NodeBuilder {
         self
     }
 
-    /// Takes inbound TCP and WebSocket connections from a replica's relay instead of binding their ports, and announces
+    /// Takes inbound TCP and WebSocket connections from a replica's proxy instead of binding their ports, and announces
     /// the addresses of all `replicas`.
     #[doc(hidden)]
     #[must_use]
-    pub fn relayed(mut self, handover: Handover, replicas: Vec<Multiaddr>) -> NodeBuilder {
-        self.relayed = Some((handover, replicas));
+    pub fn proxied(mut self, handover: Handover, replicas: Vec<Multiaddr>) -> NodeBuilder {
+        self.proxied = Some((handover, replicas));
         self
     }
 
@@ -223,10 +223,10 @@ impl NodeBuilder {
     ) -> Result<Node, NodeError> {
         let mut replicated = replicated.filter(|_| FULL_FEATURED);
         let replicated_files = replicated.as_ref().map(|storage| storage.files());
-        let NodeBuilder { mut config, mut settings, mut core, keypair, access, relayed } = self;
+        let NodeBuilder { mut config, mut settings, mut core, keypair, access, proxied } = self;
         config.check()?;
         let mut transport_options = settings.transport_options()?;
-        if FULL_FEATURED && let Some((handover, mut replicas)) = relayed {
+        if FULL_FEATURED && let Some((handover, mut replicas)) = proxied {
             transport_options.handover = Some(handover);
             replicas.retain(|address| !config.announce.contains(address));
             config.announce.append(&mut replicas);
@@ -266,8 +266,8 @@ impl NodeBuilder {
         let (admission, invitation) = admission_of(&config, &settings, own)?;
         let membership = Membership::of(&config, &settings)?;
         let mut swarm = transport::build::<FULL_FEATURED>(&keypair, &transport_options)?;
-        let is_relayed = transport_options.handover.is_some();
-        for address in config.announce.iter().filter(|_| FULL_FEATURED && is_relayed) {
+        let is_proxied = transport_options.handover.is_some();
+        for address in config.announce.iter().filter(|_| FULL_FEATURED && is_proxied) {
             swarm.add_external_address(address.clone());
         }
         let mut streams = swarm.behaviour().streams.new_control();
@@ -288,7 +288,7 @@ impl NodeBuilder {
             if let Some(dir) = local.config.data_dir.as_ref().filter(|_| handles.admission.network().is_some()) {
                 handles.revocations.load(dir)?;
             }
-            listen(&mut swarm, local, is_relayed).await?;
+            listen(&mut swarm, local, is_proxied).await?;
         }
 
         let started = replicated.as_ref().map_or_else(Instant::now, |storage| storage.started);
@@ -425,11 +425,11 @@ fn identity_of(local: &LocalBroker, incarnation: u64, mac_secret: &[u8; 32]) -> 
 }
 
 /// Listens on every configured address, and returns when all are bound.
-async fn listen(swarm: &mut Swarm<Behaviour>, local: &LocalBroker, is_relayed: bool) -> Result<(), NodeError> {
+async fn listen(swarm: &mut Swarm<Behaviour>, local: &LocalBroker, is_proxied: bool) -> Result<(), NodeError> {
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
     let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
     for address in &local.config.listen {
-        if !is_relayed {
+        if !is_proxied {
             check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
         }
         let listener = swarm.listen_on(address.clone()).map_err(|error| failed(address, error.to_string()))?;

@@ -54,6 +54,7 @@ mod builder;
 mod channels;
 mod clients;
 mod clock;
+mod compat;
 mod config;
 mod endpoints;
 mod error;

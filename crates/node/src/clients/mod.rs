@@ -34,7 +34,7 @@ use enroute_wire::{
     ServerHello, ShortText, supports_keepalive,
 };
 use futures::future::OptionFuture;
-use requests::{RequestReader, SessionEnd};
+use requests::{ConnectionEnd, RequestReader};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -233,22 +233,22 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     );
     let end = tokio::select! {
         Err(end) = &mut input => end,
-        Some(()) = OptionFuture::from(unresponsive) => SessionEnd::Gone("no response to pings".into()),
+        Some(()) = OptionFuture::from(unresponsive) => ConnectionEnd::Gone("no response to pings".into()),
         never = end_at_expiry(entry, expires) => match never {},
         written = &mut output => match written {
             Ok(()) => {
                 // Wait for the client to close the stream. If the connection went first, the client could miss the
                 // goodbye.
                 let _ = tokio::time::timeout(STEP_TIMEOUT, &mut input).await;
-                SessionEnd::Gone("the broker closed the connection".into())
+                ConnectionEnd::Gone("the broker closed the connection".into())
             }
-            Err(reason) => SessionEnd::Gone(reason),
+            Err(reason) => ConnectionEnd::Gone(reason),
         },
     };
     drop(input);
     match end {
-        SessionEnd::Gone(reason) => tracing::info!(reason, "client disconnected"),
-        SessionEnd::Unreadable(reason) => {
+        ConnectionEnd::Gone(reason) => tracing::info!(reason, "client disconnected"),
+        ConnectionEnd::Unreadable(reason) => {
             tracing::warn!(reason, "the client sent an invalid frame");
             context.refusals.record(entry.peer_id.clone(), reason.clone());
             entry.outbox.finish(Goodbye::Unreadable(ShortText::clip(reason)));

@@ -39,7 +39,7 @@ struct Window<'a> {
 
 impl Window<'_> {
     /// Takes a slot, waiting if necessary. The writer returns it when it has sent the reply.
-    async fn take(&mut self) -> Result<(), SessionEnd> {
+    async fn take(&mut self) -> Result<(), ConnectionEnd> {
         if self.reserved == 0 {
             let many = self.open.available_permits().clamp(1, WINDOW_RESERVATION);
             self.open.acquire_many(many as u32).await.map_err(stopped)?.forget();
@@ -55,28 +55,28 @@ impl Window<'_> {
 }
 
 /// The reason why reading from a client has stopped.
-pub(super) enum SessionEnd {
+pub(super) enum ConnectionEnd {
     /// The client said goodbye, closed its stream or timed out, or the broker has stopped.
     Gone(String),
     /// The client sent an invalid frame.
     Unreadable(String),
 }
 
-impl From<ReadError> for SessionEnd {
-    fn from(error: ReadError) -> SessionEnd {
+impl From<ReadError> for ConnectionEnd {
+    fn from(error: ReadError) -> ConnectionEnd {
         match error {
             ReadError::Wire(error) => unreadable(error),
-            ReadError::Io(_) | ReadError::Truncated => SessionEnd::Gone(error.to_string()),
+            ReadError::Io(_) | ReadError::Truncated => ConnectionEnd::Gone(error.to_string()),
         }
     }
 }
 
-fn unreadable(error: impl ToString) -> SessionEnd {
-    SessionEnd::Unreadable(error.to_string())
+fn unreadable(error: impl ToString) -> ConnectionEnd {
+    ConnectionEnd::Unreadable(error.to_string())
 }
 
-fn stopped<E>(_: E) -> SessionEnd {
-    SessionEnd::Gone("the broker has stopped".into())
+fn stopped<E>(_: E) -> ConnectionEnd {
+    ConnectionEnd::Gone("the broker has stopped".into())
 }
 
 /// The inbound half of a client's connection.
@@ -120,7 +120,7 @@ impl<'a> RequestReader<'a> {
         mut self,
         mut frames: FramedReader<R>,
         mut idle_timeout: IdleTimeout,
-    ) -> Result<Infallible, SessionEnd> {
+    ) -> Result<Infallible, ConnectionEnd> {
         let (reads, mut intervals) = (frames.reads(), self.interval.subscribe());
         loop {
             if intervals.has_changed().unwrap_or(false) {
@@ -131,9 +131,9 @@ impl<'a> RequestReader<'a> {
             self.apply_new_rules().await?;
             let first = tokio::select! {
                 biased;
-                next = frames.next() => next?.ok_or_else(|| SessionEnd::Gone("the client closed the connection".into()))?,
+                next = frames.next() => next?.ok_or_else(|| ConnectionEnd::Gone("the client closed the connection".into()))?,
                 () = self.authorizer.changed() => continue,
-                () = idle_timeout.expired(&reads) => return Err(SessionEnd::Gone("heartbeat timeout".into())),
+                () = idle_timeout.expired(&reads) => return Err(ConnectionEnd::Gone("heartbeat timeout".into())),
             };
             // The requests before a bad frame still reach the core.
             let mut batch = Vec::new();
@@ -150,7 +150,7 @@ impl<'a> RequestReader<'a> {
         batch: &mut Vec<ClientRequest>,
         mut frame: Frame,
         frames: &mut FramedReader<R>,
-    ) -> Result<(), SessionEnd> {
+    ) -> Result<(), ConnectionEnd> {
         let (limit, max_bytes) = self.entry.batch_sizer.get(&self.context.local.config);
         let limit = self.authorizer.rate_limiter.batch(limit);
         *batch = new_batch(frames.buffered(), limit);
@@ -189,13 +189,13 @@ impl<'a> RequestReader<'a> {
     }
 
     /// Checks some subscriptions against reloaded access rules, and sends the resulting commands to the core.
-    async fn apply_new_rules(&mut self) -> Result<(), SessionEnd> {
+    async fn apply_new_rules(&mut self) -> Result<(), ConnectionEnd> {
         let commands = self.authorizer.recheck_subscriptions();
         self.submit(commands).await
     }
 
     /// Passes a batch to the event loop, unless it is empty.
-    async fn submit(&mut self, requests: Vec<ClientRequest>) -> Result<(), SessionEnd> {
+    async fn submit(&mut self, requests: Vec<ClientRequest>) -> Result<(), ConnectionEnd> {
         if requests.is_empty() {
             return Ok(());
         }
@@ -205,7 +205,7 @@ impl<'a> RequestReader<'a> {
     async fn send(
         &mut self,
         traffic: impl FnOnce(ClientId, OwnedSemaphorePermit) -> Traffic,
-    ) -> Result<(), SessionEnd> {
+    ) -> Result<(), ConnectionEnd> {
         if !self.authorizer.unreplicated.is_empty() {
             let events = std::mem::take(&mut self.authorizer.unreplicated);
             // Boxed, so that the rare wait does not enlarge every client's task.
@@ -223,7 +223,7 @@ impl<'a> RequestReader<'a> {
         frames: &mut FrameReader,
         batch: &mut Vec<ClientRequest>,
         limit: usize,
-    ) -> Result<usize, SessionEnd> {
+    ) -> Result<usize, ConnectionEnd> {
         let before = frames.pending();
         while batch.len() < limit
             && !self.authorizer.is_rechecking()
@@ -239,12 +239,12 @@ impl<'a> RequestReader<'a> {
     }
 
     #[inline(always)]
-    fn decode_event(&self, event: Bytes) -> Result<Event, SessionEnd> {
+    fn decode_event(&self, event: Bytes) -> Result<Event, ConnectionEnd> {
         Event::from_bytes(event, &self.context.local.limits).map_err(unreadable)
     }
 
     /// Handles one frame, and returns the request for the core if there is one.
-    async fn on_frame(&mut self, frame: Frame) -> Result<Option<Authorized>, SessionEnd> {
+    async fn on_frame(&mut self, frame: Frame) -> Result<Option<Authorized>, ConnectionEnd> {
         let frame = ClientFrame::decode(frame).map_err(unreadable)?;
         match frame {
             ClientFrame::PublishAs { request: NOTIFICATION, purpose: Purpose::Numbered(number), event }
@@ -277,7 +277,7 @@ impl<'a> RequestReader<'a> {
             }
             ClientFrame::KeepAlive => return Ok(None),
             ClientFrame::Goodbye(goodbye) => {
-                return Err(SessionEnd::Gone(format!("the client said goodbye: {goodbye}")));
+                return Err(ConnectionEnd::Gone(format!("the client said goodbye: {goodbye}")));
             }
             ClientFrame::Hello(_) => return Err(unreadable("a second hello")),
         };
@@ -285,7 +285,7 @@ impl<'a> RequestReader<'a> {
     }
 
     /// Authorizes an extension frame, and returns the request for the core if there is one.
-    async fn on_extension(&mut self, frame: ClientFrameExt) -> Result<Option<Authorized>, SessionEnd> {
+    async fn on_extension(&mut self, frame: ClientFrameExt) -> Result<Option<Authorized>, ConnectionEnd> {
         if let ClientFrameExt::KeepAlive { interval } = frame {
             self.interval.send_replace(interval.clamp(*KEEP_ALIVE_RANGE.start(), *KEEP_ALIVE_RANGE.end()));
             return Ok(None);
@@ -325,7 +325,7 @@ impl<'a> RequestReader<'a> {
     }
 
     /// Puts an attachment into its place in a command.
-    fn attach(&self, command: &mut CommandExt, number: u64, bytes: Bytes) -> Result<(), SessionEnd> {
+    fn attach(&self, command: &mut CommandExt, number: u64, bytes: Bytes) -> Result<(), ConnectionEnd> {
         let misplaced = || unreadable("an attachment that its command has no place for");
         if let (CommandExt::PublishOnce(keyed), 0) = (&mut *command, number) {
             keyed.event = Some(self.decode_event(bytes)?);
@@ -341,7 +341,7 @@ impl<'a> RequestReader<'a> {
     }
 
     /// Spawns the reply to a status request, or to a trace request if there is an event.
-    async fn diagnose(&mut self, request: RequestId, event: Option<Bytes>) -> Result<(), SessionEnd> {
+    async fn diagnose(&mut self, request: RequestId, event: Option<Bytes>) -> Result<(), ConnectionEnd> {
         if self.authorizer.status(request) {
             let event = event.map(|event| self.decode_event(event)).transpose()?;
             // A client that sends such requests and never reads gets one queued reply, not one per request.

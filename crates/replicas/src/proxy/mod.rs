@@ -132,7 +132,7 @@ impl Proxy {
         // The ports of a replica that stays unknown are probably the same as here.
         let _ = tokio::time::timeout(PORTS_TIMEOUT, view.wait_for(all_known)).await;
         let addresses = ports::public_addresses(&replicas, &view.borrow().listen, &self.shared.listen);
-        builder.relayed(self.shared.node.clone(), addresses)
+        builder.proxied(self.shared.node.clone(), addresses)
     }
 
     /// Routes the connections of all replicas to a [prepared](Proxy::prepare) node and to the returned receiver, until

@@ -155,14 +155,6 @@ impl Permit {
         self.require(Right::Operate)
     }
 
-    /// Old name of [`Permit::admin`].
-    ///
-    /// # Errors
-    /// As [`Permit::admin`].
-    pub fn operate(&self) -> Result<(), Denial> {
-        self.admin()
-    }
-
     /// Whether the client may manage durable subscriptions that hold events which it may not read.
     pub(crate) fn is_unrestricted_admin(&self) -> bool {
         self.admin().is_ok() && !self.is_bounded
