@@ -190,6 +190,7 @@ fn fill_page<'a>(devices: &mut impl Iterator<Item = &'a DeviceInfo>) -> (Vec<Dev
 mod tests {
     use super::*;
     use crate::devices::describe;
+    use enroute_protocol::DeviceConnection;
 
     fn stored(client_id: &str, user: Option<&str>, backlog: u64) -> DeviceInfo {
         let mut device = describe(client_id, user, [("a/#", 1)].into_iter());
