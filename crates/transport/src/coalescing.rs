@@ -59,12 +59,23 @@ impl<S> CoalescingStream<S> {
         }
     }
 
-    fn buffered(&self) -> usize {
+    #[cfg(all(test, feature = "tls"))]
+    pub(crate) fn capacity(&self) -> usize {
+        self.outgoing.capacity() + self.incoming.len()
+    }
+
+    pub(crate) fn buffered(&self) -> usize {
         self.outgoing.len() - self.written
     }
 }
 
 impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
+    /// Flushes without deferring.
+    pub(crate) fn poll_flush_now(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drain(context))?;
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
     /// Writes all buffered bytes.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.buffered() > 0 {
@@ -88,8 +99,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         if this.buffered() == 0 && bytes.len() >= DIRECT_WRITE_THRESHOLD {
             return Pin::new(&mut this.stream).poll_write(context, bytes);
         }
-        if this.outgoing.is_empty() && bytes.len() >= SMALL_IO_THRESHOLD {
-            this.outgoing.reserve(BUFFER_SIZE);
+        if bytes.len() >= SMALL_IO_THRESHOLD {
+            this.outgoing.reserve_exact(BUFFER_SIZE.saturating_sub(this.outgoing.len()));
         }
         // Drop the bytes already sent. Otherwise a socket that never accepts everything would make the buffer grow
         // forever.
@@ -103,8 +114,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         let this = self.get_mut();
         let buffered = this.buffered();
         ready!(defer_flush(&mut this.has_new_data, buffered, context));
-        ready!(this.poll_drain(context))?;
-        Pin::new(&mut this.stream).poll_flush(context)
+        this.poll_flush_now(context)
     }
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,9 +1,8 @@
 //! Encryption and multiplexing over a byte stream, with few system calls and bounded memory.
 //!
 //! By default, yamux splits data into 16 KiB frames and flushes after each, and Noise reads 8 KiB at a time. On a bare
-//! socket, each of these is a system call, and each write wakes the receiver. [`Multiplexer`] uses larger frames,
-//! [`Noise`] puts a [`CoalescingStream`] on the socket, and the TLS stream coalesces by itself. All remain compatible
-//! with standard libp2p peers.
+//! socket, each of these is a system call, and each write wakes the receiver. [`Multiplexer`] uses larger frames, and
+//! TLS and [`Noise`] put a [`CoalescingStream`] on the socket. All remain compatible with standard libp2p peers.
 //!
 //! [`Security`] offers TLS 1.3 and Noise, in the order that suits the CPU. [`transport`] combines these layers with DNS
 //! resolution for nodes and clients. [`parse_address`] parses addresses from user input.

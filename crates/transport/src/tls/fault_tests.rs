@@ -1,6 +1,5 @@
 //! Tests the TLS stream over a socket with arbitrary short reads and writes, against plain rustls and a malformed peer.
 
-use super::stream::READ_BUFFER_SIZE;
 use super::*;
 use crate::coalescing::BUFFER_SIZE;
 use crate::test_socket::{Socket, WakeCounter};
@@ -14,15 +13,11 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 
 /// Limit for a stream's buffers under any input and backpressure.
-const MAX_BUFFERED: usize = 2 * BUFFER_SIZE + 2 * READ_BUFFER_SIZE;
+const MAX_BUFFERED: usize = 4 * BUFFER_SIZE;
 
 /// Shared, because generating certificates is slow.
 static CONFIGS: LazyLock<[Config; 2]> =
     LazyLock::new(|| [0, 1].map(|_| Config::new(&Keypair::generate_ed25519(), true).unwrap()));
-
-fn session(is_client: bool) -> Session {
-    CONFIGS[0].clone().session(is_client).unwrap()
-}
 
 /// A plain rustls peer that allows extracting its secrets.
 fn peer(is_client: bool) -> Connection {
@@ -81,7 +76,7 @@ fn pump(socket: &Socket, peer: &mut Connection, limit: usize) -> Result<Vec<u8>,
 impl Pair {
     fn new(is_client: bool, piece: usize, random: u64) -> Pair {
         let (socket, mut peer) = (Socket::new(piece, random), peer(!is_client));
-        let stream = opened(&socket, session(is_client), |_| drop(pump(&socket, &mut peer, usize::MAX).unwrap()));
+        let stream = opened(&socket, is_client, |_| drop(pump(&socket, &mut peer, usize::MAX).unwrap()));
         let stream = stream.expect("a handshake");
         pump(&socket, &mut peer, usize::MAX).unwrap();
         let woken = Arc::default();
@@ -213,8 +208,8 @@ impl Pair {
 }
 
 /// Runs the handshake, calling `between` whenever it is pending.
-fn opened(socket: &Socket, session: Session, mut between: impl FnMut(usize)) -> io::Result<Stream<Socket>> {
-    let mut opening = Box::pin(Stream::open(socket.clone(), session));
+fn opened(socket: &Socket, is_client: bool, mut between: impl FnMut(usize)) -> io::Result<Stream<Socket>> {
+    let mut opening = Box::pin(Stream::open(socket.clone(), CONFIGS[0].clone(), is_client));
     let mut context = Context::from_waker(Waker::noop());
     for round in 0..1_000_000 {
         match opening.as_mut().poll(&mut context) {
@@ -246,11 +241,34 @@ proptest! {
     }
 }
 
+#[test]
+fn writes_and_reads_are_coalesced() {
+    const RECORD_OVERHEAD: usize = 22;
+    let mut pair = Pair::new(true, usize::MAX, 0);
+    pair.socket.inner().calls = 0;
+    for _ in 0..10 {
+        pair.write(50);
+        assert!(pair.poll(AsyncWrite::poll_flush).is_none());
+    }
+    assert!(pair.flush());
+    assert_eq!(pair.socket.inner().outgoing.len(), 500 + RECORD_OVERHEAD);
+    // The header and the payload of the multiplexer's largest frame.
+    pair.write(12);
+    pair.write(64_499);
+    assert!(pair.flush());
+    assert_eq!((pair.sent, pair.socket.inner().calls), (65_011, 2));
+    pair.peer_writes(64_511);
+    while pair.received < pair.peer_sent {
+        pair.read(BUFFER_SIZE);
+    }
+    assert_eq!(pair.socket.inner().calls, 4);
+}
+
 /// Runs a handshake in which the peer's byte `at` is XORed with `flip`, or without `flip`, its data is cut off there.
 fn corrupted_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(), io::Error> {
     let (socket, mut peer) = (Socket::new(usize::MAX, 0), peer(!is_client));
     let (mut come, mut last) = (0, 0);
-    let opened = opened(&socket, session(is_client), |round| {
+    let opened = opened(&socket, is_client, |round| {
         let _ = pump(&socket, &mut peer, usize::MAX);
         let mut inner = socket.inner();
         let from = come;
@@ -278,7 +296,7 @@ fn corrupted_handshake(is_client: bool, at: usize, flip: Option<u8>) -> Result<(
 fn handshake_length(is_client: bool) -> usize {
     let (socket, mut peer) = (Socket::new(usize::MAX, 0), peer(!is_client));
     let mut length = 0;
-    let stream = opened(&socket, session(is_client), |_| {
+    let stream = opened(&socket, is_client, |_| {
         drop(pump(&socket, &mut peer, usize::MAX));
         length += socket.inner().incoming.len();
     });
@@ -312,7 +330,7 @@ fn data_and_close_sent_with_the_handshake_are_read() {
     let (socket, mut client) = (Socket::new(usize::MAX, 0), peer(true));
     // rustls sends this data directly after its last handshake message.
     client.writer().write_all(&test_data(0, 0, 100)).unwrap();
-    let opened = opened(&socket, session(false), |_| {
+    let opened = opened(&socket, false, |_| {
         drop(pump(&socket, &mut client, usize::MAX).unwrap());
         if !client.is_handshaking() {
             client.send_close_notify();
@@ -452,7 +470,7 @@ fn repeated_valid_records_use_bounded_memory() {
             raw.send_raw(&[0]);
             assert!(matches!(raw.read(), (0, None)));
         }
-        assert!(raw.stream.buffer_capacity() <= 2 * READ_BUFFER_SIZE, "{}", raw.stream.buffer_capacity());
+        assert!(raw.stream.buffer_capacity() <= 2 * BUFFER_SIZE, "{}", raw.stream.buffer_capacity());
         // Data after `close_notify` is ignored.
         let mut raw = RawPeer::new(is_client);
         raw.send(ALERT, &[1, 0]);
@@ -470,7 +488,7 @@ fn endless_key_updates_use_bounded_memory() {
             pair.peer_writes(1);
             assert_eq!(pair.read(100), Some(1));
         }
-        assert!(pair.stream.buffer_capacity() <= READ_BUFFER_SIZE, "{}", pair.stream.buffer_capacity());
+        assert!(pair.stream.buffer_capacity() <= BUFFER_SIZE, "{}", pair.stream.buffer_capacity());
         pair.write(100);
         pair.end(true);
         let mut pair = Pair::new(is_client, usize::MAX, 0);

@@ -7,6 +7,7 @@ mod certificate;
 #[cfg(test)]
 mod fault_tests;
 mod same_key;
+mod socket;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -18,16 +19,16 @@ use libp2p::PeerId;
 use libp2p::core::UpgradeInfo;
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
 use libp2p::identity::Keypair;
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, UnbufferedClientConnection};
 use rustls::crypto::ring::cipher_suite::{
     TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,
 };
 use rustls::crypto::ring::sign::any_ecdsa_type;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, UnbufferedServerConnection};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, CommonState, DigitallySignedStruct, DistinguishedName, OtherError, ServerConfig,
@@ -38,7 +39,6 @@ use std::io;
 use std::iter::{Once, once};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use stream::Session;
 pub(crate) use stream::Stream;
 
 /// libp2p's protocol id for TLS.
@@ -129,20 +129,12 @@ impl Config {
         Ok(Config { client: Arc::new(client), server: Arc::new(server) })
     }
 
-    fn session(self, is_client: bool) -> Result<Session, rustls::Error> {
-        if is_client {
-            UnbufferedClientConnection::new(self.client, SERVER_NAME.into()).map(Session::Client)
-        } else {
-            UnbufferedServerConnection::new(self.server).map(Session::Server)
-        }
-    }
-
     async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
         self,
         stream: S,
         is_client: bool,
     ) -> Result<(PeerId, Stream<S>), TlsError> {
-        let stream = Stream::open(stream, self.session(is_client)?).await?;
+        let stream = Stream::open(stream, self, is_client).await?;
         Ok((peer_of(stream.state())?, stream))
     }
 }

@@ -1,4 +1,3 @@
-use super::stream::READ_BUFFER_SIZE;
 use super::*;
 use crate::coalescing::BUFFER_SIZE;
 use crate::test_socket::{Socket, pattern};
@@ -251,21 +250,21 @@ async fn rubbish_instead_of_a_handshake_is_refused_soon() {
     for (what, bytes) in rubbish {
         for is_client in [false, true] {
             let socket = Socket::new(usize::MAX, 0);
-            socket.inner().incoming.extend(bytes.iter().cycle().take(4 * READ_BUFFER_SIZE));
+            socket.inner().incoming.extend(bytes.iter().cycle().take(4 * BUFFER_SIZE));
             socket.inner().is_ended = true;
-            let error = Stream::open(socket.clone(), config().session(is_client).unwrap()).await.err().expect(what);
+            let error = Stream::open(socket.clone(), config(), is_client).await.err().expect(what);
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{what}: {error}");
-            let taken = 4 * READ_BUFFER_SIZE - socket.inner().incoming.len();
-            assert!(taken <= 2 * READ_BUFFER_SIZE, "{what}: {taken} bytes");
+            let taken = 4 * BUFFER_SIZE - socket.inner().incoming.len();
+            assert!(taken <= 2 * BUFFER_SIZE, "{what}: {taken} bytes");
         }
     }
 }
 
 #[tokio::test]
 async fn rubbish_after_the_handshake_is_refused() {
-    let (client, mut server) = opened(config(), config()).await;
-    let mut socket = client.into_socket();
-    socket.write_all(&pattern(500)).await.unwrap();
+    let (mut client, mut server) = opened(config(), config()).await;
+    client.socket().write_all(&pattern(500)).await.unwrap();
+    client.socket().flush().await.unwrap();
     let error = server.read(&mut [0; 9]).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     // The error is permanent.
@@ -284,7 +283,7 @@ async fn buffers_are_bounded_and_freed_when_idle() {
                 Poll::Ready(count) => written += count.unwrap(),
                 Poll::Pending => return Poll::Ready(()),
             }
-            assert!(client.buffer_capacity() <= 2 * BUFFER_SIZE + READ_BUFFER_SIZE, "{}", client.buffer_capacity());
+            assert!(client.buffer_capacity() <= 3 * BUFFER_SIZE, "{}", client.buffer_capacity());
         }
     })
     .await;
@@ -294,7 +293,7 @@ async fn buffers_are_bounded_and_freed_when_idle() {
         let mut count = 0;
         while count < written {
             let more = server.read(&mut [0; 1_000]).await.unwrap();
-            assert!(server.buffer_capacity() <= 2 * READ_BUFFER_SIZE, "{}", server.buffer_capacity());
+            assert!(server.buffer_capacity() <= 2 * BUFFER_SIZE, "{}", server.buffer_capacity());
             count += more;
         }
     };
