@@ -20,6 +20,13 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Cargo's library path overrides a program's own, and may lead to a stale library from an earlier `cargo build`.
+fn linked_program(path: &Path) -> Command {
+    let mut command = Command::new(path);
+    command.env("LD_LIBRARY_PATH", libraries());
+    command
+}
+
 /// Links a program to the shared library, and returns the command that runs it in `directory`.
 fn compile(source: &Path, directory: &Path) -> Command {
     let (program, library) = (directory.join("program"), libraries());
@@ -27,7 +34,7 @@ fn compile(source: &Path, directory: &Path) -> Command {
     compiler.args(["-std=c99", "-Wall", "-Wextra", "-Werror", "-pthread", "-I"]).arg(here("include")).arg(source);
     compiler.args([format!("-L{}", library.display()), format!("-Wl,-rpath,{}", library.display())]);
     run(compiler.args(["-lenroute", "-o"]).arg(&program));
-    let mut command = Command::new(program);
+    let mut command = linked_program(&program);
     command.current_dir(directory);
     command
 }
@@ -61,7 +68,7 @@ fn c() {
             r#"hot: {"celsius":30.0,"kind":"reading"}, payload raw"#,
             "error: unexpected end of the filter: expected a value",
         ];
-        let output = run(&mut Command::new(program));
+        let output = run(&mut linked_program(&program));
         for (line, expected) in output.lines().zip(expected) {
             assert!(line.starts_with(expected), "{name}: {output}");
         }
