@@ -1,4 +1,5 @@
-//! The task that writes a link's events. It follows the link's [window](crate::endpoints::window), and compresses when that pays.
+//! The task that writes a link's events. It follows the link's [window](crate::endpoints::window), and
+//! compresses when that pays.
 
 use crate::config::links::Compression;
 use crate::endpoints::compression::Compressor;

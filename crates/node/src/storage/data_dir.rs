@@ -5,7 +5,7 @@
 //! | `identity.key` | the ed25519 key in libp2p's protobuf encoding, readable only by its owner |
 //! | `incarnation` | the current incarnation, in decimal. Without it, the clock is used |
 //! | `members` | known brokers, one address per line (`neighbours/address_book.rs`); optional |
-//! | `membership`, `revocations` | see `security/membership.rs` and `security/revocations.rs` |
+//! | `membership`, `revocations` | see `membership/file.rs` and `membership/revocations.rs` |
 //! | `log`, `log.*` | see `storage/mod.rs` |
 //! | `replica/` | the data and the key of a replica; a node refuses such a directory |
 //! | `lock` | locked while a node runs |
