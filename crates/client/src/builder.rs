@@ -98,6 +98,7 @@ impl Builder {
 
     /// Old name of [`Builder::add_broker`].
     #[must_use]
+    #[doc(hidden)]
     pub fn or(self, address: Multiaddr) -> Builder {
         self.add_broker(address)
     }
@@ -158,6 +159,7 @@ impl Builder {
 
     /// Old name of [`Builder::retry_initial_connect`].
     #[must_use]
+    #[doc(hidden)]
     pub fn offline(self, offline: bool) -> Builder {
         self.retry_initial_connect(offline)
     }

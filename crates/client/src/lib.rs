@@ -5,10 +5,10 @@
 //! use enroute_client::Event;
 //!
 //! let client = enroute_client::connect("/ip4/127.0.0.1/tcp/7440".parse()?).await?;
-//! let mut late = client.subscription("late", "kind = 'flight' AND dep_delay >= 60".parse()?).await?;
+//! let mut late = client.consumer("kind = 'flight' AND dep_delay >= 60".parse()?).await?;
 //! client.publish(Event::builder().attribute("kind", "flight").attribute("dep_delay", 75).build()?).await?;
-//! while let Some(delivery) = late.next().await {
-//!     println!("{:?}", delivery.event);
+//! while let Some(message) = late.next().await {
+//!     println!("{:?}", message?.event());
 //! }
 //! # Ok(())
 //! # }
@@ -16,7 +16,7 @@
 //!
 //! [`connect`] returns a [`Client`], the same type that `enroute-node` gives to clients in its own process.
 //! A [`Builder`] adds an identity, failover addresses, reconnecting and a policy for slow reading.
-//! [`Client::durable_handle`] manages and consumes durable subscriptions, and [`Client::replay`] reads the history.
+//! [`Client::consumer`] receives events, and [`Client::durable_handle`] manages durable subscriptions.
 //!
 //! With [`Builder::reconnect`], the client restores its subscriptions and advertisements after a lost connection. The
 //! application must republish events that have no receipt, and subscribers may then receive duplicates.
@@ -46,7 +46,6 @@ pub use enroute_filter::{
     ParseError, Timestamp, Value, ValueRef,
 };
 pub use enroute_protocol::{BrokerId, EventId, Gap, Mode, NO_PUBLISHERS, Receipt, Refusal, Rejection, RejectionKind};
-pub use enroute_session::live;
 pub use enroute_session::{
     Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState, ConnectionStatus,
     ConsumerLimits, ConsumerOptions, Delivery, DroppedEvents, DurableHandle, DurableInfo, DurableListing,
@@ -58,6 +57,7 @@ pub use enroute_session::{
 };
 pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, Resources};
 pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
+pub use enroute_session::{consumer, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;
 pub use libp2p::identity::Keypair;

@@ -6,9 +6,9 @@
 //!
 //! let node = Node::builder().listen("/ip4/127.0.0.1/tcp/7440".parse()?).start().await?;
 //! let client = node.client().await?;
-//! let mut late = client.subscription("late", "kind = 'flight' AND dep_delay >= 60".parse()?).await?;
-//! while let Some(delivery) = late.next().await {
-//!     println!("{:?}", delivery.event);
+//! let mut late = client.consumer("kind = 'flight' AND dep_delay >= 60".parse()?).await?;
+//! while let Some(message) = late.next().await {
+//!     println!("{:?}", message?.event());
 //! }
 //! # Ok(())
 //! # }
@@ -91,7 +91,6 @@ pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
     ParseError, Timestamp, Value, ValueRef,
 };
-pub use enroute_session::live;
 pub use enroute_session::{
     AccessStatus, Advertising, Answers, BrokerTrace, Client, ClientError, ClientStatus, ConnectionState,
     ConnectionStatus, Delivery, DurableSubscription, Job, LinkCompression, LinkQueueStatus, LinkReason, Member,
@@ -106,6 +105,7 @@ pub use enroute_session::{
 };
 pub use enroute_session::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
 pub use enroute_session::{KeyedReceipt, TraceContext};
+pub use enroute_session::{consumer, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, revoke};

@@ -10,7 +10,7 @@ use crate::consume::home::{ConsumerSessions, HomeConnector};
 use crate::consume::inbox::Inbox;
 use crate::consume::queue::SubscriptionQueue;
 use crate::publish::offline_buffer::OfflineBuffer;
-use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings, Subscribe};
+use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Reply, Trace};
 use futures::stream::{BoxStream, StreamExt, unfold};
@@ -98,6 +98,7 @@ impl Client {
     /// # Errors
     /// Any error of `connect`, [`ClientError::HelloRefused`], [`ClientError::Protocol`] or
     /// [`ClientError::Disconnected`].
+    #[doc(hidden)]
     pub async fn start<C, F, S>(mut connect: C, options: Options) -> Result<Client, ClientError>
     where
         C: FnMut() -> F + Send + 'static,
@@ -116,6 +117,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::start`], if no broker accepts the session and [`Settings::offline`] is not set.
+    #[doc(hidden)]
     pub async fn start_remote<C, F, S>(
         brokers: usize,
         connect: C,
@@ -176,12 +178,14 @@ impl Client {
 
     /// Sets the function that opens sessions with other brokers. `enroute-client` calls this.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_redirector(self, redirector: Redirector) -> Client {
         Client { redirector: Some(redirector), ..self }
     }
 
     /// Old name of [`Client::with_redirector`].
     #[must_use]
+    #[doc(hidden)]
     pub fn with_elsewhere(self, redirector: Redirector) -> Client {
         self.with_redirector(redirector)
     }
@@ -219,6 +223,7 @@ impl Client {
 
     /// Returns a watch channel with the total number of events that brokers have dropped because this client reads too
     /// slowly. The channel closes when the session ends.
+    #[doc(hidden)]
     pub fn lost(&self) -> watch::Receiver<u64> {
         self.shared.losses.clone()
     }
@@ -233,44 +238,25 @@ impl Client {
     }
 
     /// Returns the results of [`Client::next_gap`] as a stream. It does not keep the session alive.
+    #[doc(hidden)]
     pub fn gap_stream(&self) -> BoxStream<'static, Gap> {
         self.shared.gaps.clone().into_stream()
     }
 
     /// Returns the next [gap](Client::next_gap) if it has already been reported.
+    #[doc(hidden)]
     pub fn try_next_gap(&self) -> Option<Gap> {
         self.shared.gaps.lock().items.pop_front()
     }
 
     /// Creates or replaces a subscription whose events arrive through [`Client::next`]. Returns when it is active at
-    /// all reachable brokers, or after 10 s. [`Client::subscription`] gives a subscription its own stream.
+    /// all reachable brokers, or after 10 s. [`Client::consumer`] gives a subscription its own stream.
     ///
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`], [`ClientError::Unsendable`].
     pub async fn subscribe(&self, name: &str, filter: Filter) -> Result<Subscribed, ClientError> {
         self.shared.inbox.open_subscription(name);
         Subscribed::from_reply(self.command(Command::Subscribe { name: name.into(), filter }).await?)
-    }
-
-    /// Creates or replaces a subscription that has its own stream of events. Await the result, optionally after setting
-    /// its capacity and overflow policy.
-    ///
-    /// ```no_run
-    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut hot = client.subscription("ann/hot", "celsius > 30".parse()?).await?;
-    /// while let Some(delivery) = hot.next().await {
-    ///     println!("{:?}; {} lost so far", delivery.event, hot.lost());
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// A session can have thousands of these. Each costs only its filter and its name.
-    ///
-    /// # Errors
-    /// As [`Client::subscribe`].
-    pub fn subscription(&self, name: &str, filter: Filter) -> Subscribe {
-        Subscribe::new(self.clone(), name.into(), filter)
     }
 
     /// Returns an idempotent producer, which stores each durable event exactly once; see [`Publisher`]. A session has
@@ -320,12 +306,14 @@ impl Client {
 
     /// Returns the results of [`Client::next`] as a stream. Like a clone of the client, it keeps the session alive and
     /// competes with other readers for each event.
+    #[doc(hidden)]
     pub fn event_stream(&self) -> BoxStream<'static, Delivery> {
         self.shared.inbox.mailbox.allow_streams();
         unfold(self.clone(), async |client| Some((client.next().await?, client))).fuse().boxed()
     }
 
     /// Returns the next event if it has already arrived.
+    #[doc(hidden)]
     pub fn try_next(&self) -> Option<Delivery> {
         self.shared.inbox.try_next()
     }
@@ -337,6 +325,7 @@ impl Client {
     }
 
     /// Returns the results of [`Client::next_notice`] as a stream. It does not keep the session alive.
+    #[doc(hidden)]
     pub fn notice_stream(&self) -> BoxStream<'static, Notice> {
         self.shared.notices.clone().into_stream()
     }
@@ -353,6 +342,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Disconnected`].
+    #[doc(hidden)]
     pub async fn status_json(&self) -> Result<String, ClientError> {
         self.query(None).await
     }
@@ -445,6 +435,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`]; [`ClientError::Unsendable`] if the broker is too old.
+    #[doc(hidden)]
     pub async fn command_ext(&self, command: CommandExt) -> Result<Response, ClientError> {
         self.call(|answer| Request::Extension { command: Box::new(command), answer }).await
     }

@@ -1,6 +1,6 @@
 //! The errors of client operations.
 
-use enroute_protocol::Refusal;
+use enroute_protocol::{Refusal, RejectionKind};
 use enroute_wire::{HelloRefused, WireError};
 
 /// The error of a client operation.
@@ -49,6 +49,11 @@ pub enum ClientError {
 impl ClientError {
     pub(crate) fn disconnected(reason: impl Into<String>) -> ClientError {
         ClientError::Disconnected { reason: reason.into() }
+    }
+
+    /// The refusal of a call that cannot work with any broker.
+    pub(crate) fn invalid(reason: impl std::fmt::Display) -> ClientError {
+        RejectionKind::InvalidArgument.refusal(reason).into()
     }
 
     pub(crate) fn protocol(reason: impl ToString) -> ClientError {

@@ -7,9 +7,7 @@
 //! grants the broker as many events as it can buffer, so an application that stops reading events still gets its
 //! replies. The broker handles the excess according to the client's [`SlowSubscriber`] policy.
 //!
-//! Every consumer type implements [`futures::Stream`], and reading from it is cancel safe. A [`Client`] has three
-//! sequences, so it offers [`event_stream`](Client::event_stream), [`notice_stream`](Client::notice_stream) and
-//! [`gap_stream`](Client::gap_stream) instead.
+//! [`Client::consumer`] subscribes, and the module [`consumer`] has the types for receiving and acknowledging.
 //!
 //! With [`Options::reconnect`], the session reconnects after a lost connection, restores its advertisements and
 //! subscriptions, and reports this as [`Notice`]s.
@@ -17,8 +15,10 @@
 #![warn(missing_debug_implementations)]
 
 mod client;
+mod compat;
 mod connection;
 mod consume;
+pub mod consumer;
 #[doc(hidden)]
 pub mod descriptors;
 mod error;
@@ -33,38 +33,47 @@ mod trace_context;
 pub mod units;
 
 /// Old name of [`ConnectFuture`].
+#[doc(hidden)]
 pub use client::ConnectFuture as Beginning;
 /// Old name of [`Redirector`].
+#[doc(hidden)]
 pub use client::Redirector as Elsewhere;
 pub use client::{Client, ConnectFuture, Delivery, Redirector, Subscribed};
+pub use compat::durable::DurableSubscription;
+/// Old name of [`GroupMessage`].
+#[doc(hidden)]
+pub use compat::group::GroupMessage as Job;
+pub use compat::group::{GroupMessage, GroupOptions, Member};
+pub use compat::replay::Replay;
+/// Old name of [`Message`].
+#[doc(hidden)]
+pub use compat::shared::Message as Task;
+pub use compat::shared::{ConsumerOptions, Message, SharedSubscription};
+pub use compat::subscription::{Subscribe, Subscription};
 /// Old name of [`DialTarget`].
+#[doc(hidden)]
 pub use connection::failover::DialTarget as Place;
 pub use connection::failover::{DialTarget, ReplicaAddresses};
 /// Old name of [`IdleTimeout`].
+#[doc(hidden)]
 pub use connection::keepalive::IdleTimeout as Silence;
 /// Old name of [`Keepalive`].
+#[doc(hidden)]
 pub use connection::keepalive::Keepalive as SignsOfLife;
 pub use connection::keepalive::{IdleTimeout, KEEP_ALIVE_RANGE, Keepalive, ProgressCounter};
 pub use connection::notices::Notice;
 pub use connection::request::Response;
 /// Old name of [`PendingPublications`].
+#[doc(hidden)]
 pub use connection::request_queue::PendingPublications as HandedOver;
 pub use connection::request_queue::PendingPublications;
 pub use connection::state::{ConnectionState, ConnectionStatus};
-pub use consume::durable::DurableSubscription;
-/// Old name of [`GroupMessage`].
-pub use consume::group::GroupMessage as Job;
-pub use consume::group::{GroupMessage, GroupOptions, Member};
 pub use consume::handle::{DurableHandle, WaitingEvent};
 pub use consume::home::{HomeConnector, HomeTarget};
 pub use consume::listing::DurableListing;
-pub use consume::replay::{IncompleteReplay, Replay};
 pub use consume::resume::{InvalidResumeToken, ResumeToken};
-/// Old name of [`Message`].
-pub use consume::shared::Message as Task;
-pub use consume::shared::{ConsumerOptions, Message, SharedSubscription};
 pub use consume::stored::{SessionEvent, SessionMessage, StoredSession};
-pub use consume::subscription::{Subscribe, Subscription, WhenFull};
+pub use consumer::{IncompleteReplay, WhenFull};
 pub use enroute_protocol::{
     BrokerTrace, ConsumerLimits, Gap, MemberOptions, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict,
 };

@@ -11,7 +11,7 @@ use futures::stream::{BoxStream, StreamExt, unfold};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Poll, Waker};
 use tokio::sync::Notify;
 
 /// A queue of `T` with the owner's state `S`. A sole reader uses [`Contents::poll_recv`], and competing readers use
@@ -126,10 +126,10 @@ impl<T: Send + 'static, S: Send + 'static> Mailbox<T, S> {
 
 impl<T, S> Contents<T, S> {
     /// Polls for the next item as the sole reader. Returns `None` when the mailbox is closed and empty.
-    pub(crate) fn poll_recv(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
+    pub(crate) fn poll_recv(&mut self, waker: Option<&Waker>) -> Poll<Option<T>> {
         let item = self.pop();
-        if item.is_pending() {
-            self.reader = Some(context.waker().clone());
+        if let Some(waker) = waker.filter(|_| item.is_pending()) {
+            self.reader = Some(waker.clone());
         }
         item
     }

@@ -27,7 +27,7 @@ enum ConsumerEntry {
     /// The command that joined the group.
     Group(Command),
     /// Only an older broker needs the filter again.
-    Durable { filter: Option<Filter>, shared: Option<ConsumerLimits> },
+    Durable { filter: Option<Filter>, shared: Option<ConsumerLimits>, max_in_flight: Option<u16> },
 }
 
 impl ConsumerEntry {
@@ -36,14 +36,15 @@ impl ConsumerEntry {
         let command = match self {
             ConsumerEntry::Group(join) => join.clone(),
             // This neither recreates a deleted subscription nor reverts an update of its filter or key.
-            ConsumerEntry::Durable { shared, .. } if has_extensions => {
+            ConsumerEntry::Durable { shared, max_in_flight, .. } if has_extensions => {
                 let mut attachment = Attachment::default();
                 attachment.shared.clone_from(shared);
+                attachment.max_in_flight = *max_in_flight;
                 attachment.must_exist = true;
                 let command = CommandExt::Durable { name: name.clone(), command: DurableCommand::Attach(attachment) };
                 return Some(Request::Reattach { command: Box::new(command) });
             }
-            ConsumerEntry::Durable { filter, shared } => {
+            ConsumerEntry::Durable { filter, shared, .. } => {
                 Command::SubscribeDurably { name: name.clone(), filter: filter.clone()?, shared: shared.clone() }
             }
         };
@@ -68,7 +69,11 @@ impl ActiveSubscriptions {
             }
             Command::Unadvertise { name } => drop(filters.advertisements.remove(name)),
             Command::SubscribeDurably { name, filter, shared } => {
-                let consumer = ConsumerEntry::Durable { filter: Some(filter.clone()), shared: shared.clone() };
+                let consumer = ConsumerEntry::Durable {
+                    filter: Some(filter.clone()),
+                    shared: shared.clone(),
+                    max_in_flight: None,
+                };
                 filters.shared.insert(name.clone(), consumer);
             }
             Command::Join { name, .. } => {
@@ -87,8 +92,11 @@ impl ActiveSubscriptions {
     /// Like [`ActiveSubscriptions::record`], for an extension command.
     pub(crate) fn record_ext(&self, command: &CommandExt) {
         if let CommandExt::Durable { name, command: DurableCommand::Attach(attachment) } = command {
-            let consumer =
-                ConsumerEntry::Durable { filter: attachment.filter.clone(), shared: attachment.shared.clone() };
+            let consumer = ConsumerEntry::Durable {
+                filter: attachment.filter.clone(),
+                shared: attachment.shared.clone(),
+                max_in_flight: attachment.max_in_flight,
+            };
             let mut filters = self.0.lock();
             filters.narrowed.remove(name);
             filters.shared.insert(name.clone(), consumer);

@@ -5,7 +5,7 @@ use super::handles::HandleTable;
 use super::in_flight::InFlight;
 use super::request::Waiter;
 use super::task::SessionState;
-use crate::consume::consumer::Received;
+use crate::consume::attached::Received;
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};

@@ -9,6 +9,7 @@ use super::request_queue::RequestQueue;
 use crate::client::expect_receipt;
 use crate::consume::gaps::Gaps;
 use crate::consume::inbox::Inbox;
+use crate::consume::losses::Loss;
 use crate::publish::offline_buffer::OfflineBuffer;
 use crate::{ClientError, ConnectionState, ConnectionStatus, Notice, Options, Response, Subscribed};
 use enroute_filter::Filter;
@@ -84,13 +85,14 @@ impl SessionState {
 
     /// The broker has dropped deliveries.
     pub(crate) fn on_lost(&self, events: u64) {
+        self.inbox.report(Loss::Dropped(events));
         self.losses.send_modify(|lost| *lost = lost.saturating_add(events));
         self.status.send_modify(|status| status.lost = status.lost.saturating_add(events));
     }
 
     /// Reports a gap to the consumers and to the application.
     pub(crate) fn on_gap(&self, gap: Gap) {
-        self.inbox.durable.report_gap(gap);
+        self.inbox.report(Loss::Gap(gap));
         self.gaps.report(gap);
     }
 
@@ -239,6 +241,7 @@ where
             session.notices.push(Notice::Disconnected { reason: error.to_string() });
         }
         if reconnects {
+            session.inbox.report(Loss::Interrupted);
             for request in unsent {
                 session.handle_offline(request, &error);
             }

@@ -1,9 +1,9 @@
 //! Operations on one durable subscription at its home.
 
-use super::consumer::StartRequest;
+use super::attached::{Attached, Kind, StartRequest};
 use super::listing::info_from_status;
 use crate::client::{Shared, expect_stored, unexpected};
-use crate::{Client, ClientError, ConsumerOptions, DurableSubscription, Response, SharedSubscription, Subscribed};
+use crate::{Client, ClientError, Response, Subscribed};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{
     Attachment, Command, CommandExt, ConsumerLimits, DurableCommand, DurableInfo, DurableOptions, EventId,
@@ -17,14 +17,13 @@ use std::time::Duration;
 ///
 /// ```no_run
 /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// use enroute_session::{DurableOptions, StartPosition};
-///
+/// # use enroute_session::{DurableOptions, StartPosition};
 /// let orders = client.durable_handle("orders").await?;
 /// let mut options = DurableOptions::default();
 /// options.max_attempts = Some(5);
 /// orders.create("kind = 'order'".parse()?, StartPosition::Start, options).await?;
 /// println!("{} events are waiting", orders.show().await?.waiting);
-/// let mut consumer = orders.consume(None).await?;
+/// let mut consumer = orders.consumer(None).shared().await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -58,8 +57,8 @@ impl Client {
     /// name, the handle refers to this client's broker.
     ///
     /// # Errors
-    /// As [`Client::at_home_of`]. A client in its broker's process gets [`ClientError::Unreachable`] if the home is
-    /// another broker.
+    /// [`ClientError::Refused`] if several brokers store the name, or if the network cannot reach its home.
+    /// [`ClientError::Unreachable`] if this client cannot. A client in its broker's process reaches no other broker.
     pub async fn durable_handle(&self, name: &str) -> Result<DurableHandle, ClientError> {
         let home = self.session_at(name, self.find_durable(name).await?).await?;
         Ok(DurableHandle::new(self, home, name))
@@ -70,6 +69,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Unreachable`] if the broker is unreachable.
+    #[doc(hidden)]
     pub async fn durable_handle_here(&self, name: &str) -> Result<DurableHandle, ClientError> {
         Ok(DurableHandle::new(self, self.session_at(name, None).await?, name))
     }
@@ -92,6 +92,7 @@ impl DurableHandle {
     /// by default. Replies wait behind those events, so a consumer that needs few finishes sooner on a slow link.
     /// Brokers of release 0.1.1 keep the default.
     #[must_use]
+    #[doc(hidden)]
     pub fn prefetch(mut self, events: u16) -> DurableHandle {
         self.prefetch = Some(events);
         self
@@ -127,8 +128,7 @@ impl DurableHandle {
             }
             Err(ClientError::Refused(Refusal::UnknownName { .. })) => {
                 let request = self.subscribe_durably(filter, None);
-                let consumer = DurableSubscription::begin(self.home.clone(), self.name.clone(), request).await?;
-                Ok(consumer.subscribed().clone())
+                Attached::new(self.home.clone(), self.name.clone(), Kind::Exclusive).start(request).await
             }
             Err(error) => Err(error),
         }
@@ -191,34 +191,13 @@ impl DurableHandle {
         expect_stored(self.home.command(Command::Forget { name: self.name.clone() }).await?)
     }
 
-    /// Attaches as the only consumer, replacing any others.
-    ///
-    /// With a filter, this creates the subscription or changes its filter as [`update`](DurableHandle::update) does.
-    /// Without one, the subscription must exist. After a reconnect, the consumer uses the filter that the subscription
-    /// has by then, and it ends with an error if the subscription has been deleted.
-    pub async fn consume(&self, filter: Option<Filter>) -> Result<DurableSubscription, ClientError> {
-        let request = self.start_request(filter, None, None).await?;
-        DurableSubscription::begin(self.consumer_session(), self.name.clone(), request).await
-    }
-
-    /// Attaches as one of several consumers, each of which receives different events. `filter` works as in
-    /// [`consume`](DurableHandle::consume).
-    pub async fn consume_shared(
-        &self,
-        filter: Option<Filter>,
-        options: ConsumerOptions,
-    ) -> Result<SharedSubscription, ClientError> {
-        let request = self.start_request(filter, Some(options.limits), options.key).await?;
-        SharedSubscription::begin(self.consumer_session(), self.name.clone(), request).await
-    }
-
-    /// The session for a consumer. If it is a separate one, the application's session sees its gaps and closes it.
-    pub(crate) fn consumer_session(&self) -> Client {
+    /// Prepares a consumer. If it has a separate session, the application's session sees its gaps and closes it.
+    pub(crate) fn attached(&self, kind: Kind) -> Attached {
         if let Some(origin) = self.origin.upgrade().filter(|origin| !Arc::ptr_eq(origin, &self.home.shared)) {
             self.home.shared.gaps.forward_to(&origin.gaps);
             origin.consumers.add(self.name.clone(), &self.home);
         }
-        self.home.clone()
+        Attached::new(self.home.clone(), self.name.clone(), kind)
     }
 
     pub(crate) fn subscribe_durably(&self, filter: Filter, shared: Option<ConsumerLimits>) -> StartRequest {
@@ -226,7 +205,7 @@ impl DurableHandle {
     }
 
     /// The request that attaches a consumer.
-    async fn start_request(
+    pub(crate) async fn start_request(
         &self,
         filter: Option<Filter>,
         shared: Option<ConsumerLimits>,

@@ -44,6 +44,7 @@ impl ConsumerSessions {
 impl Client {
     /// Sets the function that opens sessions with the homes of durable subscriptions. `enroute-client` calls this.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_home_connector(mut self, connector: HomeConnector) -> Client {
         self.home_connector = Some(connector);
         self
@@ -54,6 +55,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`] if several brokers store a subscription of this name, or if its home is unreachable.
+    #[doc(hidden)]
     pub async fn find_durable(&self, name: &str) -> Result<Option<Home>, ClientError> {
         match self.command(Command::FindDurable { name: name.into() }).await? {
             Reply::Home(home) => Ok(home),
@@ -68,6 +70,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::find_durable`], and [`ClientError::Unreachable`] if this client cannot connect to the home.
+    #[doc(hidden)]
     pub async fn at_home_of(&self, name: &str) -> Result<Client, ClientError> {
         match self.redirector {
             Some(_) => self.session_at(name, self.find_durable(name).await?).await,
@@ -107,7 +110,7 @@ impl Client {
     /// A consumer of this client receives nothing more but does not end, so drop it.
     ///
     /// # Errors
-    /// As [`Client::at_home_of`], and [`ClientError::Refused`] if no subscription has this name.
+    /// As [`Client::durable_handle`], and [`ClientError::Refused`] if no subscription has this name.
     pub async fn delete_durable(&self, name: &str) -> Result<(), ClientError> {
         let delete = || Command::Forget { name: name.into() };
         // Access rules let the session that consumes a subscription delete it.
@@ -126,6 +129,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::delete_durable`].
+    #[doc(hidden)]
     pub async fn forget_durable(&self, name: &str) -> Result<(), ClientError> {
         self.delete_durable(name).await
     }

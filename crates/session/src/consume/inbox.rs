@@ -1,6 +1,7 @@
 //! Routes a session's deliveries to their readers, and grants the broker credit for more.
 
-use super::consumer::ConsumerQueues;
+use super::attached::ConsumerQueues;
+use super::losses::Loss;
 use super::queue::SubscriptionQueue;
 use crate::mailbox::{Contents, Mailbox};
 use crate::publish::request_reply::ReplyRouter;
@@ -116,6 +117,18 @@ impl Inbox {
             waker.wake();
         }
         deliveries.is_empty()
+    }
+
+    /// Reports a loss to every consumer that it may concern, because the broker does not name one.
+    pub(crate) fn report(&self, loss: Loss) {
+        self.durable.report(loss);
+        let streams: Vec<_> =
+            self.mailbox.lock().state.streams.values().filter(|queue| queue.reports_losses).cloned().collect();
+        for queue in streams {
+            let mut contents = queue.mailbox.lock();
+            contents.state.losses.add(loss);
+            queue.mailbox.wake(contents);
+        }
     }
 
     /// Ends all readers, which can still take the buffered events.

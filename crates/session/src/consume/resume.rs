@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Identifies the text form and its version.
 const PREFIX: &str = "resume1.";
 
-/// The position of a [`Replay`](crate::Replay) at every broker. Pass it to [`Client::resume`](crate::Client::resume).
+/// The position of a replay at every broker. Pass it to [`resume`](crate::consumer::ConsumerBuilder::resume).
 ///
 /// It holds the last consumed event of each broker, and the replay's start time for the brokers that have delivered
 /// nothing yet. That time is compared with the client's clock when the replay resumes. The text form, from `Display`

@@ -12,6 +12,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::command_ext`].
+    #[doc(hidden)]
     pub async fn keep_retained(&self) -> Result<(), ClientError> {
         self.command_ext(CommandExt::KeepRetained).await.map(drop)
     }
@@ -21,6 +22,7 @@ impl Client {
     /// # Errors
     /// As [`Client::command_ext`]. The broker refuses the query unless it [keeps](Client::keep_retained) retained
     /// messages.
+    #[doc(hidden)]
     pub async fn find_retained(&self, query: RetainedQuery) -> Result<RetainedPage, ClientError> {
         match self.command_ext(CommandExt::FindRetained(query)).await? {
             Response::Data(ReplyExt::Retained(page)) => Ok(page),

@@ -166,6 +166,7 @@ impl Client {
     /// # Errors
     /// [`RejectionKind::HomeUnreachable`](enroute_protocol::RejectionKind::HomeUnreachable) after 10 s without the
     /// session's home, or another refusal. [`OpenMode::Maintain`] is refused if its conditions do not hold.
+    #[doc(hidden)]
     pub async fn open_session(&self, name: &str, options: OpenSession) -> Result<StoredSession, ClientError> {
         let slot = Arc::<Slot>::default();
         let handle = {
@@ -193,6 +194,7 @@ impl Client {
     ///
     /// # Errors
     /// The client is not an admin, or the connection is lost.
+    #[doc(hidden)]
     pub async fn due_sessions(&self) -> Result<Vec<Arc<str>>, ClientError> {
         let (watcher, names) = oneshot::channel();
         {
@@ -208,6 +210,7 @@ impl Client {
     ///
     /// # Errors
     /// The client is not an admin, or the connection is lost.
+    #[doc(hidden)]
     pub async fn list_sessions(&self, after: Option<&str>) -> Result<SessionPage, ClientError> {
         match self.command_ext(CommandExt::ListSessions { after: after.map(Arc::from) }).await? {
             Response::Data(ReplyExt::SessionPage(page)) => Ok(page),

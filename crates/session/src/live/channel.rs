@@ -1,8 +1,9 @@
 //! The exchange of best-effort events between a named table and its readers, as either side sees it.
 
-use super::{invalid, unique_name};
+use super::unique_name;
 use crate::connection::request_queue::session_ended;
-use crate::{Client, ClientError, Subscription};
+use crate::consumer::Consumer;
+use crate::{Client, ClientError};
 use enroute_filter::{Event, EventError, Filter};
 use enroute_protocol::{Command, Refusal};
 use futures::future::BoxFuture;
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const MAX_UNCONFIRMED: usize = 4_096;
 
 pub(super) struct Channel {
-    incoming: Subscription,
+    incoming: Consumer,
     sender: Arc<Sender>,
     /// The session's number of lost connections when [`Channel::next`] last reported one.
     interruptions: u64,
@@ -32,7 +33,7 @@ struct Sender {
 impl Channel {
     pub(super) async fn open(client: &Client, incoming: Filter, outgoing: Filter) -> Result<Channel, ClientError> {
         let name = unique_name();
-        let incoming = client.subscription(&name, incoming).await?;
+        let incoming = client.consumer(incoming).name(&name).ignore_losses().await?;
         let sender = Arc::new(Sender { client: client.clone(), outgoing, name, is_advertised: AtomicBool::new(false) });
         let interruptions = client.connection().borrow().interruptions();
         Ok(Channel { incoming, sender, interruptions, unconfirmed: FuturesUnordered::new() })
@@ -67,7 +68,7 @@ impl Channel {
                 }
                 next = self.incoming.next() => {
                     let ended = || self.incoming.ended().unwrap_or_else(session_ended);
-                    return next.map(|delivery| Some(delivery.event)).ok_or_else(ended);
+                    return next.and_then(Result::ok).map(|message| Some(message.split().0.event)).ok_or_else(ended);
                 }
             }
         }
@@ -76,7 +77,7 @@ impl Channel {
 
 impl Sender {
     async fn send(self: Arc<Self>, message: Result<Event, EventError>) -> Result<(), ClientError> {
-        let event = message.map_err(invalid)?;
+        let event = message.map_err(ClientError::invalid)?;
         let mut result = self.client.publish(event.clone()).await;
         // A client's first advertisement would forbid its other events, so this adds one only if it has some.
         if result == Err(ClientError::Refused(Refusal::NotAdvertised)) {

@@ -1,8 +1,9 @@
 //! A table together with the subscription or replay that feeds it.
 
-use super::{invalid, unique_name};
+use super::unique_name;
 use crate::connection::request_queue::session_ended;
-use crate::{Client, ClientError, ConnectionStatus, Delivery, Replay, Subscription, WhenFull};
+use crate::consumer::{Consumer, Message};
+use crate::{Client, ClientError, ConnectionStatus, Delivery, WhenFull};
 use enroute_filter::Filter;
 use enroute_live::{Table, TableOptions};
 use std::time::Duration;
@@ -27,23 +28,24 @@ pub(super) struct Intake {
     narrowed: Option<Filter>,
 }
 
-enum Events {
-    Plain(Subscription),
-    Replay { replay: Box<Replay>, is_caught_up: bool },
+struct Events {
+    consumer: Consumer,
+    is_replay: bool,
+    /// Whether a replay has returned its whole history.
+    is_caught_up: bool,
 }
 
 impl Intake {
     pub(super) async fn start(client: &Client, options: TableOptions) -> Result<Intake, ClientError> {
-        options.check().map_err(invalid)?;
+        options.check().map_err(ClientError::invalid)?;
         let (name, scope, connection) = (unique_name(), options.scope.clone(), client.connection());
         let earlier_losses = losses(&connection.borrow(), options.since.is_some());
-        let events = match options.since {
-            None => Events::Plain(client.subscription(&name, scope).when_full(WhenFull::HoldUp).await?),
-            Some(since) => Events::Replay {
-                replay: Box::new(client.replay(&name, scope, since, None).await?),
-                is_caught_up: false,
-            },
+        let builder = client.consumer(scope).name(&name).ignore_losses();
+        let builder = match options.since {
+            None => builder.when_full(WhenFull::HoldUp),
+            Some(since) => builder.since(since),
         };
+        let events = Events { consumer: builder.await?, is_replay: options.since.is_some(), is_caught_up: false };
         let (table, client, started) = (Table::new(options, rand::random()), client.clone(), Instant::now());
         Ok(Intake { table, client, name, events, first: None, started, connection, earlier_losses, narrowed: None })
     }
@@ -62,11 +64,11 @@ impl Intake {
     pub(super) fn update(&mut self) -> Option<Filter> {
         let (is_connected, losses) = {
             let status = self.connection.borrow_and_update();
-            (status.is_connected(), losses(&status, matches!(self.events, Events::Replay { .. })))
+            (status.is_connected(), losses(&status, self.events.is_replay))
         };
         self.table.advance(self.started.elapsed(), is_connected);
         self.table.set_lost(losses.saturating_sub(self.earlier_losses));
-        if matches!(self.events, Events::Replay { is_caught_up: true, .. }) {
+        if self.events.is_caught_up {
             self.table.set_caught_up();
         }
         let arrived = self.first.take().into_iter().chain(std::iter::from_fn(|| self.events.try_next()));
@@ -87,25 +89,25 @@ fn losses(status: &ConnectionStatus, is_replay: bool) -> u64 {
 impl Events {
     /// Waits for the next event and its age. Returns `None` once, when a replay has delivered its whole history.
     async fn next(&mut self) -> Result<Option<(Delivery, Duration)>, ClientError> {
-        let ended = |reason: Option<ClientError>| reason.unwrap_or_else(session_ended);
-        match self {
-            Events::Plain(events) => {
-                Ok(Some((events.next().await.ok_or_else(|| ended(events.ended()))?, Duration::ZERO)))
+        let only_past = self.is_replay && !self.is_caught_up;
+        let next = if only_past { self.consumer.next_past().await } else { self.consumer.next().await };
+        match next {
+            Some(Ok(message)) => Ok(Some(self.with_age(message))),
+            None if only_past && self.consumer.is_caught_up() => {
+                self.is_caught_up = true;
+                Ok(None)
             }
-            Events::Replay { replay, is_caught_up } => match replay.next_with_age(!*is_caught_up).await {
-                None if !*is_caught_up && replay.is_caught_up() => {
-                    *is_caught_up = true;
-                    Ok(None)
-                }
-                next => next.map(Some).ok_or_else(|| ended(replay.ended())),
-            },
+            _ => Err(self.consumer.ended().unwrap_or_else(session_ended)),
         }
     }
 
     fn try_next(&mut self) -> Option<(Delivery, Duration)> {
-        match self {
-            Events::Plain(events) => Some((events.try_next()?, Duration::ZERO)),
-            Events::Replay { replay, .. } => replay.try_next_with_age(),
-        }
+        let message = self.consumer.try_next()?.ok()?;
+        Some(self.with_age(message))
+    }
+
+    fn with_age(&self, message: Message) -> (Delivery, Duration) {
+        let age = if self.is_replay { message.age() } else { Duration::ZERO };
+        (message.split().0, age)
     }
 }

@@ -34,13 +34,7 @@ pub use served::ServedTable;
 
 #[cfg(doc)]
 use crate::Client;
-use crate::ClientError;
-use enroute_protocol::RejectionKind;
 use std::time::Duration;
-
-fn invalid(message: impl std::fmt::Display) -> ClientError {
-    RejectionKind::InvalidArgument.refusal(message).into()
-}
 
 /// Returns a name for a subscription or an advertisement that the session does not use yet.
 fn unique_name() -> String {

@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::intake::Intake;
-use super::{invalid, wake_after};
+use super::wake_after;
 use crate::{Client, ClientError};
 use enroute_filter::Filter;
 use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, TableOptions, Warning, check_table_name};
@@ -75,12 +75,12 @@ impl Client {
 /// The future is boxed, so that it is compiled once instead of in every program that calls [`Client::live`].
 fn start(client: Client, source: Source, query: Query) -> BoxFuture<'static, Result<LiveQuery, ClientError>> {
     Box::pin(async move {
-        query.check().map_err(invalid)?;
+        query.check().map_err(ClientError::invalid)?;
         let id = ReaderId(rand::random_range(1..=i64::MAX));
         let table = match source {
             Source::Private(options) => TableLink::Private(Box::new(Intake::start(&client, options).await?)),
             Source::Named(name) => {
-                check_table_name(&name).map_err(invalid)?;
+                check_table_name(&name).map_err(ClientError::invalid)?;
                 let mut channel = Channel::open(&client, id.filter(&name), ask_filter(&name)).await?;
                 // The table ignores this, but the broker refuses it if the client may not ask.
                 channel.send_confirmed(Request::Close.to_event(&name, id)).await?;

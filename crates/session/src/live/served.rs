@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::intake::Intake;
-use super::{invalid, wake_after};
+use super::wake_after;
 use crate::connection::request_queue::session_ended;
 use crate::{Client, ClientError};
 use enroute_filter::Event;
@@ -44,7 +44,7 @@ impl Client {
 /// The future is boxed, so that it is compiled once instead of in every program that serves a table.
 fn start(client: Client, name: String, options: TableOptions) -> BoxFuture<'static, Result<ServedTable, ClientError>> {
     Box::pin(async move {
-        check_table_name(&name).and_then(|()| options.check()).map_err(invalid)?;
+        check_table_name(&name).and_then(|()| options.check()).map_err(ClientError::invalid)?;
         let channel = async {
             let mut channel = Channel::open(&client, ask_filter(&name), page_filter(&name)).await?;
             channel.send_confirmed(Reply::Started.to_event(&name, ReaderId::ALL)).await.map(|()| channel)

@@ -45,6 +45,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::publish_once`].
+    #[doc(hidden)]
     pub fn publish_once_with(
         &self,
         key: &str,

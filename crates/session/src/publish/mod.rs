@@ -45,6 +45,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Disconnected`] if the session has ended.
+    #[doc(hidden)]
     pub async fn advertise_nowait(&self, name: &str, filter: Filter) -> Result<Advertising, ClientError> {
         let (sender, answer) = oneshot::channel();
         let command = Command::Advertise { name: name.into(), filter };
@@ -104,11 +105,13 @@ impl Client {
     }
 
     /// Returns a handle to wait for this session's outstanding publications. It does not keep the session alive.
+    #[doc(hidden)]
     pub fn pending_publications(&self) -> PendingPublications {
         PendingPublications::to(&self.shared.requests)
     }
 
     /// Old name of [`Client::pending_publications`].
+    #[doc(hidden)]
     pub fn handed_over(&self) -> PendingPublications {
         self.pending_publications()
     }

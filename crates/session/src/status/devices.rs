@@ -19,6 +19,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`] without that right, or if the broker's release has no such extension.
+    #[doc(hidden)]
     pub async fn status_ext(&self) -> Result<StatusExt, ClientError> {
         match self.command_ext(CommandExt::Status).await? {
             Response::Data(ReplyExt::Status(status)) => Ok(*status),
@@ -31,6 +32,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`] without that right, or if the broker's release cannot list devices.
+    #[doc(hidden)]
     pub async fn devices(&self, search: &str, after: Option<&str>) -> Result<DevicePage, ClientError> {
         let command = CommandExt::ListDevices { search: search.to_owned(), after: after.map(str::to_owned) };
         match self.command_ext(command).await? {

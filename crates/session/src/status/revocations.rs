@@ -8,6 +8,7 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError::Refused`] without that right, or if the broker's release cannot list revocations.
+    #[doc(hidden)]
     pub async fn revocations(&self) -> Result<Vec<RevocationInfo>, ClientError> {
         let mut all: Vec<RevocationInfo> = Vec::new();
         loop {

@@ -1,9 +1,12 @@
 //! One of several consumers of a durable subscription.
 
-use super::consumer::{Consumer, Received, StartRequest};
+use super::{Next, parts};
+use crate::consume::attached::Kind;
+use crate::consumer::{AckHandle, Consumer};
 use crate::{Client, ClientError, Delivery, DurableHandle, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, ConsumerLimits, Gap, Position};
+use enroute_protocol::{ConsumerLimits, Gap};
+use futures::future::OptionFuture;
 use futures::{Stream, StreamExt};
 use std::ops::Deref;
 use std::pin::Pin;
@@ -13,9 +16,10 @@ use std::time::Duration;
 
 /// The options of a consumer that shares a durable subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct ConsumerOptions {
-    pub(crate) limits: ConsumerLimits,
-    pub(crate) key: Option<Arc<str>>,
+    limits: ConsumerLimits,
+    key: Option<Arc<str>>,
 }
 
 impl ConsumerOptions {
@@ -59,45 +63,27 @@ impl From<ConsumerLimits> for ConsumerOptions {
 ///
 /// When it and all its messages are dropped, the broker redelivers its unacknowledged events to other consumers.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct SharedSubscription {
-    consumer: Arc<Consumer>,
+    consumer: Consumer,
 }
 
 /// An event that this consumer must [`ack`](Message::ack) or [`nack`](Message::nack). Dropping it counts as a `nack`.
 #[derive(Debug)]
 #[must_use = "a message that is dropped is redelivered"]
+#[doc(hidden)]
 pub struct Message {
-    broker: BrokerId,
-    at: Position,
     delivery: Delivery,
-    tries: u8,
-    is_settled: bool,
-    consumer: Arc<Consumer>,
+    handle: AckHandle,
 }
 
 impl Client {
     /// Attaches to a durable subscription as one of several consumers, creating the subscription if needed. Each event
     /// goes to one consumer. If that consumer fails before it acknowledges, the event is redelivered to another.
     ///
-    /// ```no_run
-    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// use enroute_session::ConsumerOptions;
-    ///
-    /// let options = ConsumerOptions::new().max_in_flight(1);
-    /// let mut orders = client.consume_shared("orders", "kind = 'order'".parse()?, options).await?;
-    /// while let Some(order) = orders.next().await {
-    ///     if order.event.get("customer").is_some() {
-    ///         order.ack_nowait();
-    ///     } else {
-    ///         order.nack("the order has no customer"); // After 16 attempts it becomes a dead letter.
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// As [`Client::durable`].
+    #[doc(hidden)]
     pub async fn consume_shared(
         &self,
         name: &str,
@@ -109,13 +95,14 @@ impl Client {
             return handle.consume_shared(Some(filter), options).await;
         }
         let request = handle.subscribe_durably(filter, Some(options.limits));
-        SharedSubscription::begin(handle.consumer_session(), name.into(), request).await
+        Ok(SharedSubscription { consumer: Consumer::attach(handle.attached(Kind::Shared), request, false).await? })
     }
 
     /// Old name of [`Client::consume_shared`]. [`ConsumerLimits`] is the old form of [`ConsumerOptions`].
     ///
     /// # Errors
     /// As [`Client::durable`].
+    #[doc(hidden)]
     pub async fn durable_shared(
         &self,
         name: &str,
@@ -126,18 +113,20 @@ impl Client {
     }
 }
 
-impl SharedSubscription {
-    pub(crate) async fn begin(
-        client: Client,
-        name: Arc<str>,
-        request: StartRequest,
+impl DurableHandle {
+    /// Attaches as one of several consumers. See [`DurableHandle::consumer`].
+    #[doc(hidden)]
+    pub async fn consume_shared(
+        &self,
+        filter: Option<Filter>,
+        options: ConsumerOptions,
     ) -> Result<SharedSubscription, ClientError> {
-        let consumer = Consumer::start(client, name, request, |state| {
-            (state.shared, state.in_flight) = (true, Some(Default::default()));
-        });
-        Ok(SharedSubscription { consumer: Arc::new(consumer.await?) })
+        let request = self.start_request(filter, Some(options.limits), options.key).await?;
+        Ok(SharedSubscription { consumer: Consumer::attach(self.attached(Kind::Shared), request, false).await? })
     }
+}
 
+impl SharedSubscription {
     /// Waits for the next event. Returns `None` when the consumer has [ended](SharedSubscription::ended). This method
     /// is cancel safe.
     pub async fn next(&mut self) -> Option<Message> {
@@ -146,13 +135,7 @@ impl SharedSubscription {
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<Message> {
-        let received = self.consumer.try_recv()?;
-        Some(self.accept(received))
-    }
-
-    fn accept(&self, Received { broker, at, tries, delivery, .. }: Received) -> Message {
-        self.consumer.queue.lock().state.in_flight.get_or_insert_default().insert((broker, at));
-        Message { broker, at, delivery, tries, is_settled: false, consumer: self.consumer.clone() }
+        Message::of(self.consumer.try_next())
     }
 
     /// Returns the gaps since the last call. See [`take_gaps`](crate::DurableSubscription::take_gaps).
@@ -162,38 +145,42 @@ impl SharedSubscription {
 
     /// The number of events that have arrived and that [`next`](SharedSubscription::next) has not returned yet.
     pub fn buffered_len(&self) -> usize {
-        self.consumer.queue.lock().items.len()
+        self.consumer.buffered_len()
     }
 
     /// The session with the subscription's home, for its connection state and notices.
     pub fn client(&self) -> &Client {
-        &self.consumer.client
+        self.consumer.client()
     }
 
     /// How far the subscription had propagated when the consumer attached.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.consumer.subscribed
+        self.consumer.subscribed()
     }
 
     /// The reason why the consumer has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.consumer.queue.close_reason()
+        self.consumer.ended()
     }
 }
 
 impl Stream for SharedSubscription {
     type Item = Message;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Message>> {
-        self.consumer.poll_recv(context).map(|received| Some(self.accept(received?)))
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Message>> {
+        self.consumer.poll_next_unpin(context).map(Message::of)
     }
 }
 
 impl Message {
+    fn of(next: Next) -> Option<Message> {
+        parts(next).map(|(delivery, handle)| Message { delivery, handle })
+    }
+
     /// The number of earlier deliveries of this event, to any consumer. An earlier consumer may have processed it in
     /// part or in full. After a broker restart, the number is 1 even if there was no earlier delivery.
     pub fn redeliveries(&self) -> u8 {
-        self.tries
+        self.handle.redeliveries().unwrap_or(0)
     }
 
     /// Acknowledges the event immediately, and returns a future for the broker's confirmation that the event will not
@@ -202,34 +189,27 @@ impl Message {
     /// # Errors
     /// [`ClientError::Disconnected`] if the session has ended, and [`ClientError::Refused`] if the consumer has ended.
     /// The event may then be redelivered.
-    pub fn ack(mut self) -> impl Future<Output = Result<(), ClientError>> + Send {
-        self.is_settled = true;
-        let confirmation = self.consumer.acknowledge(self.broker, self.at);
-        async move {
-            let confirmed = confirmation.await;
-            // Until now, a redelivery of this event had to be recognized as a duplicate.
-            drop(self);
-            confirmed
-        }
+    pub fn ack(self) -> impl Future<Output = Result<(), ClientError>> + Send {
+        let sent = self.handle.ack();
+        async move { OptionFuture::from(sent?).await.unwrap_or(Ok(())) }
     }
 
     /// Acknowledges the event without a confirmation, which on a slow link would take a round trip behind the events in
     /// flight. The event is redelivered if the connection or the broker fails at that moment.
-    pub fn ack_nowait(mut self) {
-        self.is_settled = true;
-        self.consumer.acknowledge_nowait(self.at);
+    pub fn ack_nowait(self) {
+        self.handle.ack_nowait();
     }
 
     /// Rejects the event. The broker redelivers it after a backoff. After the subscription's maximum number of
     /// attempts, 16 by default, the event becomes a dead letter that carries the last reason.
-    pub fn nack(mut self, reason: &str) {
-        self.reject(reason);
+    pub fn nack(self, reason: &str) {
+        self.handle.nack(reason);
     }
 
     /// Leaves the event unprocessed without using up a delivery attempt, for a consumer that is about to stop. The
     /// event stays in flight until the consumer is dropped, and is then redelivered.
-    pub fn release(mut self) {
-        self.is_settled = true;
+    pub fn release(self) {
+        self.handle.release();
     }
 
     /// Old name of [`Message::redeliveries`].
@@ -249,21 +229,6 @@ impl Message {
     pub fn refuse(self, reason: &str) {
         self.nack(reason);
     }
-
-    fn reject(&mut self, reason: &str) {
-        if !std::mem::replace(&mut self.is_settled, true) {
-            // With no backoff, the redelivery can arrive before this message is dropped.
-            self.remove_from_flight();
-            let Consumer { client, name, .. } = &*self.consumer;
-            client.command_nowait(Command::Refuse { name: name.clone(), at: self.at, reason: reason.into() });
-        }
-    }
-
-    fn remove_from_flight(&self) {
-        if let Some(in_flight) = &mut self.consumer.queue.lock().state.in_flight {
-            in_flight.remove(&(self.broker, self.at));
-        }
-    }
 }
 
 impl Deref for Message {
@@ -271,12 +236,5 @@ impl Deref for Message {
 
     fn deref(&self) -> &Delivery {
         &self.delivery
-    }
-}
-
-impl Drop for Message {
-    fn drop(&mut self) {
-        self.reject("the consumer dropped the message");
-        self.remove_from_flight();
     }
 }

@@ -1,17 +1,16 @@
 //! The common part of all consumers that acknowledge events: durable subscriptions, queue groups and replays.
 
-use super::gaps::push_gap;
 use super::handle::subscribed;
+use super::losses::{Loss, Losses};
 use crate::client::expect_stored;
 use crate::mailbox::Mailbox;
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Position};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Position};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::future::poll_fn;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,6 +19,30 @@ use tokio::time::Instant;
 pub(crate) struct ConsumerQueues(Mutex<HashMap<Arc<str>, Arc<ConsumerQueue>>>);
 
 type ConsumerQueue = Mailbox<Received, State>;
+
+/// The kind of subscription to which a consumer is attached.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A durable subscription with one consumer.
+    #[default]
+    Exclusive,
+    Shared,
+    Group {
+        max_in_flight: u16,
+    },
+    Replay,
+}
+
+impl Kind {
+    pub(crate) fn is_durable(self) -> bool {
+        matches!(self, Kind::Exclusive | Kind::Shared)
+    }
+
+    /// Whether other consumers get some of the events. Positions can then arrive out of order.
+    pub(crate) fn shares_events(self) -> bool {
+        matches!(self, Kind::Shared | Kind::Group { .. })
+    }
+}
 
 /// An event that a consumer has received.
 #[derive(Debug)]
@@ -32,9 +55,9 @@ pub(crate) struct Received {
     pub(crate) delivery: Delivery,
     pub(crate) is_durable: bool,
     /// Whether it arrived before the replay had caught up.
-    is_past: bool,
+    pub(crate) is_past: bool,
     /// The time of publication, or `None` if that is before this machine's clock started.
-    published: Option<Instant>,
+    pub(crate) published: Option<Instant>,
 }
 
 impl Received {
@@ -48,33 +71,24 @@ impl Received {
     ) -> Self {
         Received { broker, at, tries, delivery, is_durable, is_past: false, published: Instant::now().checked_sub(age) }
     }
-
-    /// The delivery, and the time since its publication.
-    pub(crate) fn with_age(self) -> (Delivery, Duration) {
-        (self.delivery, self.published.map_or(Duration::MAX, |published| published.elapsed()))
-    }
-
-    /// Events of one origin arrive in order. Those of different origins are compared by their time of publication.
-    pub(crate) fn is_newer_than(&self, earlier: &Received) -> bool {
-        self.delivery.id.origin == earlier.delivery.id.origin || self.published > earlier.published
-    }
 }
 
 /// A consumer's state for deduplication and for resuming after a reconnect.
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    /// Whether the events are shared with other consumers. Positions can then arrive out of order.
-    pub(crate) shared: bool,
-    /// The messages of a shared durable subscription that the application holds. After a reconnect, the broker
-    /// redelivers them and all buffered ones, possibly to other consumers.
-    pub(crate) in_flight: Option<BTreeSet<(BrokerId, Position)>>,
+    kind: Kind,
+    /// The messages of a shared subscription or a group that the application holds. After a reconnect, a shared
+    /// subscription redelivers them and all buffered ones, possibly to other consumers.
+    pub(crate) held: BTreeSet<(BrokerId, Position)>,
+    /// The number of a group's messages that were dropped without an acknowledgement during this connection.
+    abandoned: usize,
     /// Set for a replay.
     pub(crate) past: Option<ReplayState>,
     /// The position of the last received event. Events up to it are duplicates when a reconnect redelivers them.
     last_received: Option<(BrokerId, Position)>,
     /// The last acknowledgement that the broker has confirmed.
     confirmed: Option<Position>,
-    pub(crate) gaps: VecDeque<Gap>,
+    pub(crate) losses: Losses,
 }
 
 impl State {
@@ -108,8 +122,8 @@ impl ConsumerQueues {
         let Some(queue) = received.delivery.subscriptions.first().and_then(|name| self.get(name)) else { return };
         let (broker, at, id) = (received.broker, received.at, received.delivery.id);
         let mut contents = queue.lock();
-        if let Some(in_flight) = &contents.state.in_flight {
-            if in_flight.contains(&(broker, at)) {
+        if contents.state.kind == Kind::Shared {
+            if contents.state.held.contains(&(broker, at)) {
                 return;
             }
             // After an ack timeout, the broker can redeliver an event that is still buffered here.
@@ -123,7 +137,7 @@ impl ConsumerQueues {
         if state.confirmed.take_if(|confirmed| at <= *confirmed).is_some() {
             state.last_received = None;
         }
-        if state.shared || state.last_received.is_none_or(|(from, last)| from != broker || last < at) {
+        if state.kind.shares_events() || state.last_received.is_none_or(|(from, last)| from != broker || last < at) {
             state.last_received = Some((broker, at));
             if let Some(past) = state.past.as_mut().filter(|_| received.is_durable) {
                 past.last.insert(id.origin, id);
@@ -151,10 +165,15 @@ impl ConsumerQueues {
         }
     }
 
-    /// Reports a gap to every consumer and replay, because the broker does not say which one it concerns.
-    pub(crate) fn report_gap(&self, gap: Gap) {
-        for queue in self.0.lock().values() {
-            push_gap(&mut queue.lock().state.gaps, gap);
+    /// Reports a gap to every consumer, and a lost connection to the members of groups.
+    pub(crate) fn report(&self, loss: Loss) {
+        let queues: Vec<_> = self.0.lock().values().cloned().collect();
+        for queue in queues {
+            let mut contents = queue.lock();
+            if matches!((loss, contents.state.kind), (Loss::Gap(_), _) | (Loss::Interrupted, Kind::Group { .. })) {
+                contents.state.losses.add(loss);
+                queue.wake(contents);
+            }
         }
     }
 
@@ -162,7 +181,8 @@ impl ConsumerQueues {
     pub(crate) fn restore_commands(&self) -> Vec<Command> {
         let restore = |(name, queue): (&Arc<str>, &Arc<ConsumerQueue>)| {
             let mut contents = queue.lock();
-            if contents.state.in_flight.is_some() {
+            contents.state.abandoned = 0;
+            if contents.state.kind == Kind::Shared {
                 contents.items.clear();
             }
             let command = contents.state.past.as_ref()?.command(name, Instant::now());
@@ -198,14 +218,16 @@ impl ConsumerQueues {
     }
 }
 
-/// The receiving end of a consumer's queue. Dropping it unsubscribes.
+/// The state that a consumer shares with its messages. Dropping it unsubscribes.
 #[derive(Debug)]
-pub(crate) struct Consumer {
+pub(crate) struct Attached {
     pub(crate) client: Client,
     pub(crate) name: Arc<str>,
     pub(crate) queue: Arc<ConsumerQueue>,
-    /// The propagation state when the consumer started.
-    pub(crate) subscribed: Subscribed,
+    pub(crate) kind: Kind,
+    /// The number of messages that cumulative acknowledgements have covered.
+    pub(crate) acked: AtomicU64,
+    is_detached: AtomicBool,
 }
 
 /// The request that starts the deliveries.
@@ -214,44 +236,23 @@ pub(crate) enum StartRequest {
     Extension(CommandExt),
 }
 
-impl Consumer {
-    /// Starts a consumer, replacing any of the same name. `init` sets up its state before the first event can arrive.
-    pub(crate) async fn start(
-        client: Client,
-        name: Arc<str>,
-        request: StartRequest,
-        init: impl FnOnce(&mut State),
-    ) -> Result<Consumer, ClientError> {
+impl Attached {
+    pub(crate) fn new(client: Client, name: Arc<str>, kind: Kind) -> Attached {
         let queue = Arc::<ConsumerQueue>::default();
-        init(&mut queue.lock().state);
-        let older = client.inbox().durable.0.lock().insert(name.clone(), queue.clone());
+        queue.lock().state.kind = kind;
+        Attached { client, name, queue, kind, acked: AtomicU64::new(0), is_detached: AtomicBool::new(false) }
+    }
+
+    /// Starts the deliveries, replacing any consumer of the same name.
+    pub(crate) async fn start(&self, request: StartRequest) -> Result<Subscribed, ClientError> {
+        let older = self.client.inbox().durable.0.lock().insert(self.name.clone(), self.queue.clone());
         if let Some(older) = older {
             older.close(&ClientError::disconnected("this session has attached to the subscription again"));
         }
-        let mut consumer = Consumer { client, name, queue, subscribed: Subscribed::Partial { missing: Vec::new() } };
-        consumer.subscribed = match request {
-            StartRequest::Command(command) => Subscribed::from_reply(consumer.client.command(command).await?)?,
-            StartRequest::Extension(command) => subscribed(consumer.client.command_ext(command).await?)?,
-        };
-        Ok(consumer)
-    }
-
-    pub(crate) fn poll_recv(&self, context: &Context<'_>) -> Poll<Option<Received>> {
-        self.queue.lock().poll_recv(context)
-    }
-
-    pub(crate) fn try_recv(&self) -> Option<Received> {
-        self.queue.lock().items.pop_front()
-    }
-
-    /// Waits for the next event that arrived before the replay had caught up. Cancel safe.
-    pub(crate) async fn recv_past(&self) -> Option<Received> {
-        poll_fn(|context| {
-            let mut contents = self.queue.lock();
-            let has_past = contents.items.front().map_or(!contents.state.is_caught_up(), |next| next.is_past);
-            if has_past { contents.poll_recv(context) } else { Poll::Ready(None) }
-        })
-        .await
+        match request {
+            StartRequest::Command(command) => Subscribed::from_reply(self.client.command(command).await?),
+            StartRequest::Extension(command) => subscribed(self.client.command_ext(command).await?),
+        }
     }
 
     /// Sends an acknowledgement now. The future waits for the confirmation, and resends after each reconnect.
@@ -280,15 +281,41 @@ impl Consumer {
         self.client.command_nowait(Command::Acknowledge { name: self.name.clone(), upto });
     }
 
-    pub(crate) fn take_gaps(&self) -> Vec<Gap> {
-        std::mem::take(&mut self.queue.lock().state.gaps).into()
+    /// Records that a message was dropped and stays in flight. A member without room for others would wait forever, so
+    /// it ends instead.
+    pub(crate) fn count_abandoned(&self) {
+        let Kind::Group { max_in_flight } = self.kind else { return };
+        let mut contents = self.queue.lock();
+        contents.state.abandoned += 1;
+        if contents.state.abandoned >= max_in_flight.into() {
+            drop(contents);
+            self.queue
+                .close(&ClientError::invalid("all messages in flight were dropped: a group's messages need ack()"));
+        }
     }
-}
 
-impl Drop for Consumer {
-    fn drop(&mut self) {
+    pub(crate) fn is_detached(&self) -> bool {
+        self.is_detached.load(Ordering::Relaxed)
+    }
+
+    /// Unsubscribes. A group then gives the unacknowledged events to other members, so this first acknowledges those
+    /// that the application is still processing.
+    pub(crate) fn detach(&self) {
+        self.is_detached.store(true, Ordering::Relaxed);
+        if matches!(self.kind, Kind::Group { .. }) {
+            let held = std::mem::take(&mut self.queue.lock().state.held);
+            for (_, at) in held {
+                self.acknowledge_nowait(at);
+            }
+        }
         if self.client.inbox().durable.remove(&self.name, &self.queue) {
             self.client.command_nowait(Command::Unsubscribe { name: self.name.clone() });
         }
+    }
+}
+
+impl Drop for Attached {
+    fn drop(&mut self) {
+        self.detach();
     }
 }

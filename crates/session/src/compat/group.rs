@@ -1,19 +1,18 @@
 //! Members of queue groups.
 
-use super::consumer::{Consumer, Received, StartRequest};
+use super::{Next, parts};
+use crate::consumer::{AckHandle, Consumer};
 use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{Command, MemberOptions, Position};
+use enroute_protocol::MemberOptions;
 use futures::{Stream, StreamExt};
-use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// The options of a member of a queue group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct GroupOptions(MemberOptions);
 
 impl GroupOptions {
@@ -47,43 +46,27 @@ impl From<MemberOptions> for GroupOptions {
 /// A member of a queue group, returned by [`Client::join_group`]. It implements [`Stream`]. Dropping it leaves the
 /// group, and its buffered events go to other members.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Member {
-    in_flight: InFlight,
     consumer: Consumer,
 }
 
 /// An event that only this member has received. Dropping it acknowledges it, which makes room for the next one.
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct GroupMessage {
-    at: Position,
     delivery: Delivery,
-    in_flight: InFlight,
-    client: Client,
-    name: Arc<str>,
+    /// Taken when the message is dropped.
+    handle: Option<AckHandle>,
 }
-
-/// The positions of the messages that the application holds.
-type InFlight = Arc<Mutex<BTreeSet<Position>>>;
 
 impl Client {
     /// Joins a queue group. Members can be connected to any brokers, and each event goes to one of the members whose
     /// filter matches it. Delivery is at-most-once; [`Client::consume_shared`] offers at-least-once delivery.
     ///
-    /// ```no_run
-    /// # async fn example(client: enroute_session::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// use enroute_session::GroupOptions;
-    ///
-    /// let options = GroupOptions::new().max_in_flight(1);
-    /// let mut images = client.join_group("resize", "kind = 'image'".parse()?, options).await?;
-    /// while let Some(image) = images.next().await {
-    ///     println!("{:?}", image.event); // The next event arrives when this one is dropped.
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// As [`Client::subscribe`].
+    #[doc(hidden)]
     pub async fn join_group(&self, name: &str, filter: Filter, options: GroupOptions) -> Result<Member, ClientError> {
         self.group(name, filter, options.0).await
     }
@@ -92,12 +75,13 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::subscribe`].
+    #[doc(hidden)]
     pub async fn group(&self, name: &str, filter: Filter, sharing: MemberOptions) -> Result<Member, ClientError> {
-        let command = Command::Join { name: name.into(), filter, sharing };
-        let consumer =
-            Consumer::start(self.clone(), name.into(), StartRequest::Command(command), |state| state.shared = true)
-                .await?;
-        Ok(Member { in_flight: InFlight::default(), consumer })
+        let mut builder = self.consumer(filter).group(name).max_in_flight(sharing.at_once.max(1));
+        if let Some(key) = &sharing.by {
+            builder = builder.key(key);
+        }
+        Ok(Member { consumer: builder.ignore_losses().await? })
     }
 }
 
@@ -110,24 +94,17 @@ impl Member {
 
     /// Returns the next event if it has already arrived.
     pub fn try_next(&mut self) -> Option<GroupMessage> {
-        let received = self.consumer.try_recv()?;
-        Some(self.accept(received))
-    }
-
-    fn accept(&mut self, Received { at, delivery, .. }: Received) -> GroupMessage {
-        self.in_flight.lock().insert(at);
-        let (client, name) = (self.consumer.client.clone(), self.consumer.name.clone());
-        GroupMessage { at, delivery, in_flight: self.in_flight.clone(), client, name }
+        GroupMessage::of(self.consumer.try_next())
     }
 
     /// How far the subscription had propagated when the member joined.
     pub fn subscribed(&self) -> &Subscribed {
-        &self.consumer.subscribed
+        self.consumer.subscribed()
     }
 
     /// The reason why the membership has ended, if it has. Buffered events can still be read.
     pub fn ended(&self) -> Option<ClientError> {
-        self.consumer.queue.close_reason()
+        self.consumer.ended()
     }
 }
 
@@ -135,17 +112,13 @@ impl Stream for Member {
     type Item = GroupMessage;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<GroupMessage>> {
-        self.consumer.poll_recv(context).map(|received| Some(self.accept(received?)))
+        self.consumer.poll_next_unpin(context).map(GroupMessage::of)
     }
 }
 
-impl Drop for Member {
-    /// Acknowledges the messages that the application holds, because it will finish them. The broker gives the
-    /// remaining ones to other members when this one leaves.
-    fn drop(&mut self) {
-        for at in std::mem::take(&mut *self.in_flight.lock()) {
-            self.consumer.acknowledge_nowait(at);
-        }
+impl GroupMessage {
+    fn of(next: Next) -> Option<GroupMessage> {
+        parts(next).map(|(delivery, handle)| GroupMessage { delivery, handle: Some(handle) })
     }
 }
 
@@ -159,8 +132,8 @@ impl Deref for GroupMessage {
 
 impl Drop for GroupMessage {
     fn drop(&mut self) {
-        if self.in_flight.lock().remove(&self.at) {
-            self.client.command_nowait(Command::Acknowledge { name: self.name.clone(), upto: self.at });
+        if let Some(handle) = self.handle.take() {
+            handle.ack_nowait();
         }
     }
 }

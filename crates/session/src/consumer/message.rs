@@ -1,0 +1,147 @@
+//! The message of every kind of consumer.
+
+use super::AckHandle;
+use crate::{ClientError, Delivery};
+use enroute_filter::Event;
+use enroute_protocol::EventId;
+use std::ops::Deref;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// An event that a [`Consumer`](super::Consumer) has received. Call [`ack`](Message::ack) when you have processed it.
+/// Plain consumers and replays need no acknowledgement, and ignore one.
+///
+/// Dropping a message never acknowledges it:
+///
+/// | consumer | a dropped message |
+/// | --- | --- |
+/// | durable | is redelivered to the next consumer, unless [`ack_cumulative`](Message::ack_cumulative) covers it |
+/// | durable and shared | is rejected, as by [`nack`](Message::nack) |
+/// | group | stays in flight until the member leaves; once dropped ones fill `max_in_flight`, the consumer ends |
+#[derive(Debug)]
+pub struct Message {
+    pub(super) delivery: Delivery,
+    pub(super) handle: Option<AckHandle>,
+    /// The time at which a replayed event was published, unless that is before this machine's clock started.
+    pub(super) published: Option<Instant>,
+}
+
+impl Message {
+    pub(super) fn plain(delivery: Delivery) -> Message {
+        Message { delivery, handle: None, published: None }
+    }
+
+    /// The event.
+    pub fn event(&self) -> &Event {
+        &self.delivery.event
+    }
+
+    /// The event's id, which is the same in a redelivery.
+    pub fn id(&self) -> EventId {
+        self.delivery.id
+    }
+
+    /// The number of earlier deliveries of this event to the consumers of a shared durable subscription. After a broker
+    /// restart, it is 1 even if there was none. Other consumers always see 0.
+    pub fn redeliveries(&self) -> u8 {
+        self.handle.as_ref().and_then(AckHandle::redeliveries).unwrap_or(0)
+    }
+
+    /// Acknowledges this event and no other. The acknowledgement is sent immediately. For a durable subscription, the
+    /// future resolves when the broker has stored it, and repeats it after a reconnect. You can keep reading meanwhile.
+    ///
+    /// # Errors
+    /// The consumer or its client has ended, so the event may be redelivered. A durable consumer that is not shared
+    /// must acknowledge in order, and gets [`ClientError::Refused`] if it has skipped a message.
+    pub fn ack(self) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
+        acknowledge(self.into_single())
+    }
+
+    /// Like [`ack`](Message::ack), without the confirmation, which costs a round trip and a write to disk. The event is
+    /// redelivered if the connection or the broker fails at that moment.
+    ///
+    /// # Errors
+    /// A durable consumer that is not shared has skipped a message, or has been dropped.
+    pub fn ack_nowait(self) -> Result<(), ClientError> {
+        if let Some(handle) = self.into_single()? {
+            handle.check_attached()?;
+            handle.ack_nowait();
+        }
+        Ok(())
+    }
+
+    /// Like [`ack`](Message::ack), for this event and all earlier ones of its consumer, including dropped ones.
+    ///
+    /// # Errors
+    /// The consumer or its client has ended. Shared consumers and members of groups get [`ClientError::Refused`].
+    pub fn ack_cumulative(self) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
+        acknowledge(match self.handle {
+            Some(handle) if !handle.is_cumulative() => Err(ClientError::invalid(
+                "ack_cumulative() cannot be used with shared() or group(): call ack() for each message",
+            )),
+            handle => Ok(handle),
+        })
+    }
+
+    /// Rejects the event. The broker redelivers it after a backoff. After the subscription's maximum number of
+    /// attempts, 16 by default, the event becomes a dead letter that carries the last reason.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] unless the consumer is [shared](super::ConsumerBuilder::shared).
+    pub fn nack(self, reason: &str) -> Result<(), ClientError> {
+        let refusal = || ClientError::invalid("nack() needs a consumer with durable() and shared()");
+        self.handle.filter(AckHandle::can_nack).ok_or_else(refusal)?.nack(reason);
+        Ok(())
+    }
+
+    /// Leaves the event unprocessed without using up a delivery attempt, for a consumer that is about to stop. The
+    /// event stays in flight until the consumer is dropped, and then goes to another one.
+    pub fn release(self) {
+        if let Some(handle) = self.handle {
+            handle.release();
+        }
+    }
+
+    /// Separates the event from the means to settle it, which exist only if it needs an acknowledgement.
+    #[doc(hidden)]
+    #[inline]
+    pub fn split(self) -> (Delivery, Option<AckHandle>) {
+        (self.delivery, self.handle)
+    }
+
+    /// The time since a replayed event was published.
+    pub(crate) fn age(&self) -> Duration {
+        self.published.map_or(Duration::MAX, |published| published.elapsed())
+    }
+
+    /// Returns the handle, if it acknowledges only this event.
+    fn into_single(self) -> Result<Option<AckHandle>, ClientError> {
+        if self.handle.as_ref().is_some_and(AckHandle::covers_others) {
+            return Err(ClientError::invalid(
+                "an earlier message is not acknowledged: acknowledge in order, call ack_cumulative(), or use shared()",
+            ));
+        }
+        Ok(self.handle)
+    }
+}
+
+/// Acknowledges now, and returns a future for the result.
+fn acknowledge(handle: Result<Option<AckHandle>, ClientError>) -> impl Future<Output = Result<(), ClientError>> + Send {
+    let sent = handle.and_then(|handle| {
+        let Some(handle) = handle else { return Ok(None) };
+        handle.check_attached()?;
+        handle.ack()
+    });
+    async move {
+        let Some(confirmation) = sent? else { return Ok(()) };
+        confirmation.await
+    }
+}
+
+impl Deref for Message {
+    type Target = Delivery;
+
+    fn deref(&self) -> &Delivery {
+        &self.delivery
+    }
+}
