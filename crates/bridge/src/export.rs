@@ -3,7 +3,8 @@
 use crate::failure::Failure;
 use crate::message::Outgoing;
 use crate::route::Route;
-use enroute_client::{ConsumerOptions, Filter, Message};
+use enroute_client::Filter;
+use enroute_client::consumer::Message;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -53,11 +54,12 @@ impl Outcome {
 struct Batch(Vec<(Message, Outgoing)>);
 
 impl Batch {
-    fn add(&mut self, message: Message, route: &Route<'_>, options: &Export) {
+    fn add(&mut self, message: Message, route: &Route<'_>, options: &Export) -> Result<(), Failure> {
         match Outgoing::new(&message, route.name, options.envelope) {
             Some(outgoing) => self.0.push((message, outgoing)),
-            None => message.ack_nowait(),
+            None => message.ack_nowait()?,
         }
+        Ok(())
     }
 
     /// Sends the events in order, at most `max_in_flight` at a time, and returns the outcome of each.
@@ -75,27 +77,27 @@ impl Batch {
     }
 
     /// Acknowledges or rejects the events whose outcome is final. Returns the reason to retry those that remain.
-    fn settle(&mut self, outcomes: Vec<Outcome>, route: &Route<'_>) -> Option<(Failure, Duration)> {
+    fn settle(&mut self, outcomes: Vec<Outcome>, route: &Route<'_>) -> Result<Option<(Failure, Duration)>, Failure> {
         assert_eq!(outcomes.len(), self.0.len(), "every message has an outcome");
         let is_working = outcomes.iter().any(|outcome| matches!(outcome, Outcome::Delivered));
         let reject = |message: Message, reason: &str| {
             route.log(format_args!("warning: event {} was rejected: {reason}", message.id));
-            message.nack(reason);
+            message.nack(reason)
         };
         let mut retry: Option<(Failure, Duration)> = None;
         for ((message, outgoing), outcome) in std::mem::take(&mut self.0).into_iter().zip(outcomes) {
             let (failure, delay) = match outcome {
                 Outcome::Delivered => {
-                    message.ack_nowait();
+                    message.ack_nowait()?;
                     continue;
                 }
                 Outcome::Rejected(reason) => {
-                    reject(message, &reason);
+                    reject(message, &reason)?;
                     continue;
                 }
                 // The destination accepts other events, so the fault lies with this one.
                 Outcome::Failed(failure) if is_working => {
-                    reject(message, &failure.to_string());
+                    reject(message, &failure.to_string())?;
                     continue;
                 }
                 Outcome::Failed(failure) => (failure, Duration::ZERO),
@@ -106,7 +108,7 @@ impl Batch {
                 retry = Some((failure, delay));
             }
         }
-        retry
+        Ok(retry)
     }
 }
 
@@ -137,8 +139,8 @@ async fn forward<D: Destination>(
     let window = (options.max_in_flight + LOOKAHEAD).min(MAX_IN_FLIGHT);
     let attach = async || {
         client.connected().await?;
-        let limits = ConsumerOptions::new().max_in_flight(window);
-        Ok(client.durable_handle(&name).await?.consume_shared(Some(options.filter.clone()), limits).await?)
+        let consumer = client.consumer(options.filter.clone()).durable(&name).shared();
+        Ok(consumer.max_in_flight(window).ignore_losses().await?)
     };
     let mut consumer = route.connect(attach).await?;
     let mut destination = route.connect(&connect).await?;
@@ -147,21 +149,21 @@ async fn forward<D: Destination>(
     let mut batch_limit = usize::from(options.max_in_flight);
     loop {
         while batch.0.is_empty() {
-            let Some(message) = route.unless_stopped(consumer.next()).await? else {
+            let Some(Ok(message)) = route.unless_stopped(consumer.next()).await? else {
                 let ended = || Failure::permanent(format_args!("the subscription '{name}' has ended"));
                 return Err(consumer.ended().map_or_else(ended, Failure::from));
             };
-            batch.add(message, route, options);
+            batch.add(message, route, options)?;
         }
         while batch.0.len() < batch_limit
-            && let Some(message) = consumer.try_next()
+            && let Some(Ok(message)) = consumer.try_next()
         {
-            batch.add(message, route, options);
+            batch.add(message, route, options)?;
         }
         let outcomes = batch.send(&mut destination, route, options).await;
         let is_lost = outcomes.iter().any(Outcome::is_unavailable);
         // An outage must not use up delivery attempts, so the batch is retried here instead of being rejected.
-        match batch.settle(outcomes, route) {
+        match batch.settle(outcomes, route)? {
             Some((failure, delay)) => route.back_off(&failure, delay).await?,
             None => route.recovered(),
         }

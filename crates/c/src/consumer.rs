@@ -3,71 +3,61 @@
 use crate::failure::{Failure, ffi_call};
 use crate::pointers::{handle, into_handle, optional_text, required, take_handle, text};
 use crate::{enroute_client, enroute_code, enroute_event};
-use ::enroute_client::{
-    Answers, ClientError, ConsumerOptions, DurableSubscription, EventId, Filter, GroupMessage, GroupOptions, Member,
-    Message, SharedSubscription,
-};
-use futures::{FutureExt, StreamExt};
+use ::enroute_client::consumer::{Consumer, ConsumerBuilder};
+use ::enroute_client::{Answers, ClientError, Filter};
+use futures::StreamExt;
 use std::ffi::c_char;
-use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll, ready};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A source of events: a durable subscription, a queue group, or the replies to a request.
 #[derive(Debug)]
 pub struct enroute_consumer {
-    /// Never locked during a wait, so that other threads can acknowledge meanwhile.
-    source: Arc<Mutex<Source>>,
-    /// Held by the waiting thread, because a source wakes only one.
-    turn: tokio::sync::Mutex<()>,
+    /// Locked by the waiting thread, because a source wakes only one.
+    source: tokio::sync::Mutex<Source>,
 }
 
 #[derive(Debug)]
 pub(crate) enum Source {
-    Durable(DurableSubscription),
-    Shared(SharedSubscription),
-    Group(Member),
+    Events(Consumer),
     Replies(Answers),
-}
-
-/// The means to acknowledge an event.
-#[derive(Debug)]
-pub(crate) enum Unsettled {
-    Durable(Weak<Mutex<Source>>, EventId),
-    Shared(Message),
-    Group(GroupMessage),
 }
 
 impl enroute_consumer {
     pub(crate) fn new(source: Source) -> enroute_consumer {
-        enroute_consumer { source: Arc::new(Mutex::new(source)), turn: tokio::sync::Mutex::default() }
+        enroute_consumer { source: source.into() }
     }
 
-    fn poll_next(&self, context: &mut Context<'_>) -> Poll<Result<enroute_event, Failure>> {
-        let (mut event, unsettled) = match &mut *lock(&self.source) {
-            Source::Durable(consumer) => {
-                let delivery = ready!(consumer.poll_next_unpin(context)).ok_or_else(|| ended(consumer.ended()))?;
-                (enroute_event::delivered(&delivery), Unsettled::Durable(Arc::downgrade(&self.source), delivery.id))
-            }
-            Source::Shared(consumer) => {
-                let message = ready!(consumer.poll_next_unpin(context)).ok_or_else(|| ended(consumer.ended()))?;
+    /// Subscribes. A `max_in_flight` of 0 selects the default.
+    async fn start(
+        mut builder: ConsumerBuilder,
+        max_in_flight: u16,
+        key: Option<&str>,
+    ) -> Result<enroute_consumer, ClientError> {
+        if max_in_flight > 0 {
+            builder = builder.max_in_flight(max_in_flight);
+        }
+        if let Some(key) = key {
+            builder = builder.key(key);
+        }
+        // A C program reads the client's counters of losses instead.
+        Ok(enroute_consumer::new(Source::Events(builder.ignore_losses().await?)))
+    }
+
+    async fn next(&self) -> Result<enroute_event, Failure> {
+        match &mut *self.source.lock().await {
+            Source::Events(consumer) => {
+                let message = consumer.next().await.and_then(Result::ok).ok_or_else(|| ended(consumer.ended()))?;
                 let mut event = enroute_event::delivered(&message);
                 event.redeliveries = message.redeliveries();
-                (event, Unsettled::Shared(message))
-            }
-            Source::Group(member) => {
-                let message = ready!(member.poll_next_unpin(context)).ok_or_else(|| ended(member.ended()))?;
-                (enroute_event::delivered(&message), Unsettled::Group(message))
+                event.unsettled = Mutex::new(message.split().1);
+                Ok(event)
             }
             Source::Replies(replies) => {
                 let complete = || Failure::new(enroute_code::ENROUTE_CLOSED, "there are no more replies");
-                let reply = ready!(replies.poll_next_unpin(context)).ok_or_else(complete)??;
-                return Poll::Ready(Ok(enroute_event::new(&reply)));
+                Ok(enroute_event::new(&StreamExt::next(replies).await.ok_or_else(complete)??))
             }
-        };
-        event.unsettled = Mutex::new(Some(unsettled));
-        Poll::Ready(Ok(event))
+        }
     }
 }
 
@@ -109,9 +99,10 @@ pub unsafe extern "C" fn enroute_durable(
         // SAFETY: as the caller promises.
         let (client, name, filter) = unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?) };
         required(consumer)?;
-        let attached = runtime.block_on(async { client.durable_handle(name).await?.consume(filter).await })?;
+        let builder = runtime.block_on(client.durable_handle(name))?.consumer(filter);
+        let attached = runtime.block_on(enroute_consumer::start(builder, 0, None))?;
         // SAFETY: as the caller promises.
-        unsafe { into_handle(consumer, enroute_consumer::new(Source::Durable(attached))) }
+        unsafe { into_handle(consumer, attached) }
     })
 }
 
@@ -137,20 +128,13 @@ pub unsafe extern "C" fn enroute_durable_shared(
         let (client, name, filter, key) =
             unsafe { (&handle(client)?.client, text(name)?, optional_filter(filter)?, optional_text(key)?) };
         required(consumer)?;
-        let mut options = ConsumerOptions::new();
-        if max_in_flight > 0 {
-            options = options.max_in_flight(max_in_flight);
-        }
+        let mut builder = runtime.block_on(client.durable_handle(name))?.consumer(filter).shared();
         if ack_wait_ms > 0 {
-            options = options.ack_wait(Duration::from_millis(ack_wait_ms.into()));
+            builder = builder.ack_wait(Duration::from_millis(ack_wait_ms.into()));
         }
-        if let Some(key) = key {
-            options = options.key(key);
-        }
-        let attached =
-            runtime.block_on(async { client.durable_handle(name).await?.consume_shared(filter, options).await })?;
+        let attached = runtime.block_on(enroute_consumer::start(builder, max_in_flight, key))?;
         // SAFETY: as the caller promises.
-        unsafe { into_handle(consumer, enroute_consumer::new(Source::Shared(attached))) }
+        unsafe { into_handle(consumer, attached) }
     })
 }
 
@@ -187,16 +171,10 @@ pub unsafe extern "C" fn enroute_group(
         // SAFETY: as the caller promises.
         let (client, name, filter, key) = unsafe { (handle(client)?, text(name)?, text(filter)?, optional_text(key)?) };
         required(consumer)?;
-        let mut options = GroupOptions::new();
-        if max_in_flight > 0 {
-            options = options.max_in_flight(max_in_flight);
-        }
-        if let Some(key) = key {
-            options = options.key(key);
-        }
-        let member = runtime.block_on(client.client.join_group(name, filter.parse()?, options))?;
+        let builder = client.client.consumer(filter.parse()?).group(name);
+        let member = runtime.block_on(enroute_consumer::start(builder, max_in_flight, key))?;
         // SAFETY: as the caller promises.
-        unsafe { into_handle(consumer, enroute_consumer::new(Source::Group(member))) }
+        unsafe { into_handle(consumer, member) }
     })
 }
 
@@ -215,10 +193,7 @@ pub unsafe extern "C" fn enroute_consumer_next(
         // SAFETY: as the caller promises.
         let consumer = unsafe { handle(consumer) }?;
         required(event)?;
-        let next = runtime.wait(timeout_ms, async {
-            let _turn = consumer.turn.lock().await;
-            poll_fn(|context| consumer.poll_next(context)).await
-        })??;
+        let next = runtime.wait(timeout_ms, consumer.next())??;
         // SAFETY: as the caller promises.
         unsafe { into_handle(event, next) }
     })
@@ -253,18 +228,8 @@ pub unsafe extern "C" fn enroute_ack(event: *const enroute_event, timeout_ms: i6
             Failure::invalid("the event is already settled, or is not from a durable subscription or a queue group")
         })?;
         runtime.wait(timeout_ms, async {
-            let confirmation = match unsettled {
-                Unsettled::Durable(source, id) => match source.upgrade().as_deref().map(lock).as_deref_mut() {
-                    Some(Source::Durable(consumer)) => consumer.ack_pipelined(id).boxed(),
-                    _ => return Err(Failure::new(enroute_code::ENROUTE_CLOSED, "the event's consumer is closed")),
-                },
-                Unsettled::Shared(message) => message.ack().boxed(),
-                Unsettled::Group(message) => {
-                    drop(message);
-                    return Ok(());
-                }
-            };
-            if timeout_ms != 0 {
+            let confirmation = unsettled.ack().map_err(|error| ended(Some(error)))?;
+            if let Some(confirmation) = confirmation.filter(|_| timeout_ms != 0) {
                 confirmation.await?;
             }
             Ok(())
@@ -282,12 +247,11 @@ pub unsafe extern "C" fn enroute_nack(event: *const enroute_event, reason: *cons
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let (event, reason) = unsafe { (handle(event)?, text(reason)?) };
-        let shared = lock(&event.unsettled).take_if(|unsettled| matches!(unsettled, Unsettled::Shared(_)));
-        let Some(Unsettled::Shared(message)) = shared else {
+        let Some(unsettled) = lock(&event.unsettled).take_if(|unsettled| unsettled.can_nack()) else {
             let failure = Failure::invalid("the event is already settled, or is not from a shared subscription");
             return Err(failure.hint("only events from enroute_durable_shared() can be rejected"));
         };
-        runtime.block_on(async { message.nack(reason) });
+        runtime.block_on(async { unsettled.nack(reason) });
         Ok(())
     })
 }

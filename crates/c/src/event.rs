@@ -1,8 +1,8 @@
 //! Received events.
 
-use crate::consumer::Unsettled;
 use crate::failure::{self, ffi_call};
 use crate::pointers::{self, handle, take_handle};
+use ::enroute_client::consumer::AckHandle;
 use ::enroute_client::{Delivery, Event, EventId, ValueRef};
 use std::ffi::{CString, c_char};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -15,7 +15,7 @@ pub struct enroute_event {
     pub(crate) id: Option<EventId>,
     pub(crate) redeliveries: u8,
     /// Set for an event of a consumer, until it is acknowledged or rejected.
-    pub(crate) unsettled: Mutex<Option<Unsettled>>,
+    pub(crate) unsettled: Mutex<Option<AckHandle>>,
     id_text: CString,
     json: CString,
     /// Created on first use.
@@ -141,7 +141,11 @@ pub unsafe extern "C" fn enroute_event_free(event: *mut enroute_event) {
     let mut unsettled = event.unsettled.into_inner().unwrap_or_else(PoisonError::into_inner);
     if unsettled.is_some() {
         let _ = ffi_call(|runtime| {
-            runtime.dispose(unsettled.take());
+            runtime.block_on(async {
+                if let Some(unstored) = unsettled.take().filter(|handle| !handle.is_durable()) {
+                    unstored.ack_nowait();
+                }
+            });
             Ok(())
         });
         // The call fails in a forked child, which must not settle its parent's event.

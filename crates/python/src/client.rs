@@ -1,6 +1,6 @@
 //! A session, with the broker that it may have embedded.
 
-use crate::consumer::{Consumer, ConsumerState, GapFields, Message, Source, gap_fields};
+use crate::consumer::{Consumer, ConsumerState, GapFields, Message, gap_fields};
 use crate::encode;
 use crate::event::Event;
 use crate::failure::Failure;
@@ -9,9 +9,10 @@ use crate::live::{LiveQuery, QueryFields, QueryState, TableFields};
 use crate::operation::{Operation, spawn};
 use crate::outbox::Outbox;
 use crate::runtime::{ProcessBound, runtime};
+use enroute_client::consumer::ConsumerBuilder;
 use enroute_client::{
-    Answers, ConnectionState, ConsumerOptions, DurableOptions, GroupOptions, Mode, Publication, Publisher, Receipt,
-    ResumeToken, StartPosition, WhenFull, chain_digest,
+    Answers, ConnectionState, DurableOptions, Mode, Publication, Publisher, Receipt, ResumeToken, StartPosition,
+    WhenFull, chain_digest,
 };
 use enroute_node::Node;
 use futures::FutureExt;
@@ -53,10 +54,11 @@ impl Session {
         Ok(producer.publish_nowait(event).await?)
     }
 
-    fn attach(&self, source: Source) -> Consumer {
-        let state = ConsumerState::new(self.client.clone(), source);
+    /// Starts a consumer. Python reports the session's losses instead of each consumer's.
+    async fn start(&self, builder: ConsumerBuilder) -> Result<Consumer, Failure> {
+        let state = ConsumerState::new(self.client.clone(), builder.ignore_losses().await?);
         track(&mut self.consumers.lock(), &state);
-        Consumer::new(state)
+        Ok(Consumer::new(state))
     }
 
     fn node(&self) -> Result<&Node, Failure> {
@@ -213,15 +215,17 @@ impl Client {
             _ => return Err(Failure::invalid("when_full must be drop_oldest, drop_newest or block")),
         };
         let session = self.session()?;
-        let subscribing = session.client.subscription(name, filter.parsed()?).capacity(capacity).when_full(when_full);
-        Ok(Operation::new(async move { Ok(session.attach(Source::Plain(subscribing.await?))) }))
+        let mut builder = session.client.consumer(filter.parsed()?).name(name).when_full(when_full);
+        if when_full != WhenFull::HoldUp {
+            builder = builder.capacity(capacity);
+        }
+        Ok(Operation::new(async move { session.start(builder).await }))
     }
 
     fn replay(&self, name: String, filter: &Filter, since: Position) -> Result<Operation, Failure> {
-        let (session, filter, token) = (self.session()?, filter.parsed()?, since.for_replay()?);
-        Ok(Operation::new(async move {
-            Ok(session.attach(Source::Replay(session.client.resume(&name, filter, &token).await?)))
-        }))
+        let session = self.session()?;
+        let builder = session.client.consumer(filter.parsed()?).name(&name).resume(since.for_replay()?);
+        Ok(Operation::new(async move { session.start(builder).await }))
     }
 
     fn live(&self, table: TableFields<'_>, query: QueryFields<'_>) -> Result<Operation, Failure> {
@@ -237,7 +241,7 @@ impl Client {
         let (session, filter) = (self.session()?, filter.map(Filter::parsed).transpose()?);
         Ok(Operation::new(async move {
             let handle = session.client.durable_handle(&name).await?.force(force);
-            Ok(session.attach(Source::Durable(handle.consume(filter).await?)))
+            session.start(handle.consumer(filter)).await
         }))
     }
 
@@ -251,16 +255,17 @@ impl Client {
         key: Option<&str>,
     ) -> Result<Operation, Failure> {
         let (session, filter) = (self.session()?, filter.map(Filter::parsed).transpose()?);
-        let mut options = ConsumerOptions::new().max_in_flight(max_in_flight);
-        if let Some(seconds) = ack_wait {
-            options = options.ack_wait(duration(seconds)?);
-        }
-        if let Some(key) = key {
-            options = options.key(key);
-        }
+        let (ack_wait, key) = (ack_wait.map(duration).transpose()?, key.map(str::to_owned));
         Ok(Operation::new(async move {
             let handle = session.client.durable_handle(&name).await?.force(force);
-            Ok(session.attach(Source::Shared(handle.consume_shared(filter, options).await?)))
+            let mut builder = handle.consumer(filter).shared().max_in_flight(max_in_flight);
+            if let Some(timeout) = ack_wait {
+                builder = builder.ack_wait(timeout);
+            }
+            if let Some(key) = &key {
+                builder = builder.key(key);
+            }
+            session.start(builder).await
         }))
     }
 
@@ -272,13 +277,11 @@ impl Client {
         key: Option<&str>,
     ) -> Result<Operation, Failure> {
         let (session, filter) = (self.session()?, filter.parsed()?);
-        let mut options = GroupOptions::new().max_in_flight(max_in_flight);
+        let mut builder = session.client.consumer(filter).group(&name).max_in_flight(max_in_flight);
         if let Some(key) = key {
-            options = options.key(key);
+            builder = builder.key(key);
         }
-        Ok(Operation::new(async move {
-            Ok(session.attach(Source::Group(session.client.join_group(&name, filter, options).await?)))
-        }))
+        Ok(Operation::new(async move { session.start(builder).await }))
     }
 
     fn create_durable(

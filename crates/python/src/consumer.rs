@@ -5,10 +5,8 @@ use crate::failure::Failure;
 use crate::operation::{Operation, spawn};
 use crate::runtime::{ProcessBound, runtime};
 use crate::waker::Waiters;
-use enroute_client::{
-    Client, ClientError, Delivery, DurableSubscription, Gap, GroupMessage, Member, Replay, SharedSubscription,
-    Subscribed, Subscription,
-};
+use enroute_client::consumer::{self, AckHandle};
+use enroute_client::{Client, ClientError, Delivery, Gap, Subscribed};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -23,20 +21,6 @@ use tokio::sync::watch;
 
 /// How long closing waits for the broker to confirm acknowledgements. Unconfirmed events may be redelivered.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
-
-pub(crate) enum Source {
-    Plain(Subscription),
-    Replay(Replay),
-    Durable(DurableSubscription),
-    Shared(SharedSubscription),
-    Group(Member),
-}
-
-/// A message whose drop would settle it.
-enum Unsettled {
-    Shared(enroute_client::Message),
-    Group(GroupMessage),
-}
 
 /// The broker's confirmation of an acknowledgement.
 type Confirmation = Shared<BoxFuture<'static, Result<(), ClientError>>>;
@@ -53,9 +37,9 @@ pub(crate) struct ConsumerState {
 #[derive(Default)]
 struct Inner {
     /// `None` once the consumer is closed.
-    source: Option<Source>,
-    /// The messages are kept here and not in Python's objects, so that closing can return them to the broker.
-    unsettled: HashMap<u64, Unsettled>,
+    source: Option<consumer::Consumer>,
+    /// The handles are kept here and not in Python's objects, so that closing can return their events to the broker.
+    unsettled: HashMap<u64, AckHandle>,
     /// The number of messages so far, which identifies the latest one.
     received: u64,
     /// The events that a plain subscription's buffer had dropped when it was closed.
@@ -64,70 +48,36 @@ struct Inner {
     resume_token: Option<String>,
 }
 
-impl Source {
-    fn ended(&self) -> Option<ClientError> {
-        match self {
-            Source::Plain(source) => source.ended(),
-            Source::Replay(source) => source.ended(),
-            Source::Durable(source) => source.ended(),
-            Source::Shared(source) => source.ended(),
-            Source::Group(source) => source.ended(),
-        }
-    }
-
-    fn subscribed(&self) -> &Subscribed {
-        match self {
-            Source::Plain(source) => source.subscribed(),
-            Source::Replay(source) => source.subscribed(),
-            Source::Durable(source) => source.subscribed(),
-            Source::Shared(source) => source.subscribed(),
-            Source::Group(source) => source.subscribed(),
-        }
-    }
-}
-
 impl Inner {
     fn dropped(&self) -> u64 {
-        if let Some(Source::Plain(source)) = &self.source { source.lost() } else { self.dropped }
+        self.source.as_ref().map_or(self.dropped, consumer::Consumer::dropped)
     }
 
     fn resume_token(&self) -> Option<String> {
         match &self.source {
-            Some(Source::Replay(replay)) => Some(replay.resume_token().to_string()),
-            _ => self.resume_token.clone(),
+            Some(source) => source.resume_token().map(ToString::to_string),
+            None => self.resume_token.clone(),
         }
     }
 
     /// Returns the next event with its number of earlier deliveries, or `None` after a close or the end of the history.
     fn poll(&mut self, context: &mut Context<'_>, history: bool) -> Poll<Result<Option<(Delivery, u8)>, Failure>> {
         let Some(source) = &mut self.source else { return Poll::Ready(Ok(None)) };
-        let (number, mut redeliveries) = (self.received + 1, 0);
-        let delivery = match source {
-            Source::Replay(replay) if history => {
-                let delivery = ready!(pin!(replay.next_past()).poll(context));
-                if delivery.is_none() && replay.is_caught_up() {
-                    return Poll::Ready(check_complete(&replay.gaps()).map(|()| None));
-                }
-                delivery
+        if history && source.resume_token().is_none() {
+            return Poll::Ready(Err(Failure::invalid("only a subscription with since= has a history")));
+        }
+        let next = if history { pin!(source.next_past()).poll(context) } else { source.poll_next_unpin(context) };
+        let Some(Ok(message)) = ready!(next) else {
+            if history && source.is_caught_up() {
+                return Poll::Ready(check_complete(&source.unreported_gaps()).map(|()| None));
             }
-            _ if history => return Poll::Ready(Err(Failure::invalid("only a subscription with since= has a history"))),
-            Source::Plain(source) => ready!(source.poll_next_unpin(context)),
-            Source::Replay(source) => ready!(source.poll_next_unpin(context)),
-            Source::Durable(source) => ready!(source.poll_next_unpin(context)),
-            Source::Shared(source) => ready!(source.poll_next_unpin(context)).map(|message| {
-                let delivery = Delivery::clone(&message);
-                redeliveries = message.redeliveries();
-                self.unsettled.insert(number, Unsettled::Shared(message));
-                delivery
-            }),
-            Source::Group(source) => ready!(source.poll_next_unpin(context)).map(|message| {
-                let delivery = Delivery::clone(&message);
-                self.unsettled.insert(number, Unsettled::Group(message));
-                delivery
-            }),
+            return Poll::Ready(source.ended().map_or(Ok(None), |error| Err(error.into())));
         };
-        let Some(delivery) = delivery else { return Poll::Ready(source.ended().map_or(Ok(None), |it| Err(it.into()))) };
-        self.received = number;
+        let (redeliveries, (delivery, handle)) = (message.redeliveries(), message.split());
+        self.received += 1;
+        if let Some(handle) = handle {
+            self.unsettled.insert(self.received, handle);
+        }
         Poll::Ready(Ok(Some((delivery, redeliveries))))
     }
 }
@@ -139,7 +89,7 @@ fn check_complete(gaps: &[Gap]) -> Result<(), Failure> {
 }
 
 impl ConsumerState {
-    pub(crate) fn new(client: Client, source: Source) -> Arc<ConsumerState> {
+    pub(crate) fn new(client: Client, source: consumer::Consumer) -> Arc<ConsumerState> {
         let inner = Mutex::new(Inner { source: Some(source), ..Inner::default() });
         Arc::new(ConsumerState { client, inner, waiters: Waiters::default(), acks: watch::Sender::new(()) })
     }
@@ -164,16 +114,10 @@ impl ConsumerState {
     pub(crate) fn close(&self) -> BoxFuture<'static, ()> {
         let mut inner = self.inner.lock();
         (inner.dropped, inner.resume_token) = (inner.dropped(), inner.resume_token());
-        let home = match inner.source.take() {
-            Some(Source::Durable(source)) => source.client().clone(),
-            Some(Source::Shared(source)) => source.client().clone(),
-            _ => self.client.clone(),
-        };
-        for (_, message) in inner.unsettled.drain() {
-            match message {
-                Unsettled::Shared(message) => message.release(),
-                Unsettled::Group(message) => drop(message),
-            }
+        // The consumer goes first, so that a group leaves the held events to this member.
+        let home = inner.source.take().map_or_else(|| self.client.clone(), |source| source.client().clone());
+        for (_, handle) in inner.unsettled.drain() {
+            handle.release();
         }
         drop(inner);
         self.waiters.waker().wake();
@@ -212,8 +156,10 @@ pub(crate) struct Consumer {
 
 impl Consumer {
     pub(crate) fn new(state: Arc<ConsumerState>) -> Consumer {
-        let confirmed =
-            matches!(state.inner.lock().source.as_ref().map(Source::subscribed), Some(Subscribed::InForce { .. }));
+        let confirmed = matches!(
+            state.inner.lock().source.as_ref().map(consumer::Consumer::subscribed),
+            Some(Subscribed::InForce { .. })
+        );
         Consumer { state: ProcessBound::new(state), confirmed }
     }
 }
@@ -266,10 +212,10 @@ struct Ticket {
 
 impl Drop for Ticket {
     /// Garbage collection never acknowledges. It rejects a shared subscription's message, which would otherwise occupy
-    /// its place in flight forever.
+    /// its place in flight forever. A group's message stays in flight until the consumer is closed.
     fn drop(&mut self) {
         let mut inner = self.consumer.inner.lock();
-        if matches!(inner.unsettled.get(&self.number), Some(Unsettled::Shared(_))) {
+        if inner.unsettled.get(&self.number).is_some_and(AckHandle::is_durable) {
             inner.unsettled.remove(&self.number);
         }
     }
@@ -295,33 +241,37 @@ impl Message {
         let mut slot = ticket.confirmation.lock();
         let confirmation = match &*slot {
             Some(confirmation) => confirmation.clone(),
-            None => slot.insert(self.send_ack(ticket)?).clone(),
+            None => slot.insert(ticket.send_ack()?).clone(),
         };
         Ok(Operation::unit(async move { Ok(confirmation.await?) }))
     }
 
     fn nack(&self, reason: &str) -> Result<(), Failure> {
         let ticket = self.ticket.get()?;
-        if let Some(Unsettled::Shared(message)) = ticket.consumer.inner.lock().unsettled.remove(&ticket.number) {
-            message.nack(reason);
+        if let Some(handle) = ticket.consumer.inner.lock().unsettled.remove(&ticket.number) {
+            handle.nack(reason);
         }
         Ok(())
     }
 }
 
-impl Message {
-    fn send_ack(&self, ticket: &Ticket) -> Result<Confirmation, Failure> {
-        let mut inner = ticket.consumer.inner.lock();
-        let confirmation = match (inner.unsettled.remove(&ticket.number), &mut inner.source) {
-            (Some(Unsettled::Shared(message)), _) => message.ack().boxed().shared(),
-            (_, Some(Source::Durable(source))) => source.ack_pipelined(self.delivery.id).boxed().shared(),
-            (_, Some(Source::Shared(_))) => return Err(Failure::invalid("the message has already been rejected")),
-            // Dropping a group's message has acknowledged it, and the broker confirms nothing.
-            (_, Some(_)) => return Ok(ready(Ok(())).boxed().shared()),
-            (_, None) => return Err(Failure::new("closed", "the subscription was closed before the acknowledgement")),
+impl Ticket {
+    fn send_ack(&self) -> Result<Confirmation, Failure> {
+        let mut inner = self.consumer.inner.lock();
+        let confirmation = match (inner.unsettled.remove(&self.number), &inner.source) {
+            (Some(handle), _) => handle.ack()?,
+            (None, Some(source)) if source.can_nack() => {
+                return Err(Failure::invalid("the message has already been rejected"));
+            }
+            (None, Some(_)) => None,
+            (None, None) => {
+                return Err(Failure::new("closed", "the subscription was closed before the acknowledgement"));
+            }
         };
+        let Some(confirmation) = confirmation else { return Ok(ready(Ok(())).boxed().shared()) };
+        let confirmation = confirmation.boxed().shared();
         // The future repeats the acknowledgement after a reconnect, but only while it is polled.
-        let (repeating, unconfirmed) = (confirmation.clone(), ticket.consumer.acks.subscribe());
+        let (repeating, unconfirmed) = (confirmation.clone(), self.consumer.acks.subscribe());
         runtime()?.spawn(repeating.map(move |_| drop(unconfirmed)).boxed());
         Ok(confirmation)
     }

@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::output::{EventLine, Printer, reader_gone, tell};
 use crate::runtime::{Interrupts, current_thread};
 use acks::{Acks, round_trip};
+use enroute_client::consumer::Consumer;
 use enroute_client::{Client, Delivery, DurableHandle, ResumeToken};
 use enroute_filter::{Filter, Limits};
 use losses::Losses;
@@ -159,7 +160,7 @@ impl Subscriber<'_> {
             (Some(handle), .., filter) => Source::attach(handle, filter, options).await?,
             (_, Some(group), _, Some(filter)) => Source::join(client, group, filter, options).await?,
             (.., Some(start), Some(filter)) => Source::replay(client, filter, &start, options).await?,
-            _ => Source::Plain(client.clone()),
+            _ => Source::new(Consumer::of_session(client.clone())),
         });
         match handle.filter(|_| options.exit_when_caught_up) {
             Some(handle) => tokio::select! {
@@ -172,8 +173,8 @@ impl Subscriber<'_> {
     }
 
     async fn consume(&mut self) -> Result<(), Failure> {
-        if let (Some(handler), Some(Source::Shared(shared, _))) = (&mut self.handler, &mut self.source) {
-            return handler.start_all(shared, &mut self.remaining).await;
+        if let (Some(handler), Some(source)) = (&mut self.handler, &mut self.source) {
+            return handler.start_all(&mut source.consumer, &mut self.remaining).await;
         }
         while self.remaining != Some(0) {
             let save_due = self.resume_file.as_ref().and_then(|file| file.due);
@@ -223,7 +224,7 @@ impl Subscriber<'_> {
     async fn acknowledge(&mut self) -> Result<(), Failure> {
         if let Some(source) = self.source.as_mut().filter(|source| source.has_unacknowledged()) {
             self.printer.finish().await?;
-            source.acknowledge(&self.acks);
+            source.acknowledge(&self.acks)?;
         }
         Ok(())
     }

@@ -5,7 +5,8 @@ use super::source::ended;
 use crate::failure::{Context, Failure};
 use crate::output::{EventFormat, EventLine, tell};
 use crate::table::counted;
-use enroute_client::{EventId, Message, SharedSubscription};
+use enroute_client::EventId;
+use enroute_client::consumer::{Consumer, Message};
 use std::collections::BTreeSet;
 use std::process::{ExitStatus, Output, Stdio};
 use std::sync::Arc;
@@ -95,7 +96,7 @@ impl Handler {
     /// Starts the program for each event, until `remaining` reaches zero.
     pub(super) async fn start_all(
         &mut self,
-        shared: &mut SharedSubscription,
+        consumer: &mut Consumer,
         remaining: &mut Option<u64>,
     ) -> Result<(), Failure> {
         while *remaining != Some(0) {
@@ -105,9 +106,9 @@ impl Handler {
                     self.settle(finished)?;
                     continue;
                 }
-                message = shared.next() => message,
+                message = consumer.next() => message.and_then(Result::ok),
             };
-            self.start(message.ok_or_else(|| ended(shared.ended()))?);
+            self.start(message.ok_or_else(|| ended(consumer.ended()))?);
             *remaining = remaining.map(|remaining| remaining - 1);
         }
         Ok(())
@@ -141,7 +142,7 @@ impl Handler {
                 if let Some(failed) = &mut self.failed {
                     failed.insert(message.id);
                 }
-                message.nack(&reason);
+                message.nack(&reason).context("cannot reject the event")?;
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The kinds of subscription that `sub` reads from.
+//! The consumer that `sub` reads from.
 
 use super::Options;
 use super::acks::Acks;
@@ -7,31 +7,23 @@ use crate::commands::durable::refused;
 use crate::connection::report_subscribed;
 use crate::failure::{Context, Failure};
 use crate::output::tell;
-use enroute_client::{
-    Client, ClientError, ConsumerOptions, Delivery, DurableHandle, DurableInfo, DurableSubscription, EventId,
-    GroupMessage, GroupOptions, Member, Message, Refusal, Replay, ResumeToken, SharedSubscription,
-};
+use enroute_client::consumer::{AckHandle, Consumer, ConsumerBuilder, Message};
+use enroute_client::{Client, ClientError, Delivery, DurableHandle, DurableInfo, Refusal, ResumeToken};
 use enroute_filter::Filter;
 use futures::FutureExt;
 use std::collections::VecDeque;
-use std::ops::Deref;
 use std::time::Duration;
 use tokio::time::{Instant, interval};
 
 /// How often `--exit-when-caught-up` checks the backlog of a durable subscription.
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A subscription, with the events that are printed and not yet acknowledged.
-pub(super) enum Source {
-    Plain(Client),
-    Durable(DurableSubscription, Option<EventId>),
-    Shared(SharedSubscription, Vec<Message>),
-    Group(Member, Vec<GroupMessage>),
-    Replay(History),
-}
-
-pub(super) struct History {
-    replay: Replay,
+/// A consumer, with the events that are printed and not yet acknowledged. The consumer ignores losses, because
+/// `losses.rs` reports those of the whole session, also while the output is blocked.
+pub(super) struct Source {
+    /// Dropped before `held`, so that a group does not give printed events to other members.
+    pub(super) consumer: Consumer,
+    held: Vec<AckHandle>,
     /// The attribute of `--newest-by`, until the history has been read.
     newest_by: Option<String>,
     /// The newest events that are still to be printed.
@@ -40,6 +32,10 @@ pub(super) struct History {
 }
 
 impl Source {
+    pub(super) fn new(consumer: Consumer) -> Source {
+        Source { consumer, held: Vec::new(), newest_by: None, newest: VecDeque::new(), ends_when_caught_up: false }
+    }
+
     pub(super) async fn attach(
         handle: &DurableHandle,
         filter: Option<Filter>,
@@ -51,20 +47,12 @@ impl Source {
             Some(filter) => describe_change(name, filter, handle.show().await),
             None => None,
         };
-        let (source, subscribed) = if options.shared {
-            let shared = consume_shared(handle, filter, options).await.map_err(failed)?;
-            let subscribed = shared.subscribed().clone();
-            (Source::Shared(shared, Vec::new()), subscribed)
-        } else {
-            let durable = handle.consume(filter).await.map_err(failed)?;
-            let subscribed = durable.subscribed().clone();
-            (Source::Durable(durable, None), subscribed)
-        };
+        let consumer = start_durable(handle.consumer(filter), options).await.map_err(failed)?;
         if let Some(change) = change {
             tell(change);
         }
-        report_subscribed(client, name, &subscribed);
-        Ok(source)
+        report_subscribed(client, name, consumer.subscribed());
+        Ok(Source::new(consumer))
     }
 
     pub(super) async fn join(
@@ -73,16 +61,13 @@ impl Source {
         filter: Filter,
         options: &Options,
     ) -> Result<Source, Failure> {
-        let mut group = GroupOptions::new();
-        if let Some(events) = options.max_in_flight {
-            group = group.max_in_flight(events);
-        }
+        let mut group = with_limits(client.consumer(filter).group(name), options);
         if let Some(key) = &options.key {
             group = group.key(key);
         }
-        let member = client.join_group(name, filter, group).await.context(format!("cannot join the group '{name}'"))?;
+        let member = group.await.context(format!("cannot join the group '{name}'"))?;
         report_subscribed(client, name, member.subscribed());
-        Ok(Source::Group(member, Vec::new()))
+        Ok(Source::new(member))
     }
 
     pub(super) async fn replay(
@@ -91,120 +76,93 @@ impl Source {
         start: &ResumeToken,
         options: &Options,
     ) -> Result<Source, Failure> {
-        let replay = client.resume("1", filter, start).await.context("cannot subscribe")?;
+        let replay = client.consumer(filter).name("1").resume(start.clone()).ignore_losses();
+        let replay = replay.await.context("cannot subscribe")?;
         report_subscribed(client, "1", replay.subscribed());
-        Ok(Source::Replay(History {
-            replay,
-            newest_by: options.newest_by.clone(),
-            newest: VecDeque::new(),
-            ends_when_caught_up: options.exit_when_caught_up,
-        }))
+        let (newest_by, ends_when_caught_up) = (options.newest_by.clone(), options.exit_when_caught_up);
+        Ok(Source { newest_by, ends_when_caught_up, ..Source::new(replay) })
     }
 
     /// Returns the next event if it has already arrived.
     pub(super) fn try_next(&mut self) -> Option<Delivery> {
-        match self {
-            Source::Plain(client) => client.try_next(),
-            Source::Durable(durable, last) => durable.try_next().inspect(|next| *last = Some(next.id)),
-            Source::Shared(shared, held) => shared.try_next().map(|message| hold(held, message)),
-            Source::Group(member, held) => member.try_next().map(|message| hold(held, message)),
-            Source::Replay(history) => history.try_next(),
+        if self.newest_by.is_some() || !self.newest.is_empty() {
+            return self.newest.pop_front();
         }
+        let next =
+            if self.ends_when_caught_up { self.consumer.next_past().now_or_never()? } else { self.consumer.try_next() };
+        Some(self.hold(next?.ok()?))
     }
 
     /// Waits for the next event. Returns `None` when a replay has caught up and is to end there.
+    ///
+    /// Cancelling this while it reads the history for `--newest-by` loses values, so only an exit may do that.
     pub(super) async fn next(&mut self) -> Result<Option<Delivery>, Failure> {
-        let (next, reason) = match self {
-            Source::Plain(client) => (client.next().await, None),
-            Source::Durable(durable, last) => {
-                (durable.next().await.inspect(|next| *last = Some(next.id)), durable.ended())
+        self.read_newest().await?;
+        if let Some(newest) = self.newest.pop_front() {
+            return Ok(Some(newest));
+        }
+        let next = if self.ends_when_caught_up { self.consumer.next_past().await } else { self.consumer.next().await };
+        match next {
+            Some(Ok(message)) => Ok(Some(self.hold(message))),
+            None if self.ends_when_caught_up && self.consumer.is_caught_up() => Ok(None),
+            _ => Err(ended(self.consumer.ended())),
+        }
+    }
+
+    /// Reads the history for `--newest-by`, unless that is done.
+    async fn read_newest(&mut self) -> Result<(), Failure> {
+        let Some(attribute) = &self.newest_by else { return Ok(()) };
+        let newest = match self.consumer.newest_by(attribute).await {
+            Ok(newest) => newest,
+            Err(incomplete) if incomplete.ended.is_some() => return Err(ended(incomplete.ended)),
+            Err(incomplete) => {
+                tell(format_args!("warning: {incomplete}"));
+                incomplete.newest
             }
-            Source::Shared(shared, held) => (shared.next().await.map(|message| hold(held, message)), shared.ended()),
-            Source::Group(member, held) => (member.next().await.map(|message| hold(held, message)), member.ended()),
-            Source::Replay(history) => match history.next().await {
-                None if history.ends_when_caught_up && history.replay.is_caught_up() => return Ok(None),
-                next => (next, history.replay.ended()),
-            },
         };
-        next.map(Some).ok_or_else(|| ended(reason))
+        (self.newest, self.newest_by) = (newest.into(), None);
+        Ok(())
+    }
+
+    /// Keeps the means to acknowledge a message until its line is written.
+    fn hold(&mut self, message: Message) -> Delivery {
+        let (delivery, handle) = message.split();
+        if let Some(handle) = handle {
+            if handle.is_cumulative() {
+                self.held.clear();
+            }
+            self.held.push(handle);
+        }
+        delivery
     }
 
     /// The number of earlier deliveries of the last event.
     pub(super) fn redeliveries(&self) -> u8 {
-        match self {
-            Source::Shared(_, held) => held.last().map_or(0, Message::redeliveries),
-            Source::Plain(_) | Source::Durable(..) | Source::Group(..) | Source::Replay(_) => 0,
-        }
+        self.held.last().and_then(AckHandle::redeliveries).unwrap_or(0)
     }
 
     pub(super) fn has_unacknowledged(&self) -> bool {
-        match self {
-            Source::Durable(_, last) => last.is_some(),
-            Source::Shared(_, held) => !held.is_empty(),
-            Source::Group(_, held) => !held.is_empty(),
-            Source::Plain(_) | Source::Replay(_) => false,
-        }
+        !self.held.is_empty()
     }
 
     /// Acknowledges all events so far, without waiting for the broker.
-    pub(super) fn acknowledge(&mut self, acks: &Acks) {
-        match self {
-            Source::Durable(durable, last) => {
-                if let Some(event) = last.take() {
-                    acks.track(durable.ack_pipelined(event));
-                }
+    pub(super) fn acknowledge(&mut self, acks: &Acks) -> Result<(), Failure> {
+        for handle in self.held.drain(..) {
+            if let Some(confirmation) = handle.ack().map_err(|error| ended(Some(error)))? {
+                acks.track(confirmation);
             }
-            Source::Shared(_, held) => {
-                for message in held.drain(..) {
-                    acks.track(message.ack());
-                }
-            }
-            Source::Group(_, held) => held.clear(),
-            Source::Plain(_) | Source::Replay(_) => {}
         }
+        Ok(())
     }
 
     /// The position after the last printed event. There is none until `--newest-by` has printed all its values.
     pub(super) fn resume_token(&self) -> Option<&ResumeToken> {
-        let Source::Replay(History { replay, newest_by: None, newest, .. }) = self else { return None };
-        newest.is_empty().then(|| replay.resume_token())
+        self.consumer.resume_token().filter(|_| self.newest_by.is_none() && self.newest.is_empty())
     }
 
     /// Whether `--newest-by` is still reading the history, and so has printed nothing.
     pub(super) fn is_reading_newest(&self) -> bool {
-        matches!(self, Source::Replay(History { newest_by: Some(_), .. }))
-    }
-}
-
-impl History {
-    fn try_next(&mut self) -> Option<Delivery> {
-        if self.newest_by.is_some() {
-            return None;
-        }
-        self.newest.pop_front().or_else(|| match self.ends_when_caught_up {
-            true => self.replay.next_past().now_or_never().flatten(),
-            false => self.replay.try_next(),
-        })
-    }
-
-    /// Cancelling this while it reads the history for `--newest-by` loses values, so only an exit may do that.
-    async fn next(&mut self) -> Option<Delivery> {
-        if let Some(attribute) = &self.newest_by {
-            let newest = match self.replay.try_newest_by(attribute).await {
-                Ok(newest) => newest,
-                Err(incomplete) if incomplete.ended.is_some() => return None,
-                Err(incomplete) => {
-                    tell(format_args!("warning: {incomplete}"));
-                    incomplete.newest
-                }
-            };
-            (self.newest, self.newest_by) = (newest.into(), None);
-        }
-        match self.newest.pop_front() {
-            Some(newest) => Some(newest),
-            None if self.ends_when_caught_up => self.replay.next_past().await,
-            None => self.replay.next().await,
-        }
+        self.newest_by.is_some()
     }
 }
 
@@ -246,35 +204,31 @@ pub(super) fn ended(reason: Option<ClientError>) -> Failure {
     }
 }
 
-async fn consume_shared(
-    handle: &DurableHandle,
-    filter: Option<Filter>,
-    options: &Options,
-) -> Result<SharedSubscription, ClientError> {
-    let mut consumer = ConsumerOptions::new();
-    if let Some(events) = options.max_in_flight {
-        consumer = consumer.max_in_flight(events);
+/// Applies the options that durable subscriptions and groups have in common.
+fn with_limits(builder: ConsumerBuilder, options: &Options) -> ConsumerBuilder {
+    let builder = builder.ignore_losses();
+    match options.max_in_flight {
+        // `--at-once` accepts 0, which means 1.
+        Some(events) => builder.max_in_flight(events.max(1)),
+        None => builder,
     }
+}
+
+async fn start_durable(builder: ConsumerBuilder, options: &Options) -> Result<Consumer, ClientError> {
+    let mut builder = with_limits(if options.shared { builder.shared() } else { builder }, options);
     if let Some(timeout) = options.ack_wait {
-        consumer = consumer.ack_wait(if options.exec.is_some() { broker_ack_wait(timeout) } else { timeout });
+        builder = builder.ack_wait(if options.exec.is_some() { broker_ack_wait(timeout) } else { timeout });
     }
-    let Some(key) = &options.key else { return handle.consume_shared(filter, consumer).await };
-    match handle.consume_shared(filter.clone(), consumer.clone().key(key)).await {
+    let Some(key) = &options.key else { return builder.await };
+    match builder.clone().key(key).await {
         // Release 0.1.1 ignored `--by` here, and its workers must start while others are still attached.
         Err(error @ (ClientError::Refused(_) | ClientError::Unsendable(_))) if options.old.by.is_some() => {
-            let shared = handle.consume_shared(filter, consumer).await?;
+            let shared = builder.await?;
             tell(format_args!("warning: --by is ignored: {error}"));
             Ok(shared)
         }
         attached => attached,
     }
-}
-
-/// Keeps a message until its line is written.
-fn hold<T: Deref<Target = Delivery>>(held: &mut Vec<T>, message: T) -> Delivery {
-    let delivery = message.clone();
-    held.push(message);
-    delivery
 }
 
 /// A new subscription or a changed filter may be a typing error, so the user should see it.

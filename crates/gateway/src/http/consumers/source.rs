@@ -6,8 +6,8 @@ use crate::http::filters::{Params, Values};
 use crate::http::input::{Count, check_name, count, duration};
 use crate::problem::Problem;
 use enroute_filter::Filter;
-use enroute_session::{Client, ClientError, ConsumerOptions, Delivery, DurableSubscription, GroupMessage};
-use enroute_session::{GroupOptions, Member, Message, SharedSubscription, Subscribed};
+use enroute_session::consumer::Consumer;
+use enroute_session::{Client, Subscribed};
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -40,22 +40,6 @@ pub(super) struct Settings {
     pub(super) max_in_flight: u16,
     pub(super) ack_wait: Duration,
     pub(super) as_documents: bool,
-}
-
-/// A consumer's subscription.
-pub(super) enum Source {
-    Plain(Client),
-    Durable(DurableSubscription),
-    Shared(SharedSubscription),
-    Group(Member),
-}
-
-/// An event from a [`Source`], with the means to settle it.
-pub(super) enum Received {
-    /// An event of a plain subscription, or of a durable one that is not shared.
-    Single(Delivery),
-    Shared(Message),
-    Group(GroupMessage),
 }
 
 impl Definition {
@@ -108,72 +92,31 @@ impl Definition {
         caller: &Caller,
         filter: Option<Filter>,
         settings: &Settings,
-    ) -> Result<(Source, Subscribed), Problem> {
-        if let Some(name) = &self.durable {
+    ) -> Result<(Consumer, Subscribed), Problem> {
+        let mut builder = if let Some(name) = &self.durable {
             durable::authorize_change(caller, name)?;
             let filter = filter.map(|filter| caller.authorize_exclusive(filter)).transpose()?;
             let handle = durable::open(client, caller, name, filter.is_some()).await?.force(self.force == Some(true));
-            if !self.is_shared() {
-                let consumer = handle.prefetch(settings.max_in_flight).consume(filter).await?;
-                let subscribed = consumer.subscribed().clone();
-                return Ok((Source::Durable(consumer), subscribed));
+            if self.is_shared() {
+                handle.consumer(filter).shared().max_in_flight(settings.max_in_flight)
+            } else {
+                // The gateway applies the limit too, so it may use a broker that ignores it.
+                handle.prefetch(settings.max_in_flight).consumer(filter)
             }
-            let options = ConsumerOptions::new().max_in_flight(settings.max_in_flight);
-            let options = self.key.iter().fold(options, |options, key| options.key(key));
-            let consumer = handle.consume_shared(filter, options).await?;
-            let subscribed = consumer.subscribed().clone();
-            return Ok((Source::Shared(consumer), subscribed));
-        }
-        let filter = filter.ok_or_else(Problem::no_filter)?;
-        let Some(name) = &self.group else {
-            let subscribed = client.subscribe("consumer", caller.authorize_subscription(filter)?).await?;
-            return Ok((Source::Plain(client.clone()), subscribed));
+        } else {
+            let filter = filter.ok_or_else(Problem::no_filter)?;
+            let Some(name) = &self.group else {
+                let subscribed = client.subscribe("consumer", caller.authorize_subscription(filter)?).await?;
+                return Ok((Consumer::of_session(client.clone()), subscribed));
+            };
+            client.consumer(caller.authorize_exclusive(filter)?).group(name).max_in_flight(settings.max_in_flight)
         };
-        let options = GroupOptions::new().max_in_flight(settings.max_in_flight);
-        let options = self.key.iter().fold(options, |options, key| options.key(key));
-        let member = client.join_group(name, caller.authorize_exclusive(filter)?, options).await?;
-        let subscribed = member.subscribed().clone();
-        Ok((Source::Group(member), subscribed))
-    }
-}
-
-impl Source {
-    /// Waits for the next event. Returns `None` at the end. This method is cancel safe.
-    pub(super) async fn next(&mut self) -> Option<Received> {
-        match self {
-            Source::Plain(client) => client.next().await.map(Received::Single),
-            Source::Durable(consumer) => consumer.next().await.map(Received::Single),
-            Source::Shared(consumer) => consumer.next().await.map(Received::Shared),
-            Source::Group(member) => member.next().await.map(Received::Group),
+        if let Some(key) = &self.key {
+            builder = builder.key(key);
         }
-    }
-
-    pub(super) fn try_next(&mut self) -> Option<Received> {
-        match self {
-            Source::Plain(client) => client.try_next().map(Received::Single),
-            Source::Durable(consumer) => consumer.try_next().map(Received::Single),
-            Source::Shared(consumer) => consumer.try_next().map(Received::Shared),
-            Source::Group(member) => member.try_next().map(Received::Group),
-        }
-    }
-
-    /// The reason why the subscription has ended, if it has.
-    pub(super) fn ended(&self) -> Option<ClientError> {
-        match self {
-            Source::Plain(client) => client.connection().borrow().last_error().cloned(),
-            Source::Durable(consumer) => consumer.ended(),
-            Source::Shared(consumer) => consumer.ended(),
-            Source::Group(member) => member.ended(),
-        }
-    }
-}
-
-impl Received {
-    pub(super) fn delivery(&self) -> &Delivery {
-        match self {
-            Received::Single(delivery) => delivery,
-            Received::Shared(message) => message,
-            Received::Group(message) => message,
-        }
+        // The task reads the session's gaps, also while the client has no room for events.
+        let consumer = builder.ignore_losses().await?;
+        let subscribed = consumer.subscribed().clone();
+        Ok((consumer, subscribed))
     }
 }

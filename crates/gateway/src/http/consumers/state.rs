@@ -1,12 +1,13 @@
 //! The events that a consumer has numbered, and how they are fetched and settled.
 
-use super::source::{Received, Settings, Source};
+use super::source::Settings;
 use crate::access::Caller;
 use crate::http::output::{self, Content};
 use crate::problem::Problem;
 use axum::http::StatusCode;
 use enroute_filter::Event;
 use enroute_protocol::{EventId, Gap};
+use enroute_session::consumer::{self, AckHandle, Message};
 use enroute_session::{Client, ClientError, Delivery};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
@@ -31,6 +32,9 @@ type Confirmation = BoxFuture<'static, Result<(), ClientError>>;
 
 /// Resolves when the broker has confirmed a settlement and all earlier ones.
 pub(super) type Settled = Shared<Confirmation>;
+
+/// An event, with the means to settle it if it needs an acknowledgement.
+type Received = (Delivery, Option<AckHandle>);
 
 /// The outcomes that a client reports, by event number.
 pub(super) struct Settlement {
@@ -74,7 +78,7 @@ struct Numbered<'a> {
 
 pub(super) struct Consumer {
     pub(super) client: Client,
-    pub(super) source: Source,
+    pub(super) source: consumer::Consumer,
     pub(super) caller: Caller,
     pub(super) settings: Settings,
     /// The events that have a number and are not settled.
@@ -89,7 +93,7 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    pub(super) fn new(client: Client, source: Source, caller: Caller, settings: Settings) -> Consumer {
+    pub(super) fn new(client: Client, source: consumer::Consumer, caller: Caller, settings: Settings) -> Consumer {
         let (unsettled, open_requests) = (BTreeMap::new(), BTreeMap::new());
         Consumer {
             client,
@@ -118,17 +122,17 @@ impl Consumer {
     }
 
     /// Gives an event the next number.
-    pub(super) fn accept(&mut self, received: Received) -> Result<(), Problem> {
-        if self.caller.may_read(&received.delivery().event) {
+    pub(super) fn accept(&mut self, message: Message) -> Result<(), Problem> {
+        if self.caller.may_read(message.event()) {
             self.last_number += 1;
-            self.unsettled.insert(self.last_number, received);
-        } else if matches!(self.source, Source::Durable(_) | Source::Shared(_)) {
+            self.unsettled.insert(self.last_number, message.split());
+        } else if self.source.is_durable() {
             // Another client has widened the subscription. Skipping the event would take it from those who may read it.
-            if let Received::Shared(message) = received {
-                message.release();
-            }
+            message.release();
             let detail = "the durable subscription now has events that this user may not read";
             return Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail).hint("use another name"));
+        } else {
+            message.ack_nowait()?;
         }
         Ok(())
     }
@@ -141,8 +145,8 @@ impl Consumer {
                 let event = self.encode(number, received);
                 (bytes, last) = (bytes + event.get().len(), number);
                 events.push(event);
-            } else if let Some(received) = self.has_room().then(|| self.source.try_next()).flatten() {
-                self.accept(received)?;
+            } else if let Some(Ok(message)) = self.has_room().then(|| self.source.try_next()).flatten() {
+                self.accept(message)?;
             } else {
                 break;
             }
@@ -151,12 +155,11 @@ impl Consumer {
         Ok(Fetched { events, gaps, lost: *self.client.lost().borrow(), warnings: Vec::new() })
     }
 
-    fn encode(&self, number: u64, received: &Received) -> Box<RawValue> {
-        let delivery = received.delivery();
+    fn encode(&self, number: u64, (delivery, handle): &Received) -> Box<RawValue> {
         output::encode(&Numbered {
             number,
             id: delivery.id.to_string(),
-            redeliveries: if let Received::Shared(message) = received { Some(message.redeliveries()) } else { None },
+            redeliveries: handle.as_ref().and_then(AckHandle::redeliveries),
             request: delivery.is_request(),
             content: Content::new(&delivery.event, self.settings.as_documents),
         })
@@ -171,28 +174,34 @@ impl Consumer {
         let mut confirmations: Vec<_> =
             replies.into_iter().filter_map(|(number, event)| self.reply(number, event)).collect();
         for (number, reason) in nacks {
-            if let Some(Received::Shared(message)) = self.unsettled.remove(&number) {
+            if let Some((_, Some(handle))) = self.unsettled.remove(&number) {
                 let reason = reason.as_deref().unwrap_or("the consumer rejected the event");
-                message.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]);
+                handle.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]);
             }
         }
-        if let Source::Durable(consumer) = &mut self.source {
-            let upto = acks.iter().max().unwrap_or(&0);
-            if let Some((_, last)) = self.unsettled.extract_if(..=upto, |_, _| true).last() {
-                confirmations.push(consumer.ack_pipelined(last.delivery().id).boxed());
-            }
+        for handle in self.take_acknowledged(&acks) {
+            confirmations.extend(handle.ack()?.map(FutureExt::boxed));
         }
-        for number in acks {
-            self.open_requests.remove(&number);
-            // Dropping the event of a group acknowledges it.
-            if let Some(Received::Shared(message)) = self.unsettled.remove(&number) {
-                confirmations.push(message.ack().boxed());
-            }
-        }
-        if matches!(self.source, Source::Plain(_)) {
-            self.forget_received(after);
-        }
+        self.forget_received(after);
         Ok(self.confirm(confirmations))
+    }
+
+    /// Forgets the events that these numbers acknowledge, and returns the handles that report that to the broker.
+    fn take_acknowledged(&mut self, numbers: &[u64]) -> Vec<AckHandle> {
+        if self.oldest_handle().is_some_and(AckHandle::is_cumulative) {
+            let covered = self.unsettled.extract_if(..=numbers.iter().max().unwrap_or(&0), |_, _| true);
+            return covered.last().and_then(|(_, (_, handle))| handle).into_iter().collect();
+        }
+        let take = |number| {
+            self.open_requests.remove(number);
+            self.unsettled.remove(number)?.1
+        };
+        numbers.iter().filter_map(take).collect()
+    }
+
+    /// The handle of the oldest unsettled event. All events of a consumer are settled in the same way.
+    fn oldest_handle(&self) -> Option<&AckHandle> {
+        self.unsettled.values().next()?.1.as_ref()
     }
 
     /// Drives confirmations in a task of their own, so that replies are sent even if the client disconnects. The result
@@ -217,11 +226,11 @@ impl Consumer {
             return Err(conflict("unknown_number", format!("this consumer has not returned the number {highest}"))
                 .hint("each consumer counts from 1, so start a new one with after = 0"));
         }
-        if !nacks.is_empty() && !matches!(self.source, Source::Shared(_)) {
+        if !nacks.is_empty() && !self.source.can_nack() {
             return Err(conflict("not_shared", "only a shared durable consumer can reject events".to_owned())
                 .hint("create the consumer with durable and shared"));
         }
-        let is_event = |number: &u64| self.unsettled.get(number).is_some_and(|it| !it.delivery().is_request());
+        let is_event = |number: &u64| self.unsettled.get(number).is_some_and(|(event, _)| !event.is_request());
         match replies.iter().find(|(number, _)| is_event(number)) {
             Some((number, _)) => Err(conflict("not_a_request", format!("the event {number} is not a request"))
                 .hint("reply only to events that have \"request\": true")),
@@ -231,24 +240,29 @@ impl Consumer {
 
     fn reply(&mut self, number: u64, event: Event) -> Option<Confirmation> {
         let received = self.unsettled.remove(&number);
-        let id = received.as_ref().map(|it| it.delivery().id).or_else(|| self.open_requests.remove(&number))?;
+        let id = received.as_ref().map(|(request, _)| request.id).or_else(|| self.open_requests.remove(&number))?;
         let client = self.client.clone();
         let reply = async move {
             // A reply needs only the id of its request.
             let request = Delivery { id, event: event.clone(), subscriptions: Arc::new([]) };
             let sent = client.reply(&request, event).await;
             // The request stays in flight in its group until the reply is on its way.
-            drop(received);
+            if let Some((_, Some(handle))) = received {
+                handle.ack_nowait();
+            }
             sent.map(drop)
         };
         Some(reply.boxed())
     }
 
-    /// Forgets the events of a plain subscription that the client has received, but keeps the ids of requests.
+    /// Forgets the received events that need no acknowledgement, but keeps the ids of requests.
     fn forget_received(&mut self, after: u64) {
-        for (number, received) in self.unsettled.extract_if(..=after, |_, _| true) {
-            if received.delivery().is_request() {
-                self.open_requests.insert(number, received.delivery().id);
+        if self.oldest_handle().is_some() {
+            return;
+        }
+        for (number, (delivery, _)) in self.unsettled.extract_if(..=after, |_, _| true) {
+            if delivery.is_request() {
+                self.open_requests.insert(number, delivery.id);
             }
         }
         while self.open_requests.len() > MAX_OPEN_REQUESTS {
@@ -258,45 +272,36 @@ impl Consumer {
 
     /// The number that the last event of a durable subscription that has arrived here has or will get.
     pub(super) fn last_prefetched(&self) -> u64 {
-        let buffered = match &self.source {
-            Source::Durable(consumer) => consumer.buffered_len(),
-            Source::Shared(consumer) => consumer.buffered_len(),
-            Source::Plain(_) | Source::Group(_) => 0,
-        };
-        self.last_number + buffered as u64
+        self.last_number + self.source.buffered_len() as u64
     }
 
     /// Drops the events of a durable subscription up to a number, because the broker has purged them.
     pub(super) fn discard(&mut self, upto: u64) {
         while self.last_number < upto
-            && let Some(received) = self.source.try_next()
+            && let Some(Ok(message)) = self.source.try_next()
         {
             self.last_number += 1;
-            self.unsettled.insert(self.last_number, received);
+            self.unsettled.insert(self.last_number, message.split());
         }
-        for (_, received) in self.unsettled.extract_if(..=upto, |_, _| true) {
-            if let Received::Shared(message) = received {
-                message.release();
-            }
+        for handle in self.unsettled.extract_if(..=upto, |_, _| true).filter_map(|(_, (_, handle))| handle) {
+            handle.release();
         }
     }
 
     /// Ends the subscription and the session. A client that has `timed_out` is treated like one that has crashed.
     pub(super) async fn leave(self, timed_out: bool) {
+        let holds_unstored = self.oldest_handle().is_some_and(|handle| !handle.is_durable());
         let Consumer { client, source, unsettled, .. } = self;
-        if timed_out && matches!(source, Source::Group(_)) && !unsettled.is_empty() {
+        if timed_out && holds_unstored {
             // Leaving first would acknowledge these events. This way the broker counts them as lost.
             client.close().await;
         }
-        for (index, received) in unsettled.into_values().enumerate() {
-            match received {
-                // Otherwise an event that crashes every consumer would never become a dead letter.
-                Received::Shared(message) if timed_out && index == 0 => message.nack("the consumer timed out"),
-                Received::Shared(message) => message.release(),
-                Received::Single(_) | Received::Group(_) => {}
-            }
-        }
+        // The consumer goes first, so that a group leaves the unsettled events to this member.
         drop(source);
+        for (index, handle) in unsettled.into_values().filter_map(|(_, handle)| handle).enumerate() {
+            // Without a rejection, an event that crashes every consumer would never become a dead letter.
+            if timed_out && index == 0 { handle.nack("the consumer timed out") } else { handle.release() }
+        }
         client.close().await;
     }
 }

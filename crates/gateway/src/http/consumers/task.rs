@@ -113,7 +113,7 @@ impl Task {
                 }
                 received = consumer.source.next(), if wants_event => {
                     let closed = || ClientError::Disconnected { reason: "the broker closed the session".to_owned() };
-                    let received = received.ok_or_else(|| consumer.source.ended().unwrap_or_else(closed))?;
+                    let received = received.and_then(Result::ok).ok_or_else(|| consumer.source.ended().unwrap_or_else(closed))?;
                     consumer.accept(received)?;
                     self.answer_poll(false)?;
                 }

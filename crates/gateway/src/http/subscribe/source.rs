@@ -11,7 +11,8 @@ use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
 use enroute_filter::Filter;
-use enroute_session::{Client, ClientError, Delivery, Replay, ResumeToken};
+use enroute_session::consumer::{Consumer, Message};
+use enroute_session::{Client, ClientError, Delivery, ResumeToken};
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -55,10 +56,10 @@ pub(crate) enum Fallback {
 }
 
 /// The subscriptions of a stream, named 1, 2, …
-pub(crate) enum Source {
-    Live(Client),
-    /// A replay of a filter that covers all of these.
-    Replay(Client, Replay, Vec<Filter>),
+pub(crate) struct Source {
+    consumer: Consumer,
+    /// The filters to test here, if the broker has only one that covers them all.
+    filters: Option<Vec<Filter>>,
 }
 
 impl ReplayStart {
@@ -117,8 +118,8 @@ impl ReplayStart {
     /// Returns the position after the events that a source has returned. Its start stays the same, so that the margin
     /// does not add up over many reconnections.
     pub(crate) fn advanced(&self, source: &Source) -> ResumeToken {
-        let Source::Replay(_, replay, _) = source else { return self.position.clone() };
-        let events = replay.resume_token().last_events().take(MAX_ID_BROKERS);
+        let Some(token) = source.consumer.resume_token() else { return self.position.clone() };
+        let events = token.last_events().take(MAX_ID_BROKERS);
         events.fold(ResumeToken::at(self.position.start()), ResumeToken::after)
     }
 
@@ -148,10 +149,11 @@ impl Source {
                 // Without this, the broker's access rule for the same user could refuse the wider filter.
                 caller.authorize_filter(wider.clone()).unwrap_or(wider)
             });
-            match client.replay("1", filter, past.age(), past.position.last_events()).await {
-                Ok(replay) => {
-                    let missing = missing([replay.subscribed().clone()]);
-                    return Ok(Begun { source: Source::Replay(client, replay, filters), missing, fallback });
+            let replay = client.consumer(filter).name("1").since(past.age()).after(past.position.last_events());
+            match replay.ignore_losses().await {
+                Ok(consumer) => {
+                    let missing = missing([consumer.subscribed().clone()]);
+                    return Ok(Begun { source: Source { consumer, filters: Some(filters) }, missing, fallback });
                 }
                 Err(error) if past.is_required => return Err(error.into()),
                 Err(reason) => fallback = Some(Fallback::Live { reason, has_missed_events: !past.is_new }),
@@ -162,36 +164,36 @@ impl Source {
             async move { client.subscribe(&name, filter).await }
         };
         let placed = try_join_all(names().zip(filters).map(permit)).await?;
-        Ok(Begun { source: Source::Live(client), missing: missing(placed), fallback })
+        let source = Source { consumer: Consumer::of_session(client), filters: None };
+        Ok(Begun { source, missing: missing(placed), fallback })
     }
 
     pub(crate) fn client(&self) -> &Client {
-        match self {
-            Source::Live(client) | Source::Replay(client, ..) => client,
-        }
+        self.consumer.client()
     }
 
     /// Waits for the next event. Returns `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Delivery> {
-        match self {
-            Source::Live(client) => client.next().await,
-            Source::Replay(_, replay, filters) => replay.next().await.map(|delivery| named(delivery, filters)),
-        }
+        let message = self.consumer.next().await?.ok()?;
+        Some(self.labelled(message))
     }
 
     /// Returns the next event, if one is available.
     pub(crate) fn try_next(&mut self) -> Option<Delivery> {
-        match self {
-            Source::Live(client) => client.try_next(),
-            Source::Replay(_, replay, filters) => replay.try_next().map(|delivery| named(delivery, filters)),
-        }
+        let message = self.consumer.try_next()?.ok()?;
+        Some(self.labelled(message))
     }
 
     /// Returns the reason why the source ended, if known.
     pub(crate) fn ended(&self) -> Option<ClientError> {
-        match self {
-            Source::Live(client) => client.connection().borrow().last_error().cloned(),
-            Source::Replay(_, replay, _) => replay.ended(),
+        self.consumer.ended()
+    }
+
+    fn labelled(&self, message: Message) -> Delivery {
+        let (delivery, _) = message.split();
+        match &self.filters {
+            Some(filters) => named(delivery, filters),
+            None => delivery,
         }
     }
 }
