@@ -126,8 +126,10 @@ pub use recovery::Recovered;
 pub use summaries::{Selector, Summariser, SummarySettings};
 
 /// Old name of [`SegmentInfo`].
+#[doc(hidden)]
 pub use log::SegmentInfo as Part;
 /// Old name of [`ReadResult`].
+#[doc(hidden)]
 pub use reader::ReadResult as Found;
 
 /// The position of an entry. Positions are ordered by incarnation, and then by sequence number.

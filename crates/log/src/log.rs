@@ -454,6 +454,7 @@ impl Log {
     }
 
     /// Old name of [`Log::uncommitted_bytes`].
+    #[doc(hidden)]
     pub fn gathered_bytes(&self) -> usize {
         self.uncommitted_bytes()
     }
@@ -462,11 +463,13 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::delete_before`].
+    #[doc(hidden)]
     pub fn forget(&mut self, before: Position) -> Result<(), Error> {
         self.delete_before(before)
     }
 
     /// Old name of [`Log::oldest_segment`].
+    #[doc(hidden)]
     pub fn oldest_part(&self) -> Option<SegmentInfo> {
         self.oldest_segment()
     }

@@ -19,6 +19,7 @@ impl Permit {
     ///
     /// # Errors
     /// As [`Permit::admin`].
+    #[doc(hidden)]
     pub fn operate(&self) -> Result<(), Denial> {
         self.admin()
     }

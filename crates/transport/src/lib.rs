@@ -32,6 +32,7 @@ pub use bundle::Bundle;
 pub use clock::is_clock_set;
 pub use coalescing::CoalescingStream;
 /// Old name of [`CoalescingStream`].
+#[doc(hidden)]
 pub use coalescing::CoalescingStream as Gathering;
 pub use handover::Handover;
 /// A failure to set up encryption.

@@ -1,6 +1,7 @@
 //! Runs the examples.
 
 mod application;
+mod consumers;
 mod promised;
 
 use enroute::node::{Interested, Node};

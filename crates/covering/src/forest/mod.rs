@@ -175,6 +175,7 @@ impl Forest {
     }
 
     /// Old name of [`Forest::prefetch`].
+    #[doc(hidden)]
     pub fn expect(&mut self, conjunctions: &[&Conjunction]) {
         self.prefetch(conjunctions);
     }

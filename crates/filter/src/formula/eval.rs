@@ -82,6 +82,7 @@ impl Formula {
     }
 
     /// Old name of [`Formula::evaluate`].
+    #[doc(hidden)]
     pub fn reckon(&self, event: &Event) -> Option<Value> {
         self.evaluate(event)
     }

@@ -82,17 +82,20 @@ impl Enindex {
     }
 
     /// Old name of [`Enindex::prefetch_subscriptions`].
+    #[doc(hidden)]
     pub fn expect<'a>(&self, subscriptions: impl IntoIterator<Item = (SubscriptionId, &'a Filter)>) {
         self.prefetch_subscriptions(subscriptions);
     }
 
     /// Old name of [`Enindex::should_prefetch_events`].
     #[inline]
+    #[doc(hidden)]
     pub fn expects_events(&self, scratch: &Scratch) -> bool {
         self.should_prefetch_events(scratch)
     }
 
     /// Old name of [`Enindex::prefetch_events`].
+    #[doc(hidden)]
     pub fn expect_events(&self, events: &[&Event], scratch: &mut Scratch) {
         self.prefetch_events(events, scratch);
     }
