@@ -6,8 +6,9 @@
 //!    About [`CONCURRENT_HEALERS`] brokers of a network do so at a time, so that the returning member is not flooded.
 //! 3. Occasionally, if there is room for another link, the broker measures the round-trip time to a member. If that
 //!    member is nearer than the farthest chosen neighbour, it replaces that neighbour.
-//! 4. Above the maximum number of links, the broker closes the costliest link that is not configured. The neighbour
-//!    must remain reachable, and must keep its own minimum of links or be able to find another one.
+//! 4. Above the maximum number of links, the broker closes the costliest links that are not configured. Each
+//!    neighbour must remain reachable, and must keep its own minimum of links or be able to find another one. All links
+//!    whose neighbours keep their minimum are closed together, because each decision floods a link state.
 
 use enroute_broker::BrokerId;
 use rand::seq::IteratorRandom;
@@ -104,14 +105,14 @@ pub(crate) enum SwapDecision {
     Replace(BrokerId),
 }
 
-/// Applies the rules. This takes O(members), or O(links of all members) if a link may be closed.
+/// Applies the rules. This takes O(members), or O(links of all members) for each link that may be closed.
 pub(crate) fn decide(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
     let mut actions = grow(limits, view, random);
     actions.extend(heal(limits, view, random));
     if view.measure && actions.is_empty() && view.links.len() < limits.max {
         actions.extend(view.choices(limits).choose(random).map(|to| Action::Dial(to, Purpose::Measure)));
     }
-    actions.extend(choose_link_to_close(limits, view).map(Action::Drop));
+    actions.extend(choose_links_to_close(limits, view).into_iter().map(Action::Drop));
     actions
 }
 
@@ -139,15 +140,15 @@ fn heal(limits: LinkLimits, view: &View, random: &mut impl Rng) -> Vec<Action> {
 }
 
 /// Rule 4, and the end of rule 3.
-fn choose_link_to_close(limits: LinkLimits, view: &View) -> Option<BrokerId> {
+fn choose_links_to_close(limits: LinkLimits, view: &View) -> Vec<BrokerId> {
     if let Some((new, old)) = view.swap
         && view.links.get(&new).is_some_and(|link| link.cost.is_some())
         && view.can_close(old, |member| member.neighbours.len() > limits.min)
     {
-        return Some(old);
+        return vec![old];
     }
     if view.links.len() <= limits.max {
-        return None;
+        return Vec::new();
     }
     let mut costliest: Vec<BrokerId> = view.links.keys().copied().collect();
     costliest.sort_by_key(|neighbour| {
@@ -155,8 +156,14 @@ fn choose_link_to_close(limits: LinkLimits, view: &View) -> Option<BrokerId> {
         std::cmp::Reverse((view.links[neighbour].cost, neighbours, *neighbour))
     });
     let keeps_enough = |member: &Member| member.neighbours.len() > limits.min;
-    let first = costliest.iter().copied().find(|&neighbour| view.can_close(neighbour, keeps_enough));
-    first.or_else(|| {
+    let (mut rest, mut closed) = (view.clone(), Vec::new());
+    for &neighbour in &costliest {
+        if rest.links.len() > limits.max && rest.can_close(neighbour, keeps_enough) {
+            rest.links.remove(&neighbour);
+            closed.push(neighbour);
+        }
+    }
+    if closed.is_empty() {
         let finds_another = |(neighbour, member): (BrokerId, &Member)| {
             let has_room = |(other, there): (&BrokerId, &Member)| {
                 *other != neighbour
@@ -166,8 +173,9 @@ fn choose_link_to_close(limits: LinkLimits, view: &View) -> Option<BrokerId> {
             };
             view.members.iter().any(has_room)
         };
-        costliest.iter().copied().find(|&to| view.can_close(to, |member| finds_another((to, member))))
-    })
+        closed.extend(costliest.iter().find(|&&to| view.can_close(to, |member| finds_another((to, member)))));
+    }
+    closed
 }
 
 /// Rule 3: decides on a link to a member, given the measured cost.

@@ -201,6 +201,20 @@ fn a_star_becomes_a_mesh() {
 }
 
 #[test]
+fn a_seed_closes_its_surplus_links_together_and_keeps_one_to_each_island() {
+    let mut network = Network::new(1, 1);
+    for number in 2..42 {
+        network.join(BrokerId(number), Some(BrokerId(1)));
+        for earlier in number - (number - 2) % 4..number {
+            network.link(BrokerId(number), BrokerId(earlier), Reason::Chosen { far: false });
+        }
+    }
+    network.round(false);
+    assert_eq!(network.neighbours(BrokerId(1)).len(), 10);
+    assert_eq!(network.reached_from(BrokerId(1)).len(), 41);
+}
+
+#[test]
 fn the_mesh_recovers_from_failures() {
     for seed in 0..30 {
         let mut network = Network::new(seed, 30);
