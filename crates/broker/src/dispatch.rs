@@ -114,6 +114,7 @@ impl Broker {
         let Broker { net, local, streams, .. } = self;
         match timer {
             Timer::StartPhaseEnd => self.end_start(),
+            Timer::ListLinks | Timer::ListCosts => net.router.update_link_state(&mut net.cx),
             Timer::FloodLinkState => net.router.flood_link_state(&mut net.cx),
             Timer::JumpIncarnation => {
                 if let Some(incarnation) = net.router.take_delayed_jump(&net.cx) {

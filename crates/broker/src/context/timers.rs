@@ -11,6 +11,10 @@ pub(crate) enum Timer {
     StartPhaseEnd,
     /// Coalesced changes of this broker's link state are due to be flooded.
     FloodLinkState,
+    /// New links of a broker in a large network are due to enter its link state.
+    ListLinks,
+    /// So are the corrected costs of its links.
+    ListCosts,
     /// The delay before this broker supersedes an impersonator again has passed.
     JumpIncarnation,
     /// A neighbour is asked for its records again, because some had an implausible incarnation.
@@ -143,6 +147,10 @@ impl<T: Copy + Ord> Timers<T> {
             self.set(timer, Some(at));
         }
         starts
+    }
+
+    pub(crate) fn is_running(&self, timer: T) -> bool {
+        self.by_timer.contains_key(&timer)
     }
 
     /// Removes and returns the earliest timer that has expired by `now`.

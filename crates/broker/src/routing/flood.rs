@@ -45,7 +45,9 @@ impl Router {
 
     /// Floods a change of this broker's links or addresses. The first change goes out immediately, and those soon after
     /// it together.
-    pub(super) fn update_link_state(&mut self, cx: &mut Context) {
+    pub(crate) fn update_link_state(&mut self, cx: &mut Context) {
+        cx.timers.set(Timer::ListLinks, None);
+        cx.timers.set(Timer::ListCosts, None);
         let unchanged = self.topology.link_state(cx.identity.id).is_some_and(|told| {
             told.starting == self.starting
                 && told.links == self.links.listed()
@@ -166,7 +168,7 @@ impl Router {
 }
 
 /// The addresses that fit into a link state. Other brokers would reject one with more or longer addresses.
-fn announceable(addresses: &[String]) -> Vec<String> {
+pub(super) fn announceable(addresses: &[String]) -> Vec<String> {
     addresses.iter().filter(|address| address.len() <= MAX_ADDRESS_BYTES).take(MAX_ADDRESSES).cloned().collect()
 }
 

@@ -256,12 +256,15 @@ impl Router {
         self.extend_start(took, cx);
         let may_change = self.cost_changed_at.is_none_or(|at| cx.now.since(at) >= COST_CHANGE_INTERVAL);
         let Some(link) = self.links.get_mut(id).filter(|_| cx.config.measured) else { return };
+        let is_correction = link.cost.round_trip().is_some();
         match link.cost.measure(took, cx.now, may_change) {
             CostChange::Same => return,
             CostChange::Initial => {}
             CostChange::Changed => self.cost_changed_at = Some(cx.now),
         }
-        self.links_changed();
+        if !(is_correction && self.defer_costs(cx)) {
+            self.links_changed();
+        }
     }
 
     fn admit(&self, neighbour: &Neighbour, cx: &Context) -> Result<(), CloseReason> {

@@ -4,6 +4,7 @@
 mod batch;
 mod channel;
 mod cost;
+mod deferral;
 mod failover;
 mod flood;
 mod forward;

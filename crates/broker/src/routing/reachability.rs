@@ -17,7 +17,7 @@ impl Router {
     /// Updates this broker's link state if its links have changed, and returns whether they had.
     pub(crate) fn update_own_links(&mut self, cx: &mut Context) -> bool {
         let has_changed = std::mem::take(&mut self.unsettled.links);
-        if has_changed {
+        if has_changed && !self.defer_links(cx) {
             self.update_link_state(cx);
         }
         has_changed
@@ -39,6 +39,8 @@ impl Router {
         if cx.config.measured {
             cx.round_trips.farthest_route = self.topology.longest_delay();
         }
+        // A link that is not listed yet may have become the only way to its neighbour.
+        self.unsettled.links |= !change.vanished.is_empty() && cx.timers.is_running(Timer::ListLinks);
         for &broker in &change.vanished {
             cx.timers.set(Timer::Unreachable(broker), Some(cx.now + cx.config.unreachable));
             cx.timers.set(Timer::Purge(broker), Some(cx.now + cx.config.grace));

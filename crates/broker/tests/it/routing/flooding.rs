@@ -1,7 +1,7 @@
 //! Flooding of link states.
 
-use crate::support::identity;
 use crate::support::peers::neighbour;
+use crate::support::{SECOND, World, identity};
 use enroute_broker::*;
 
 #[test]
@@ -24,4 +24,45 @@ fn a_due_flood_skips_a_link_that_has_just_gone_down() {
     assert_eq!(flooded_links(Time(0), Input::Addresses(vec!["one".into()])), [1, 2]);
     assert_eq!(flooded_links(Time(0), Input::Addresses(vec!["two".into()])), [0; 0]);
     assert_eq!(flooded_links(due, Input::LinkDown { link: LinkId(1), unsent: vec![] }), [2]);
+}
+
+/// The costs in a broker's link state, as another broker knows it.
+fn listed_costs(world: &mut World, of: BrokerId, at: BrokerId) -> Vec<u32> {
+    world.run();
+    let (record, _) = world.broker(at).members().find(|(record, _)| record.origin == of).unwrap();
+    record.links.iter().map(|link| link.cost).collect()
+}
+
+#[test]
+fn a_large_network_floods_new_links_together_unless_one_is_needed() {
+    let mut world = World::new();
+    let line = world.line(40);
+    world.advance(5 * SECOND);
+    for other in [10, 20] {
+        world.link(line[0], line[other]);
+        world.advance(SECOND / 2);
+    }
+    assert_eq!(listed_costs(&mut world, line[0], line[5]).len(), 1);
+    world.advance(2 * SECOND);
+    assert_eq!(listed_costs(&mut world, line[0], line[5]).len(), 3);
+
+    world.link(line[0], line[39]);
+    world.run();
+    world.cut(line[29], line[30]);
+    assert_eq!(listed_costs(&mut world, line[0], line[35]).len(), 4);
+    assert_eq!(listed_costs(&mut world, line[39], line[5]).len(), 2);
+}
+
+#[test]
+fn a_large_network_floods_corrected_costs_together() {
+    let mut world = World::new();
+    let line = world.line(40);
+    let link = LinkId(world.status(line[0]).links[0].link);
+    for milliseconds in [64, 32, 16, 8] {
+        world.input(line[0], Input::RoundTrip { link, took: SECOND / 1_000 * milliseconds });
+        world.advance(5 * SECOND);
+        assert_eq!(listed_costs(&mut world, line[0], line[5]), [64]);
+    }
+    world.advance(60 * SECOND);
+    assert_eq!(listed_costs(&mut world, line[0], line[5]), [8]);
 }
