@@ -38,10 +38,7 @@ impl EnrouteSite {
             Node::builder().config(config).settings(settings).data_dir(directory.join(name))
         };
         let hub = builder("hub").listen("/ip4/127.0.0.1/tcp/0".parse()?).start().await?;
-        let Some(Protocol::Tcp(port)) = hub.addresses()[0].iter().nth(1).map(Protocol::acquire) else {
-            return Err("the hub has no TCP port".into());
-        };
-        link.lead_to((Ipv4Addr::LOCALHOST, port).into());
+        link.lead_to((Ipv4Addr::LOCALHOST, tcp_port(&hub)?).into());
         let mut subscribers = JoinSet::new();
         let (consumer, durable_arrivals) = (hub.client().await?, arrivals.clone());
         let mut records = consumer.durable("records", "alarm IS NULL".parse()?).await?;
@@ -93,5 +90,12 @@ impl EnrouteSite {
         self.subscribers.shutdown().await;
         self.leaf.shutdown().await;
         self.hub.shutdown().await;
+    }
+}
+
+pub(super) fn tcp_port(hub: &Node) -> Result<u16, Failure> {
+    match hub.addresses()[0].iter().nth(1) {
+        Some(Protocol::Tcp(port)) => Ok(port),
+        _ => Err("the hub has no TCP port".into()),
     }
 }

@@ -5,6 +5,7 @@
 //! its own sites. The scenarios mostly wait, so several run at a time.
 
 mod enroute;
+mod fleet;
 mod mosquitto;
 mod records;
 mod scenarios;

@@ -21,6 +21,48 @@ use tokio::process::{Child, Command};
 const MAX_QUEUED: usize = 10_000;
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(60);
 
+/// Configures and starts brokers.
+pub(super) struct Launcher<'a> {
+    /// Its parent has the certificate.
+    pub(super) directory: &'a Path,
+    pub(super) in_flight: usize,
+    pub(super) keep_alive: Option<Duration>,
+}
+
+impl Launcher<'_> {
+    /// Starts a broker that accepts bridges on `tls_port`.
+    pub(super) fn hub(&self, port: u16, tls_port: u16) -> Result<Process, Failure> {
+        let path = self.directory.display();
+        let tls =
+            format!("listener {tls_port} 127.0.0.1\ncertfile {path}/../certificate.pem\nkeyfile {path}/../key.pem\n");
+        self.broker("hub", port, &tls)
+    }
+
+    /// Starts a broker with a bridge to the port `uplink`.
+    pub(super) fn edge(&self, name: &str, port: u16, uplink: u16, topics: &str) -> Result<Process, Failure> {
+        let (path, keep_alive) = (self.directory.display(), self.keep_alive.unwrap_or(DEFAULT_KEEP_ALIVE).as_secs());
+        let bridge = format!(
+            "connection {name}\naddress 127.0.0.1:{uplink}\nbridge_cafile {path}/../certificate.pem\n\
+             cleansession false\nnotifications false\nrestart_timeout 1\nkeepalive_interval {keep_alive}\n{topics}"
+        );
+        self.broker(name, port, &bridge)
+    }
+
+    fn broker(&self, name: &str, port: u16, more: &str) -> Result<Process, Failure> {
+        let (path, in_flight) = (self.directory.display(), self.in_flight);
+        // `user` keeps a broker that root has started from losing access to its files. Otherwise it is ignored.
+        let text = format!(
+            "user root\nallow_anonymous true\npersistence true\npersistence_location {path}/\n\
+             persistence_file {name}.db\nmax_inflight_messages {in_flight}\nmax_queued_messages 0\n\
+             set_tcp_nodelay true\nlistener {port} 127.0.0.1\n{more}"
+        );
+        let file = self.directory.join(format!("{name}.conf"));
+        std::fs::write(&file, text)?;
+        let mut command = std::process::Command::new(servers::find("mosquitto").ok_or("mosquitto is missing")?);
+        Ok(tokio::task::block_in_place(|| Process::start_server(name, command.arg("-c").arg(file), port, " running"))?)
+    }
+}
+
 pub(super) struct MosquittoSite {
     edge_port: u16,
     /// The connected publishers for QoS 1 and QoS 0.
@@ -39,32 +81,10 @@ impl MosquittoSite {
         arrivals: &Arrivals,
     ) -> Result<MosquittoSite, Failure> {
         let (edge_port, hub_port, tls_port) = (free_port()?, free_port()?, free_port()?);
-        let (path, link_port) = (directory.display(), link.address().port());
-        let broker = |name: &str, port: u16, more: String| -> Result<Process, Failure> {
-            // `user` keeps a broker that root has started from losing access to its files. Otherwise it is ignored.
-            let text = format!(
-                "user root\nallow_anonymous true\npersistence true\npersistence_location {path}/\n\
-                 persistence_file {name}.db\nmax_inflight_messages {in_flight}\nmax_queued_messages 0\n\
-                 set_tcp_nodelay true\nlistener {port} 127.0.0.1\n{more}"
-            );
-            let file = directory.join(format!("{name}.conf"));
-            std::fs::write(&file, text)?;
-            let mut command = std::process::Command::new(servers::find("mosquitto").ok_or("mosquitto is missing")?);
-            Ok(tokio::task::block_in_place(|| {
-                Process::start_server(name, command.arg("-c").arg(file), port, " running")
-            })?)
-        };
-        let tls =
-            format!("listener {tls_port} 127.0.0.1\ncertfile {path}/../certificate.pem\nkeyfile {path}/../key.pem\n");
-        let hub = broker("hub", hub_port, tls)?;
+        let launcher = Launcher { directory, in_flight, keep_alive };
+        let hub = launcher.hub(hub_port, tls_port)?;
         link.lead_to((Ipv4Addr::LOCALHOST, tls_port).into());
-        let keep_alive = keep_alive.unwrap_or(DEFAULT_KEEP_ALIVE).as_secs();
-        let bridge = format!(
-            "connection uplink\naddress 127.0.0.1:{link_port}\nbridge_cafile {path}/../certificate.pem\n\
-             cleansession false\nnotifications false\nrestart_timeout 1\nkeepalive_interval {keep_alive}\n\
-             topic r out 1\ntopic a out 0\n"
-        );
-        let edge = broker("edge", edge_port, bridge)?;
+        let edge = launcher.edge("edge", edge_port, link.address().port(), "topic r out 1\ntopic a out 0\n")?;
         let mut subscriber = client("mosquitto_sub", hub_port);
         let mut subscriber = subscriber.args(["-q", "1", "-t", "r", "-t", "a"]).stdout(Stdio::piped()).spawn()?;
         let mut lines = BufReader::new(subscriber.stdout.take().ok_or("no output")?).lines();

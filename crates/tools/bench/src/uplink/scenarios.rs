@@ -1,7 +1,7 @@
 //! The measurements. Each gives one row of the table.
 
-use super::records;
-use super::site::{Guarantee, Key, Setup, Site, System};
+use super::site::{Guarantee, Key, Setup, Site, System, start_link};
+use super::{fleet, records};
 use crate::Failure;
 use clap::ValueEnum;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub(super) enum Scenario {
     Idle,
     /// A day's backlog, and a link that works for a few seconds at a time
     Windows,
+    /// The bytes of one MQTT site among 30 other busy ones, always with the recommended configuration
+    Fleet,
 }
 
 /// One cell of the table.
@@ -43,8 +45,9 @@ pub(super) struct Outcome {
 /// The parameters of a scenario.
 struct Size {
     bits_per_second: u64,
+    /// The number of events, or of rounds.
     events: usize,
-    /// The keep-alive, the length of a window, or the interval between fresh events.
+    /// The keep-alive, the length of a window, or the interval between fresh events or rounds.
     period: Duration,
 }
 
@@ -63,6 +66,7 @@ impl Scenario {
             Scenario::Fresh => (1_000_000, 4_000, [770, 20]),
             Scenario::Idle => (1_000_000, 0, [60_000, 5_000]),
             Scenario::Windows => (256_000, 86_400, [10_000, 10_000]),
+            Scenario::Fleet => (256_000, 60, [1_000, 200]),
         };
         let events = if is_quick { (events / 20).min(200) } else { events };
         Size { bits_per_second, events, period: Duration::from_millis(periods[usize::from(is_quick)]) }
@@ -77,11 +81,17 @@ impl Scenario {
             Scenario::Fresh => format!("longest delay of a fresh event behind {events} at {rate}"),
             Scenario::Idle => format!("idle month, keep-alive {period:?}"),
             Scenario::Windows => format!("{events} readings in windows of {period:?} at {rate}"),
+            Scenario::Fleet => format!("bytes for each round of one MQTT site among {}", fleet_size(is_quick)),
         }
     }
 
     pub(super) async fn run(self, system: System, setup: Setup, is_quick: bool) -> Result<Outcome, Failure> {
         let Size { bits_per_second, events, period } = self.size(is_quick);
+        if self == Scenario::Fleet {
+            let link = start_link(bits_per_second).await?;
+            let bytes = fleet::bytes_per_round(system, &setup, &link, [fleet_size(is_quick), events], period).await?;
+            return Ok(Outcome { text: bytes.to_string(), is_complete: true });
+        }
         let mut site = Site::start(system, &setup, bits_per_second, (self == Scenario::Idle).then_some(period)).await?;
         let closed_before = site.link.traffic().closed;
         let outcome = match self {
@@ -90,6 +100,7 @@ impl Scenario {
             Scenario::Fresh => fresh(&mut site, events, period).await,
             Scenario::Idle => idle(&mut site, period, if is_quick { 1 } else { 4 }).await,
             Scenario::Windows => windows(&mut site, events, period).await,
+            Scenario::Fleet => unreachable!("it has its own sites"),
         };
         let dropped = site.link.traffic().closed - closed_before;
         site.stop().await;
@@ -109,6 +120,10 @@ impl Outcome {
         let is_complete = arrived == keys.len();
         Outcome { text: if is_complete { figure } else { format!("{arrived} of {} arrive", keys.len()) }, is_complete }
     }
+}
+
+fn fleet_size(is_quick: bool) -> usize {
+    if is_quick { 3 } else { 31 }
 }
 
 async fn pause(duration: Duration) {

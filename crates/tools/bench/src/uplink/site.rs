@@ -33,6 +33,11 @@ pub(super) enum System {
 impl System {
     pub(super) const ALL: [System; 3] = [System::Enroute, System::Mosquitto, System::MosquittoTuned];
 
+    /// Mosquitto's limit on unacknowledged messages.
+    pub(super) fn in_flight(self) -> usize {
+        if self == System::Mosquitto { 20 } else { 100 }
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             System::Enroute => "Enroute",
@@ -48,6 +53,19 @@ pub(super) struct Setup {
     /// It has Mosquitto's certificate, and takes a directory for each site.
     pub(super) directory: PathBuf,
     pub(super) compression: Compression,
+}
+
+impl Setup {
+    /// Creates the directory for the brokers around a link.
+    pub(super) fn new_directory(&self, system: System, link: &Proxy) -> std::io::Result<PathBuf> {
+        let directory = self.directory.join(format!("{system:?}-{}", link.address().port()));
+        std::fs::create_dir(&directory).map(|()| directory)
+    }
+}
+
+pub(super) async fn start_link(bits_per_second: u64) -> Result<Proxy, Failure> {
+    let wire = Wire { delay: ROUND_TRIP / 2, bandwidth: Some(bits_per_second / 8), ..Wire::default() };
+    Ok(Proxy::start(Ipv4Addr::LOCALHOST.into(), wire).await?)
 }
 
 /// The delivery guarantee of a record.
@@ -118,18 +136,15 @@ impl Site {
         bits_per_second: u64,
         keep_alive: Option<Duration>,
     ) -> Result<Site, Failure> {
-        let wire = Wire { delay: ROUND_TRIP / 2, bandwidth: Some(bits_per_second / 8), ..Wire::default() };
-        let (link, arrivals) = (Proxy::start(Ipv4Addr::LOCALHOST.into(), wire).await?, Arrivals::default());
-        let directory = setup.directory.join(format!("{system:?}-{}", link.address().port()));
-        std::fs::create_dir(&directory)?;
+        let (link, arrivals) = (start_link(bits_per_second).await?, Arrivals::default());
+        let directory = setup.new_directory(system, &link)?;
         let brokers = match system {
             System::Enroute => {
                 let site = EnrouteSite::start(&directory, &link, setup.compression, keep_alive, &arrivals);
                 Brokers::Enroute(Box::new(site.await?))
             }
             System::Mosquitto | System::MosquittoTuned => {
-                let in_flight = if system == System::Mosquitto { 20 } else { 100 };
-                let site = MosquittoSite::start(&directory, &link, in_flight, keep_alive, &arrivals);
+                let site = MosquittoSite::start(&directory, &link, system.in_flight(), keep_alive, &arrivals);
                 Brokers::Mosquitto(Box::new(site?))
             }
         };

@@ -130,7 +130,7 @@ fn the_uplink_comparison_fills_every_cell() {
     assert!(output.status.success(), "{table}{}", String::from_utf8_lossy(&output.stderr));
     let rows: Vec<Vec<&str>> =
         table.lines().filter(|line| line.starts_with('|')).skip(2).map(|row| row.split(" | ").collect()).collect();
-    assert!(rows.len() == 6 && rows.iter().all(|row| row.len() == 4), "{table}");
+    assert!(rows.len() == 7 && rows.iter().all(|row| row.len() == 4), "{table}");
     let readings = rows.iter().find(|row| row[0].contains("57-byte")).expect("a row of bytes");
     let bytes = |cell: &str| cell.trim_end_matches(" |").parse::<f64>().expect("a number");
     assert!(bytes(readings[1]) > 0.0 && bytes(readings[3]) > 57.0, "{table}");
