@@ -54,7 +54,7 @@ impl Durables {
         cx: &mut Context,
     ) -> usize {
         let is_durable = stream == Some(Stream::Durable);
-        let mut sessions = self.sessions.audience(event, is_durable, latest, journal);
+        let mut sessions = self.sessions.audience(event, is_durable, latest, journal, cx);
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };
         self.sessions.pass(&sessions.passing, Position::default(), &body, journal, cx);
         let mut in_memory = sessions.passing.len();

@@ -19,6 +19,12 @@ impl Journal {
         self.log_format >= LOG_FORMAT && self.is_logging() && cx.config_ext.run.is_some()
     }
 
+    /// Whether the entries so far include the record of a run. During recovery, this tells what
+    /// [`Journal::records_lineage`] returned when the current entry was written.
+    pub(crate) fn has_recorded_run(&self, incarnation: u64) -> bool {
+        self.ledger.lineage.runs.contains_key(&incarnation)
+    }
+
     pub(crate) fn on_log_format(&mut self, format: u32, cx: &mut Context) {
         self.log_format = self.log_format.max(format);
         self.begin_run(cx);

@@ -257,3 +257,27 @@ fn the_status_lists_the_longest_queues_after_the_durable_subscriptions() {
     assert!(listed.iter().all(|it| it.waiting > 0));
     assert_eq!(world.broker(home).status_ext().durable.len(), 1);
 }
+
+#[test]
+fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    let publish_state_and_alarm = |world: &mut World, x| {
+        let state = event("x", x).to_builder().attribute("mqtt.retain", true).build().unwrap();
+        publish(world, home, Mode::Durable, state);
+        publish_all(world, home, [x + 1]);
+    };
+    let holder = Holder::resume(&mut world, home, "s");
+    holder.update(&mut world, subscribe("all", "x > 0"));
+    publish_state_and_alarm(&mut world, 10);
+    assert_eq!(holder.take(&mut world), [(1, 10), (2, 11)]);
+    holder.update(&mut world, change(|it| it.ack = vec![1]));
+    world.config_ext.run = Some(RunConfig::default());
+    for (x, expected) in [(20, &[(2, 11), (0, 20), (3, 21)][..]), (30, &[(2, 11), (3, 21), (0, 30), (4, 31)])] {
+        restart(&mut world, home);
+        world.input_ext(home, InputExt::LogFormat(LOG_FORMAT));
+        let holder = Holder::resume(&mut world, home, "s");
+        publish_state_and_alarm(&mut world, x);
+        assert_eq!(holder.take(&mut world), expected);
+    }
+}

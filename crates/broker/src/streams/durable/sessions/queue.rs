@@ -13,12 +13,12 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
-use crate::envelope::reserved::attribute::MQTT_QOS;
+use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::envelope::session::{Change, SessionDelivery};
 use crate::output::Output;
 use crate::streams::journal::{Entry, Journal, LogRecord, ReadResult, Session, SessionRecord, Step, before};
 use crate::{After, EventId, Position, Problem, Time};
-use enroute_filter::Event;
+use enroute_filter::{Event, ValueRef};
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -189,17 +189,42 @@ impl Queues {
     }
 }
 
+/// Whether an event enters the queues of sessions. A retained message is durable even with QoS 0, but only passes.
+///
+/// Log format 1 queued it. Recovery must number a queue as its writer did, so that format keeps its rule.
+fn may_queue(event: &Event, is_durable: bool, is_format_1: bool) -> bool {
+    event.get(MQTT_QOS).is_some() || is_durable && (is_format_1 || event.get(MQTT_RETAIN) != Some(ValueRef::Bool(true)))
+}
+
 /// Filling queues.
 impl SessionStore {
     /// The sessions that want an event which was published no later than `latest`.
-    pub(crate) fn audience(&mut self, event: &Event, is_durable: bool, latest: Time, journal: &Journal) -> Audience {
+    pub(crate) fn audience(
+        &mut self,
+        event: &Event,
+        is_durable: bool,
+        latest: Time,
+        journal: &Journal,
+        cx: &Context,
+    ) -> Audience {
+        let is_format_1 = journal.is_logging() && !journal.records_lineage(cx);
+        self.find_audience(event, || may_queue(event, is_durable, is_format_1), latest, journal)
+    }
+
+    fn find_audience(
+        &mut self,
+        event: &Event,
+        may_queue: impl FnOnce() -> bool,
+        latest: Time,
+        journal: &Journal,
+    ) -> Audience {
         let mut audience = Audience::default();
         if !self.has_filters() {
             return audience;
         }
         let mut matches = self.filters.matches(event);
         matches.sort_unstable();
-        let may_queue = is_durable || event.get(MQTT_QOS).is_some();
+        let may_queue = may_queue();
         for same in matches.chunk_by(|a, b| a.0 == b.0) {
             let name = &same[0].0;
             let Some(session) = journal.session(name) else { continue };
@@ -289,7 +314,7 @@ impl SessionStore {
 
     /// Offers the sessions a durable event of this broker that has just been appended.
     pub(crate) fn offer_published(&mut self, at: Position, event: &Event, journal: &mut Journal, cx: &mut Context) {
-        let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX), journal);
+        let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX), journal, cx);
         if !queued.is_empty() || !passing.is_empty() {
             let (id, event) = (cx.own_id(at), event.clone());
             let body = Body { id, event, stored: cx.uptime(), age: Duration::ZERO, is_durable: true };
@@ -308,7 +333,9 @@ impl SessionStore {
             _ => return,
         };
         let excluded: BTreeSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();
-        let mut names = self.audience(event, is_durable, Time(u64::MAX), journal).queued;
+        let is_format_1 = !journal.has_recorded_run(at.incarnation);
+        let mut names =
+            self.find_audience(event, || may_queue(event, is_durable, is_format_1), Time(u64::MAX), journal).queued;
         names.retain(|name| !excluded.contains(&**name));
         self.push_to_queues(&names, at, true, journal);
     }
