@@ -26,6 +26,12 @@ pub(super) struct Aliases {
 impl Connection {
     /// Sends or queues an event, unless it no longer applies to this client.
     pub(super) fn deliver(&mut self, Arrival { event, cause }: Arrival) {
+        self.feed.overtaken.expire(message::now);
+        if let Cause::Retained(number) = cause
+            && let Some(subscription) = self.subscriptions.get(number)
+        {
+            self.feed.overtaken.note(&subscription.pattern, &event, message::now());
+        }
         let (first, others) = self.copies(&event, &cause);
         if let (None, Cause::Shared(number, Some(_))) = (&first, &cause)
             && self.has_lost_rights(*number)
@@ -100,7 +106,7 @@ impl Connection {
     fn copies(&self, event: &Event, cause: &Cause) -> (Option<Publish>, Vec<Publish>) {
         let mut matching = match cause {
             _ if !self.caller.may_read(event) => Vec::new(),
-            // A retained message is durable even with QoS 0, but a client does not expect those that it has missed.
+            // Release 0.1.2 queued retained messages with QoS 0, but a client does not expect those that it has missed.
             Cause::Queued { sequence: Some(_), age, .. }
                 if self.offline_backlog > 0 && qos(event, cause) == QoS::AtMostOnce && *age > self.since.elapsed() =>
             {
@@ -110,6 +116,7 @@ impl Connection {
             Cause::Queued { .. } => self.subscriptions.matching(event),
             Cause::Retained(number) | Cause::Shared(number, _) => self.subscriptions.get(*number).into_iter().collect(),
         };
+        matching.retain(|subscription| !self.feed.overtaken.contains(&subscription.pattern, event));
         let is_own = self.incoming.converter.client.is_some_and(|own| message::is_from(event, own));
         if is_own && !matches!(cause, Cause::Retained(_)) {
             matching.retain(|subscription| !subscription.options.no_local);

@@ -4,6 +4,7 @@
 //! to the log. Retained messages come first, so that none follows a newer message of its topic.
 
 use super::connection::CloseReason;
+use super::overtaken::Overtaken;
 use super::retained::Lookup;
 use super::session::Session;
 use super::shared::{Messages, Ticket};
@@ -24,6 +25,7 @@ pub(super) struct Feed {
     /// The stored session, if it holds the subscriptions.
     queue: Option<Arc<Session>>,
     retained: VecDeque<RetainedFor>,
+    pub(super) overtaken: Overtaken,
     /// The shared subscriptions, by number. They take turns.
     shares: VecDeque<(u32, Messages)>,
     /// Whether the shared subscriptions are asked before the others next time.

@@ -16,7 +16,7 @@
 //! | `session.rs`, `stored.rs` | access to a session, and its stored format |
 //! | `compat/` | the substitute for a broker that stores no sessions; the conversion from release 0.1.1 |
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
-//! | `retained.rs`, `system.rs` | retained messages; the `$SYS` topics |
+//! | `retained.rs`, `overtaken.rs`, `system.rs` | retained messages and their order; the `$SYS` topics |
 //! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
@@ -31,6 +31,7 @@ mod lifecycle;
 mod losses;
 mod message;
 mod outgoing;
+mod overtaken;
 mod packet;
 mod refusals;
 mod retained;
