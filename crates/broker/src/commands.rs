@@ -138,6 +138,7 @@ impl Broker {
         status.widened_filters = (self.net.interest.widened_count() + self.local.clients.index.widened()) as u64;
         self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
+        status.problems.extend(self.retained.problem(&self.net.cx));
         self.streams.durables.retained.add_retained_status(&mut status, &self.streams.journal, &self.net.cx);
         status
     }

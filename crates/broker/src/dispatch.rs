@@ -8,7 +8,7 @@ use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_control;
 use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
-use crate::retained::Retained;
+use crate::retained::Find;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::{
@@ -95,7 +95,7 @@ impl Broker {
     #[inline]
     fn settle_retained(&mut self, first_output: usize) {
         while self.streams.durables.retained.keeps_retained()
-            && self.retained.settle(first_output, &mut self.streams, &mut self.net)
+            && self.retained.settle(first_output, &mut self.streams, &mut self.local, &mut self.net)
         {
             self.settle_all();
         }
@@ -166,6 +166,8 @@ impl Broker {
             Timer::AnnounceRetainedSoon
             | Timer::AnnounceRetainedToCore
             | Timer::AnnounceRetainedToAll
+            | Timer::AnnounceRetainedWithheld
+            | Timer::RetainedLookup
             | Timer::RetryRetainedAnnouncement(_)
             | Timer::RetryRetainedPull(_)
             | Timer::StoreRetainedSources
@@ -218,10 +220,7 @@ impl Broker {
                 retained.reply_when_caught_up(client, request);
             }
             InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
-                match Retained::find(&query, readable.as_ref(), streams, &net.cx) {
-                    Ok(reply) => streams.journal.reply_ext_fenced(client, request, reply, &mut net.cx),
-                    Err(refusal) => net.cx.refuse(client, request, refusal),
-                }
+                retained.find(Find { client, request, query, readable }, streams, net)
             }
             InputExt::Command { client, request, command, .. } if Sessions::handles(&command) => {
                 let done = local.clients.admit_client(client, &net.cx).and_then(|()| {

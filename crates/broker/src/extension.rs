@@ -60,11 +60,20 @@ pub struct RetainedConfig {
     /// Whether a broker with a log keeps the map from its recovery on, before a client asks for it. Retention then
     /// waits until the map has the retained messages in that log. Default: false.
     pub is_kept_from_start: bool,
+    /// Whether a leaf copies only the messages that its clients subscribe to or look up. With
+    /// [`ConfigExt::keep_unwanted_local`], those that no client wants also leave it only every ten minutes. A core
+    /// broker ignores this. Default: false.
+    pub is_wanted_only: bool,
 }
 
 impl Default for RetainedConfig {
     fn default() -> RetainedConfig {
-        RetainedConfig { max_messages: 1_000_000, max_bytes: 256 << 20, is_kept_from_start: false }
+        RetainedConfig {
+            max_messages: 1_000_000,
+            max_bytes: 256 << 20,
+            is_kept_from_start: false,
+            is_wanted_only: false,
+        }
     }
 }
 

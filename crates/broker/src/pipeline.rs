@@ -377,7 +377,7 @@ impl Broker {
                 return local.groups.on_group_message(frame.id.origin, message, &mut local.requests, net);
             }
             Envelope::Reply(reply) => return local.requests.on_reply(reply, net),
-            Envelope::Retained(message) => return self.retained.on_parent_message(message, streams, net),
+            Envelope::Retained(message) => return self.retained.on_parent_message(message, streams, local, net),
             Envelope::Session(packet) => {
                 let parent = net.interest.uplink.as_ref().and_then(Uplink::parent);
                 return self.on_session_packet(parent, PeerKind::Parent, packet);

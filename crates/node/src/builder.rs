@@ -237,6 +237,10 @@ impl NodeBuilder {
                 "keep_unwanted_local applies only to a leaf broker with a log: set `leaf` and `data_dir`, or remove it";
             return Err(NodeError::Config(reason.into()));
         }
+        if settings.retained == crate::RetainedMessages::Wanted && !core.leaf {
+            let reason = "retained = \"wanted\" applies only to a leaf broker: set `leaf`, or remove it";
+            return Err(NodeError::Config(reason.into()));
+        }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let is_local = FULL_FEATURED && replicated.is_none();

@@ -80,7 +80,7 @@ mod tasks;
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::links::{Compression, Signatures};
-pub use config::settings::Settings;
+pub use config::settings::{RetainedMessages, Settings};
 pub use config::{FullLink, LinkProfile, NodeConfig};
 pub use enroute_broker::RevocationInfo;
 pub use enroute_broker::{

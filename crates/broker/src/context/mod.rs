@@ -109,6 +109,17 @@ impl Context {
         self.config_ext.run.map_or(Capabilities::NONE, |_| self.capabilities())
     }
 
+    /// Whether this is a leaf that copies only the retained messages that it wants.
+    #[inline]
+    pub(crate) fn retains_on_demand(&self) -> bool {
+        self.config_ext.retained.is_wanted_only && self.config.leaf
+    }
+
+    /// Whether that leaf also holds back those that no client wants.
+    pub(crate) fn withholds_retained(&self) -> bool {
+        self.retains_on_demand() && self.config_ext.keep_unwanted_local
+    }
+
     /// The random id of the current incarnation.
     pub(crate) fn run_id(&self) -> u64 {
         let random = self.config_ext.run.map_or(0, |run| run.random);

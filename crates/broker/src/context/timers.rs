@@ -95,6 +95,10 @@ pub(crate) enum Timer {
     AnnounceRetainedToCore,
     /// They are announced to the parent and the leaves too.
     AnnounceRetainedToAll,
+    /// A leaf announces those that it has held back.
+    AnnounceRetainedWithheld,
+    /// The parent has not answered a lookup of retained messages.
+    RetainedLookup,
     /// An announcement of the retained messages has no acknowledgement.
     RetryRetainedAnnouncement(BrokerId),
     /// A pull of retained messages has no response.

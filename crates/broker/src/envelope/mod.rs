@@ -90,7 +90,7 @@ impl Envelope {
             [CONTROL_MARKER, kind @ (lookup_kind::QUERY | lookup_kind::ANSWER), ref rest @ ..] => {
                 LookupMessage::read(kind, rest).map_or(Envelope::Malformed, Envelope::Lookup)
             }
-            [CONTROL_MARKER, retained_kind::ANNOUNCE..=retained_kind::OFFER, ..] => {
+            [CONTROL_MARKER, retained_kind::ANNOUNCE..=retained_kind::FOUND, ..] => {
                 RetainedMessage::read(body).map_or(Envelope::Malformed, Envelope::Retained)
             }
             _ => StreamMessage::read(body).map_or(Envelope::Unknown, Envelope::Stream),

@@ -124,6 +124,8 @@ pub(super) mod retained_kind {
     pub(crate) const PULL: u8 = 194;
     pub(crate) const ENTRY: u8 = 195;
     pub(crate) const OFFER: u8 = 196;
+    pub(crate) const LOOKUP: u8 = 197;
+    pub(crate) const FOUND: u8 = 198;
 }
 
 /// Kinds of packet about stored sessions.
@@ -177,4 +179,6 @@ pub(crate) mod attribute {
     pub(crate) const TEST_PREFIX: &str = "\u{1}test\u{1}";
     /// The mark that replaces the tests of a filter for a broker that is not known to index them.
     pub(crate) const WIDENED_MARK: &str = "\u{1}test\u{1}!";
+    /// The maps of retained messages require its absence, which tells their interest from that of any client.
+    pub(crate) const NOT_FOR_MAPS: &str = "enroute.not_for_maps";
 }

@@ -1,9 +1,10 @@
 //! The messages with which two brokers [synchronise](crate::retained) their retained messages.
 //!
-//! The body is the control marker, the kind, and then numbers of eight bytes each. An entry ends with its event.
+//! The body is the control marker, the kind, and then numbers of eight bytes each. An entry ends with its event, and a
+//! lookup with its topic filter.
 
 use super::reserved::CONTROL_MARKER;
-use super::reserved::retained_kind::{ACK, ANNOUNCE, ENTRY, OFFER, PULL};
+use super::reserved::retained_kind::{ACK, ANNOUNCE, ENTRY, FOUND, LOOKUP, OFFER, PULL};
 use crate::Position;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ pub(crate) struct MapSummary {
     pub(crate) head: ChangeCursor,
     /// The sum of the fingerprints of its entries.
     pub(crate) digest: u64,
+    /// From a leaf: it wants to look topics up instead of pulling. From its parent: agreed. Release 0.1.2 ignores it.
+    pub(crate) is_on_demand: bool,
 }
 
 /// A message of the synchronisation protocol.
@@ -49,6 +52,19 @@ pub(crate) enum RetainedMessage {
         event: Bytes,
     },
     Offer(Offer),
+    /// Requests the entries for a topic filter from a slot on, except those with the fingerprints in `known`.
+    Lookup {
+        request: u64,
+        from: u64,
+        known: Vec<u64>,
+        pattern: String,
+    },
+    /// Ends the response to a lookup, after `sent` entries. `next` is the first slot of the next page.
+    Found {
+        request: u64,
+        sent: u64,
+        next: Option<u64>,
+    },
 }
 
 /// The end of the response to a pull.
@@ -78,12 +94,16 @@ impl ChangeCursor {
 
 impl MapSummary {
     fn numbers(self) -> Vec<u64> {
-        [&self.head.numbers()[..], &[self.digest]].concat()
+        [&self.head.numbers()[..], &[self.digest], self.is_on_demand.then_some(1).as_slice()].concat()
     }
 
     fn of(numbers: &[u64]) -> Option<MapSummary> {
         let (head, rest) = numbers.split_first_chunk()?;
-        Some(MapSummary { head: ChangeCursor::of(*head), digest: *rest.first()? })
+        Some(MapSummary {
+            head: ChangeCursor::of(*head),
+            digest: *rest.first()?,
+            is_on_demand: rest.get(1) == Some(&1),
+        })
     }
 }
 
@@ -101,6 +121,10 @@ impl RetainedMessage {
             RetainedMessage::Offer(Offer { request, sent, fingerprints, upto, is_end }) => {
                 (OFFER, [&upto.numbers()[..], &[*request, *sent, u64::from(*is_end)], fingerprints].concat(), &[])
             }
+            RetainedMessage::Lookup { request, from, known, pattern } => {
+                (LOOKUP, [&[*request, *from, known.len() as u64], &known[..]].concat(), pattern.as_bytes())
+            }
+            RetainedMessage::Found { request, sent, next } => (FOUND, vec![*request, *sent, next.unwrap_or(0)], &[]),
         };
         let mut body = Vec::with_capacity(2 + 8 * numbers.len() + event.len());
         body.extend([CONTROL_MARKER, kind]);
@@ -115,6 +139,14 @@ impl RetainedMessage {
         let numbers: Vec<u64> = header.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number)).collect();
         if let (ENTRY, &[request, version]) = (kind, &numbers[..]) {
             return Some(RetainedMessage::Entry { request, version, event: body.slice(ENTRY_HEADER_BYTES..) });
+        }
+        if let (LOOKUP, &[request, from, count, ref rest @ ..]) = (kind, &numbers[..]) {
+            let known = rest.get(..usize::try_from(count).ok()?)?.to_vec();
+            let pattern = str::from_utf8(&header[8 * (3 + known.len())..]).ok()?.to_owned();
+            return Some(RetainedMessage::Lookup { request, from, known, pattern });
+        }
+        if let (FOUND, &[request, sent, next, ..]) = (kind, &numbers[..]) {
+            return Some(RetainedMessage::Found { request, sent, next: (next > 0).then_some(next) });
         }
         let (cursor, rest) = numbers.split_first_chunk()?;
         let cursor = ChangeCursor::of(*cursor);
@@ -152,9 +184,12 @@ mod tests {
     #[test]
     fn messages_round_trip_and_truncated_ones_do_not_panic() {
         let head = ChangeCursor::of([1, 2, 3]);
-        let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7 };
+        let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7, is_on_demand: false };
         for message in [
             RetainedMessage::Announce(summary),
+            RetainedMessage::Announce(MapSummary { is_on_demand: true, ..summary }),
+            RetainedMessage::Lookup { request: 8, from: 9, known: vec![10], pattern: "plant/+/state".into() },
+            RetainedMessage::Found { request: 8, sent: 9, next: Some(10) },
             RetainedMessage::Ack { head, own: None },
             RetainedMessage::Ack { head, own: Some(summary) },
             RetainedMessage::Pull { request: 8, after: head, max_bytes: 9, wanted: vec![10, 11] },

@@ -15,7 +15,7 @@ use crate::envelope::has_tests;
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
 use enroute_covering::RootChange;
-use enroute_filter::Conjunction;
+use enroute_filter::{Conjunction, Filter};
 use enroute_tables::Order;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,6 +112,12 @@ impl Interests {
     /// The number of announced filters.
     pub(crate) fn announced_count(&self) -> usize {
         self.local.announced_count() + self.announcements.marked.len()
+    }
+
+    /// Whether this broker's interest overlaps a filter.
+    pub(crate) fn announces_part_of(&self, filter: &Filter) -> bool {
+        let part = ScopeView::Filters(filter.conjunctions().iter().map(Conjunction::without_formulas).collect());
+        self.local.announced().any(|conjunction| part.overlaps(conjunction))
     }
 
     /// The number of conjunctions that a limit has cost their tests: at all publishers, at the one that is sent the
@@ -350,7 +356,6 @@ mod tests {
     use crate::interest::Network;
     use crate::interest::sync::sender::STEP_WINDOW;
     use crate::{BrokerIncarnation, Config, LinkId, Routed, RoutedBody, Scope, ScopeRecord};
-    use enroute_filter::Filter;
     use enroute_matcher::SubscriptionId;
 
     const PUBLISHER: BrokerId = BrokerId(2);

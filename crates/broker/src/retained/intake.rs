@@ -5,7 +5,8 @@
 //! 0.1.1.
 //!
 //! A leaf replays only its own log, and has a plain subscription for the rest. Its parent's map has the latest of what
-//! it has missed, whereas a replay would send every intermediate value over the uplink.
+//! it has missed, whereas a replay would send every intermediate value over the uplink. A leaf that copies
+//! messages [on demand](super::demand) has no such subscription.
 
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::RETAINED_CLIENT;
@@ -70,7 +71,9 @@ impl Intake {
             streams.on_replay(key(), RequestId(0), Selection::after_events(filter, Duration::MAX, after), net);
         } else {
             local.clients.on_client_connected(RETAINED_CLIENT);
-            local.clients.on_subscribe(RETAINED_CLIENT, RequestId(0), NAME.into(), filter.clone(), net);
+            if !net.cx.retains_on_demand() {
+                local.clients.on_subscribe(RETAINED_CLIENT, RequestId(0), NAME.into(), filter.clone(), net);
+            }
             streams.replay_without_relay(&key(), filter, after, net);
         }
         net.cx.timers.set(Timer::StoreRetainedSources, Some(net.cx.now + STORE_INTERVAL));

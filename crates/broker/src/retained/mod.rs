@@ -7,9 +7,13 @@
 //! - The [`intake`] receives them as ordinary events. That is immediate, and works with publishers at any broker.
 //! - [`sync`] compares the map with those of the other core brokers, or of the parent and the leaves. That repairs
 //!   whatever the events have not brought, regardless of log retention. It sends nothing while nothing changes.
+//!
+//! A leaf can instead copy only what it wants, on [`demand`].
 
+mod demand;
 mod intake;
 mod sync;
+mod waste;
 
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
@@ -17,24 +21,31 @@ use crate::envelope::RetainedMessage;
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
-use crate::streams::{RetainedRecord, Streams, Urgency};
-use crate::{BrokerId, ClientId, LinkId, Refusal, RejectionKind, Reply, ReplyExt, RequestId, RetainedQuery};
-use enroute_filter::{Event, Filter};
+use crate::streams::{RetainedRecord, Streams, Urgency, retained_filter};
+use crate::{BrokerId, ClientId, LinkId, Problem, RejectionKind, Reply, RequestId};
+use demand::Demand;
+pub(crate) use demand::Find;
+use enroute_filter::Filter;
 use intake::{Intake, is_for_intake};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use sync::{Path, Peer};
+use waste::Waste;
 
 /// The delay between an urgent change and its announcement, in which further changes are collected.
 const URGENT_DELAY: Duration = Duration::from_millis(100);
 /// The same for a routine change. It is longer on the links of leaves, which may be metered.
 const CORE_DELAY: Duration = Duration::from_secs(5);
 const LEAF_DELAY: Duration = Duration::from_secs(60);
+/// The same for any change at a leaf that holds back the messages which no client wants.
+const WITHHELD_DELAY: Duration = Duration::from_secs(600);
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct Retained {
     intake: Intake,
+    demand: Demand,
+    waste: Waste,
     peers: BTreeMap<BrokerId, Peer>,
     /// The read rights of the restricted leaves.
     leaf_rights: BTreeMap<LinkId, Vec<Filter>>,
@@ -63,28 +74,36 @@ impl Retained {
         self.waiting.push((client, request));
     }
 
-    /// Answers a lookup. `readable` is the filter of the events that the client may read, or `None` for all.
-    pub(crate) fn find(
-        query: &RetainedQuery,
-        readable: Option<&Filter>,
-        streams: &Streams,
-        cx: &Context,
-    ) -> Result<ReplyExt, Refusal> {
+    /// Answers a client's lookup, if necessary after asking the parent.
+    pub(crate) fn find(&mut self, find: Find, streams: &mut Streams, net: &mut Network) {
         if !streams.durables.retained.keeps_retained() {
-            return Err(RejectionKind::Unsupported.refusal("this broker does not keep retained messages"));
+            let refusal = RejectionKind::Unsupported.refusal("this broker does not keep retained messages");
+            net.cx.refuse(find.client, find.request, refusal);
+        } else if net.cx.retains_on_demand() && find.query.from == 0 {
+            self.demand.find(find, streams, net);
+        } else {
+            find.answer(streams, &mut net.cx);
         }
-        let is_wanted = |event: &Event| query.filter.matches(event) && readable.is_none_or(|it| it.matches(event));
-        let pattern = query.pattern.as_deref().unwrap_or("#");
-        Ok(ReplyExt::Retained(streams.journal.retained().find(pattern, query.from, cx.unix_micros(), is_wanted)))
+    }
+
+    pub(crate) fn problem(&self, cx: &Context) -> Option<Problem> {
+        self.waste.problem(cx)
     }
 
     /// Takes the intake's outputs from index `first` on, and acts on the changes of the map. Returns whether there were
     /// such outputs, because handling them can cause more.
     #[inline]
-    pub(crate) fn settle(&mut self, first: usize, streams: &mut Streams, net: &mut Network) -> bool {
+    pub(crate) fn settle(
+        &mut self,
+        first: usize,
+        streams: &mut Streams,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> bool {
         let has_outputs = net.cx.out.iter().skip(first).any(is_for_intake);
         if has_outputs {
             let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_intake(output)).collect();
+            self.waste.count(&outputs, streams, local, &net.cx);
             self.intake.receive(outputs, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
         }
         if let Some(urgency) = streams.durables.retained.take_retained_change() {
@@ -134,10 +153,15 @@ impl Retained {
                     peer.retry_pull(streams, net);
                 }
             }
+            Timer::RetainedLookup => self.demand.on_timeout(streams, net),
             _ => {
+                let withholds = net.cx.withholds_retained() && timer != Timer::AnnounceRetainedWithheld;
+                if withholds {
+                    net.cx.timers.start(Timer::AnnounceRetainedWithheld, net.cx.now + WITHHELD_DELAY);
+                }
                 let is_due = |peer: &&mut Peer| match timer {
                     Timer::AnnounceRetainedToCore => peer.path == Path::Core,
-                    _ => true,
+                    _ => !withholds || peer.path != Path::Parent,
                 };
                 for peer in self.peers.values_mut().filter(is_due) {
                     peer.announce(streams.journal.retained(), net);
@@ -224,6 +248,7 @@ impl Retained {
     }
 
     pub(crate) fn on_parent_gone(&mut self) {
+        self.demand.on_parent_gone();
         self.peers.retain(|_, peer| peer.path != Path::Parent);
     }
 
@@ -241,9 +266,19 @@ impl Retained {
         }
     }
 
-    pub(crate) fn on_parent_message(&mut self, message: RetainedMessage, streams: &mut Streams, net: &mut Network) {
-        if let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) {
+    pub(crate) fn on_parent_message(
+        &mut self,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) else { return };
+        if let Some(message) = self.demand.on_message(message, streams, local, net) {
             self.on_message(parent, Path::Parent, message, streams, net);
+            if self.peers.get(&parent).is_some_and(|peer| peer.is_on_demand) {
+                self.demand.on_parent_ready(parent, streams, net);
+            }
         }
     }
 
@@ -261,12 +296,15 @@ impl Retained {
         let path = Path::Leaf(link);
         let readable = self.leaf_rights.get(&link).cloned().unwrap_or_default();
         let may_read = !readable.contains(&Filter::never());
-        if matches!(message, RetainedMessage::Announce(_))
+        if let RetainedMessage::Announce(summary) = message
             && self.peers.get(&leaf).is_none_or(|peer| matches!(peer.path, Path::Leaf(_)) && peer.path != path)
         {
             let mut peer = Peer::new(leaf, path, 0, &net.cx);
             peer.set_readable(readable);
             self.peers.insert(leaf, peer);
+            if net.cx.retains_on_demand() && may_read && !summary.is_on_demand {
+                self.demand.want("#", retained_filter(), streams, net);
+            }
         }
         if may_read && self.peers.contains_key(&leaf) {
             self.activate(streams, local, net);
@@ -286,8 +324,14 @@ impl Retained {
         streams: &mut Streams,
         net: &mut Network,
     ) {
-        if self.peers.get(&from).is_some_and(|peer| peer.path == path) {
-            sync::on_message(&mut self.peers, from, message, streams, net);
+        let Some(peer) = self.peers.get(&from).filter(|peer| peer.path == path) else { return };
+        let RetainedMessage::Lookup { request, from: slot, known, pattern } = message else {
+            return sync::on_message(&mut self.peers, from, message, streams, net);
+        };
+        demand::serve(peer, request, (&pattern, slot), &known, streams.journal.retained(), net);
+        // What this leaf lacks itself reaches the lower one later, as a repaired value.
+        if net.cx.retains_on_demand() && slot == 0 {
+            self.demand.want(&pattern, retained_filter(), streams, net);
         }
     }
 }

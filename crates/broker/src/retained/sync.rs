@@ -58,7 +58,7 @@ impl Path {
 /// A reachable broker that knows this protocol.
 #[derive(Debug)]
 pub(super) struct Peer {
-    id: BrokerId,
+    pub(super) id: BrokerId,
     pub(super) path: Path,
     pub(super) incarnation: u64,
     /// The filters that an event must all match for the peer to read it.
@@ -76,6 +76,10 @@ pub(super) struct Peer {
     pull: Option<Pull>,
     last_request: u64,
     page_bytes: u64,
+    /// Whether the leaf on this path [looks topics up](super::demand) instead of pulling.
+    pub(super) is_on_demand: bool,
+    /// The head in the last announcement, if later changes are held back from this peer.
+    shown: Option<Position>,
 }
 
 /// A pull that waits for its offer or for a retry.
@@ -107,6 +111,8 @@ impl Peer {
             // Responses to an earlier `Peer` for the same broker may still arrive, and must match no request.
             last_request: xxh3_64_with_seed(&cx.now.0.to_le_bytes(), cx.identity.incarnation),
             page_bytes: MIN_PAGE_BYTES,
+            is_on_demand: false,
+            shown: None,
         }
     }
 
@@ -124,12 +130,13 @@ impl Peer {
         self.has_map.is_some() && self.pull.is_none()
     }
 
-    fn may_read(&self, event: &Event) -> bool {
+    pub(super) fn may_read(&self, event: &Event) -> bool {
         self.readable.iter().all(|filter| filter.matches(event))
     }
 
-    fn summary(&self, map: &RetainedMap) -> MapSummary {
-        MapSummary { head: ChangeCursor { rights: self.rights, at: map.head() }, digest: map.digest() }
+    fn summary(&self, map: &RetainedMap, cx: &Context) -> MapSummary {
+        let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
+        MapSummary { head: ChangeCursor { rights: self.rights, at: map.head() }, digest: map.digest(), is_on_demand }
     }
 
     fn first_retry_delay(&self, net: &Network) -> Duration {
@@ -139,13 +146,13 @@ impl Peer {
     /// Announces the map, unless the peer has no use for that or an announcement is under way.
     pub(super) fn announce(&mut self, map: &RetainedMap, net: &mut Network) {
         self.is_announcement_due = self.announced.is_some();
-        if self.has_map == Some(false) || self.is_announcement_due {
+        if self.has_map == Some(false) || self.is_on_demand && self.path != Path::Parent || self.is_announcement_due {
             return;
         }
         if let Some(acked) = self.acked.filter(|acked| acked.rights == self.rights) {
             let mut changes = map.changes_after(acked.at);
             if !changes.by_ref().take(MAX_PAGE_CHANGES).any(|it| self.may_read(&it.event)) && changes.next().is_none() {
-                self.acked = Some(self.summary(map).head);
+                self.acked = Some(self.summary(map, &net.cx).head);
                 return;
             }
         }
@@ -159,14 +166,16 @@ impl Peer {
     }
 
     fn send_announcement(&mut self, retry_delay: Duration, map: &RetainedMap, net: &mut Network) {
-        let summary = self.summary(map);
+        let summary = self.summary(map, &net.cx);
+        self.shown = (self.path == Path::Parent && net.cx.withholds_retained()).then_some(map.head());
         self.announced = Some((summary.head, retry_delay));
         net.cx.timers.set(Timer::RetryRetainedAnnouncement(self.id), Some(net.cx.now + retry_delay));
         self.path.send(self.id, &RetainedMessage::Announce(summary), net);
     }
 
     fn on_announcement(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
-        let own = Some(self.summary(streams.journal.retained()));
+        self.note_mode(summary, &net.cx);
+        let own = Some(self.summary(streams.journal.retained(), &net.cx));
         self.path.send(self.id, &RetainedMessage::Ack { head: summary.head, own }, net);
         self.on_summary(summary, streams, net);
     }
@@ -186,8 +195,22 @@ impl Peer {
         }
     }
 
+    fn note_mode(&mut self, summary: MapSummary, cx: &Context) {
+        self.is_on_demand = summary.is_on_demand
+            && match self.path {
+                Path::Core => false,
+                Path::Parent => cx.retains_on_demand(),
+                Path::Leaf(_) => true,
+            };
+    }
+
     fn on_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         self.has_map = Some(true);
+        self.note_mode(summary, &net.cx);
+        if self.is_on_demand && self.path == Path::Parent {
+            self.pull = None;
+            return;
+        }
         if summary.digest == streams.journal.retained().digest() {
             self.move_cursor(summary.head, streams, &mut net.cx);
         } else if let Some(pull) = &mut self.pull {
@@ -272,7 +295,9 @@ impl Peer {
         // A cursor beyond the head belongs to a history that this broker has lost.
         let is_valid = after.rights == self.rights && after.at <= map.head();
         let mut at = if is_valid { after.at } else { Position::default() };
-        let (mut changes, mut fingerprints, mut bytes) = (map.changes_after(at).peekable(), Vec::new(), 0);
+        let head = self.shown.unwrap_or(map.head());
+        let changes = map.changes_after(at).take_while(|entry| entry.changed <= head);
+        let (mut changes, mut fingerprints, mut bytes) = (changes.peekable(), Vec::new(), 0);
         for entry in changes.by_ref().take(MAX_PAGE_CHANGES) {
             at = entry.changed;
             if self.may_read(&entry.event) {
@@ -284,7 +309,7 @@ impl Peer {
             }
         }
         let is_end = changes.peek().is_none();
-        let upto = ChangeCursor { rights: self.rights, at: if is_end { map.head() } else { at } };
+        let upto = ChangeCursor { rights: self.rights, at: if is_end { head } else { at } };
         Offer { request, sent, fingerprints, upto, is_end }
     }
 
@@ -345,6 +370,7 @@ pub(super) fn on_message(
             peer.on_pull(request, after, max_bytes, &wanted, streams.journal.retained(), net)
         }
         RetainedMessage::Entry { request, version, event } => peer.on_entry(request, version, event, streams, net),
+        RetainedMessage::Lookup { .. } | RetainedMessage::Found { .. } => {}
         RetainedMessage::Offer(offer) => {
             // A new broker would otherwise download the whole map from every peer. It does not wait for a leaf, whose
             // link may be slow.

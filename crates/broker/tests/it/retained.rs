@@ -1,5 +1,7 @@
 //! The map of retained messages: storage, limits, rights, and replication under faults.
 
+mod demand;
+
 use crate::support::{Disk, HOUR, SECOND, World, decode, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder, Filter};
@@ -61,7 +63,11 @@ impl World {
     }
 
     fn retained(&mut self, broker: BrokerId) -> BTreeMap<String, String> {
-        let (mut query, mut all) = (RetainedQuery::new(Filter::always(), None), BTreeMap::new());
+        self.look_up(broker, None)
+    }
+
+    fn look_up(&mut self, broker: BrokerId, pattern: Option<&str>) -> BTreeMap<String, String> {
+        let (mut query, mut all) = (RetainedQuery::new(Filter::always(), pattern), BTreeMap::new());
         loop {
             let reply = self.call(broker, 1, CommandExt::FindRetained(query.clone()));
             let Ok(ReplyExt::Retained(page)) = reply else { panic!("{reply:?}") };

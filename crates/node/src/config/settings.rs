@@ -48,6 +48,8 @@ pub struct Settings {
     /// Whether a leaf broker keeps the durable events that no subscriber wants in its own log, instead of sending them
     /// to its parent. A later replay fetches them from there. Default: false.
     pub keep_unwanted_local: bool,
+    /// The retained MQTT messages that a leaf broker copies. Default: `all`.
+    pub retained: RetainedMessages,
     /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
     pub ca_file: Option<PathBuf>,
     /// The most topics with a retained MQTT message or a tombstone. Default: 1,000,000.
@@ -86,6 +88,19 @@ pub struct Settings {
     pub shutdown_timeout: Option<Duration>,
 }
 
+/// The retained MQTT messages that a leaf broker copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RetainedMessages {
+    /// Those of the whole network, so that all are available during an outage.
+    #[default]
+    All,
+    /// Those that its clients subscribe to. With [`Settings::keep_unwanted_local`], a topic of this leaf that no client
+    /// wants also reaches the parent only every ten minutes.
+    Wanted,
+}
+
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
@@ -96,6 +111,7 @@ impl Default for Settings {
             log_days: 7,
             retention_policy: RetentionPolicy::Evict,
             keep_unwanted_local: false,
+            retained: RetainedMessages::All,
             ca_file: None,
             max_retained_messages: RetainedConfig::default().max_messages,
             max_retained_size: RetainedConfig::default().max_bytes,
@@ -124,6 +140,7 @@ const NAMES: &[&str] = &[
     "retention_age",
     "retention_policy",
     "keep_unwanted_local",
+    "retained",
     "ca_file",
     "max_retained_messages",
     "max_retained_size",

@@ -129,6 +129,7 @@ impl EventLoop {
         config.retained.max_messages = context.local.settings.max_retained_messages;
         config.retained.max_bytes = context.local.settings.max_retained_size;
         config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
+        config.retained.is_wanted_only = context.local.settings.retained == crate::RetainedMessages::Wanted;
         config.run = Some(run);
         broker.configure(config);
         let mut event_loop = EventLoop {

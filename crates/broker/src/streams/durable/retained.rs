@@ -20,7 +20,7 @@ use crate::output::Output;
 use crate::streams::journal::{
     Journal, LogRecord, OnCommit, RetainedRecord, fingerprint, is_deletion, retained_topic, stated_time,
 };
-use crate::{BrokerId, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
+use crate::{BrokerId, EventId, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -117,6 +117,21 @@ impl RetainedStore {
         let version = stated.unwrap_or(cx.unix_micros()).max(next_version(topic, journal));
         let urgency = if stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };
         self.put_retained(topic, version, event, urgency, journal, cx);
+    }
+
+    /// Records an event that has arrived for a client, at a leaf whose map subscribes to nothing itself.
+    #[inline]
+    pub(crate) fn retain_passing(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        age: Duration,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        if cx.retains_on_demand() && self.keeps_retained() && id.origin != cx.identity.id && !id.is_request() {
+            self.retain_event(id.origin, event, age, journal, cx);
+        }
     }
 
     /// Records an event of a stream, if it is a retained message and the latest of its topic. A live event has no age.

@@ -37,8 +37,8 @@ pub(crate) use keys::KeyRecord;
 pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
 pub(crate) use lineage::{Branch, Loss, OPEN_END};
 pub(crate) use retained::{
-    RetainedMap, RetainedRecord, SourcePositions, fingerprint, is_deletion, retained_filter, retained_topic,
-    stated_time,
+    RetainedMap, RetainedRecord, SourcePositions, fingerprint, hidden_from_maps, is_deletion, old_retained_filter,
+    retained_filter, retained_topic, stated_time,
 };
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub use summary::{BlockFilter, SummaryBuilder};

@@ -31,6 +31,7 @@ use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
+use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
 use crate::output::Output;
@@ -399,8 +400,9 @@ impl Replays {
             Target::Feed(..) | Target::Relay(..) => self.index.insert_for_peer(id, key.clone(), &filter),
         };
         // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources
-        // know its filter.
-        if !target.is_feed() {
+        // know its filter. A map that copies on demand replays only this log, and never ends that replay.
+        let is_on_demand = key.0 == RETAINED_CLIENT && net.cx.retains_on_demand();
+        if !target.is_feed() && !is_on_demand {
             net.interest.replace_subscriptions(
                 &[(id, filter.clone())],
                 replaced.as_slice(),

@@ -9,13 +9,13 @@ use super::leaf_proxy::barrier;
 use super::outlets::Outlets;
 use super::positions::Probe;
 use super::source::{ReaderState, Retained};
-use super::upstream::is_unwanted;
+use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, retained_filter};
+use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
 use crate::streams::shared::FOREVER;
 use crate::streams::signals::{MAX_RESPONSE_SIZE, size_of_event};
@@ -127,7 +127,7 @@ impl Response {
 
     /// Whether this is for the map of retained messages, in which an expired one still replaces the one before it.
     pub(super) fn wants_expired(&self) -> bool {
-        self.filter.as_ref().is_some_and(|it| *it.requested == *retained_filter())
+        self.filter.as_ref().is_some_and(|it| [retained_filter(), old_retained_filter()].contains(&&*it.requested))
     }
 
     pub(super) fn is_barrier(&self) -> bool {
@@ -340,6 +340,14 @@ impl Sources {
         let (fetch_id, previous) = (response.fetch_id, response.previous);
         let is_wanted = match &response.filter {
             Some(_) if response.skips_unwanted && is_unwanted(event, net) => false,
+            // The comparison of the maps brings them the latest values instead.
+            Some(it)
+                if withholds_retained(net)
+                    && response.to != net.cx.identity.id
+                    && *it.requested == *retained_filter() =>
+            {
+                false
+            }
             Some(filter) => filter.may_match(event) && net.interest.bounds().may_get(response.to, event),
             None if response.to == net.cx.identity.id => true,
             None => net.interest.interested(event).iter().any(|owner| owner.0 == response.to.0),

@@ -16,7 +16,7 @@ use crate::envelope::reserved::PARTIAL_STREAM_BIT;
 use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::journal::Journal;
+use crate::streams::journal::{Journal, hidden_from_maps};
 use crate::streams::pacing::{Destination, Pacer};
 use crate::streams::shared::core_of;
 use crate::streams::signals::{UNASKED, send_standby};
@@ -78,7 +78,13 @@ fn is_interest_known(net: &Network) -> bool {
 
 /// Whether it is certain that no other broker wants an event of this leaf.
 pub(super) fn is_unwanted(event: &Event, net: &mut Network) -> bool {
-    is_interest_known(net) && net.interest.interested(event).is_empty()
+    let hidden = withholds_retained(net).then(|| hidden_from_maps(event)).flatten();
+    is_interest_known(net) && net.interest.interested(hidden.as_ref().unwrap_or(event)).is_empty()
+}
+
+/// Whether this leaf counts a retained message as unwanted if only the maps of other brokers want it.
+pub(super) fn withholds_retained(net: &Network) -> bool {
+    net.cx.withholds_retained() && net.parent_supports(Capability::RetainedMessages)
 }
 
 fn is_partial(stream: Stream, net: &Network) -> bool {

@@ -74,6 +74,7 @@ impl Health {
         "replica_settings_differ",
         "replica_unreachable",
         "retained_full",
+        "retained_unwanted",
         "retention_failed",
         "session_messages_dropped",
         "slow_client",

@@ -211,6 +211,11 @@ impl SessionStore {
         self.find_audience(event, || may_queue(event, is_durable, is_format_1), latest, journal)
     }
 
+    /// Whether a filter of any session matches an event.
+    pub(crate) fn has_match(&mut self, event: &Event) -> bool {
+        !self.filters.matches(event).is_empty()
+    }
+
     fn find_audience(
         &mut self,
         event: &Event,

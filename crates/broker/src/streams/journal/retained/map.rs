@@ -79,6 +79,8 @@ pub(crate) struct RetainedMap {
     by_fingerprint: BTreeMap<u64, u64>,
     /// Has no tombstones.
     levels: LevelIndex,
+    /// Has only the tombstones.
+    deleted_levels: LevelIndex,
     /// The slots of tombstones, each after its version.
     tombstones: BTreeSet<(u64, u64)>,
     /// The slots of messages that expire, each after that time.
@@ -99,6 +101,7 @@ impl RetainedMap {
                 if let Some(slot) = self.by_topic.remove(topic.as_str()) {
                     self.clear_slot(slot);
                     self.levels.remove(topic, slot);
+                    self.deleted_levels.remove(topic, slot);
                 }
             }
             RetainedRecord::Synced { peer, cursor } => {
@@ -125,9 +128,11 @@ impl RetainedMap {
         let was_indexed = self.clear_slot(slot).is_some_and(|previous| !is_deletion(&previous.event));
         if is_deletion(&event) {
             self.levels.remove(topic, slot);
+            self.deleted_levels.insert(topic, slot);
             self.tombstones.insert((version, slot));
         } else {
             if !was_indexed {
+                self.deleted_levels.remove(topic, slot);
                 self.levels.insert(topic, slot);
             }
             self.expiring.extend(expiry(&event, version).map(|expiry| (expiry, slot)));
@@ -169,6 +174,11 @@ impl RetainedMap {
         slots.filter_map(|(_, slot)| self.entries.get(slot))
     }
 
+    /// Whether an entry that has not expired has changed after a position.
+    pub(crate) fn has_unexpired_change(&self, after: Position, now: u64) -> bool {
+        self.changes_after(after).any(|it| expiry(&it.event, it.version).is_none_or(|expiry| now <= expiry))
+    }
+
     /// The position of the latest change.
     pub(crate) fn head(&self) -> Position {
         self.head
@@ -201,6 +211,25 @@ impl RetainedMap {
     /// The expired messages and then the tombstones, each oldest first.
     pub(crate) fn evictable(&self, now: u64) -> impl Iterator<Item = &MapEntry> {
         self.expiring.range(..(now, 0)).chain(&self.tombstones).filter_map(|(_, slot)| self.entries.get(slot))
+    }
+
+    /// Visits the entries for a topic filter from a slot on, including tombstones, until `visit` returns false or a page
+    /// of steps is over. Returns the slot at which to continue.
+    pub(crate) fn visit(&self, pattern: &str, mut from: u64, mut visit: impl FnMut(&MapEntry) -> bool) -> Option<u64> {
+        let terms = terms(pattern);
+        for _ in 0..PAGE_STEPS {
+            let steps = [&self.levels, &self.deleted_levels].map(|index| match index.step(&terms, from) {
+                Step::Found(slot) => Some((slot, true)),
+                Step::SkipTo(slot) => Some((slot, false)),
+                Step::End => None,
+            });
+            let (slot, is_found) = steps.into_iter().flatten().min()?;
+            from = slot + u64::from(is_found);
+            if is_found && !visit(&self.entries[&slot]) {
+                break;
+            }
+        }
+        Some(from)
     }
 
     /// Returns the unexpired messages that `is_wanted` accepts, from a slot on.

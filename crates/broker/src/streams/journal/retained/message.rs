@@ -1,18 +1,33 @@
 //! The attributes that make an event a retained message. The MQTT gateway sets them, and so can any other publisher.
 
 use crate::common::time_to_live;
-use crate::envelope::reserved::attribute::{MQTT_AT, MQTT_RETAIN};
+use crate::envelope::reserved::attribute::{MQTT_AT, MQTT_RETAIN, NOT_FOR_MAPS};
 use enroute_filter::{Event, Filter, ValueRef};
 use std::sync::LazyLock;
 
 /// The most levels in a topic.
 const MAX_LEVELS: usize = 32;
 
-/// The filter that all retained messages match.
+/// The filter with which the maps receive all retained messages. It covers no filter of a client.
 pub(crate) fn retained_filter() -> &'static Filter {
     static FILTER: LazyLock<Filter> =
-        LazyLock::new(|| Filter::parse(&format!("{MQTT_RETAIN} = TRUE")).expect("the filter is a constant"));
+        LazyLock::new(|| parse(&format!("{MQTT_RETAIN} = TRUE AND {NOT_FOR_MAPS} IS NULL")));
     &FILTER
+}
+
+/// The same filter in release 0.1.2.
+pub(crate) fn old_retained_filter() -> &'static Filter {
+    static FILTER: LazyLock<Filter> = LazyLock::new(|| parse(&format!("{MQTT_RETAIN} = TRUE")));
+    &FILTER
+}
+
+fn parse(text: &str) -> Filter {
+    Filter::parse(text).expect("the filter is a constant")
+}
+
+/// A copy of a retained message that matches the same filters, except that of the maps.
+pub(crate) fn hidden_from_maps(event: &Event) -> Option<Event> {
+    retained_topic(event).and_then(|_| event.to_builder().attribute(NOT_FOR_MAPS, true).build().ok())
 }
 
 /// The topic of a retained message, or `None` for any other event.

@@ -5,4 +5,6 @@ mod map;
 mod message;
 
 pub(crate) use map::{RetainedMap, RetainedRecord, SourcePositions, fingerprint};
-pub(crate) use message::{is_deletion, retained_filter, retained_topic, stated_time};
+pub(crate) use message::{
+    hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time,
+};

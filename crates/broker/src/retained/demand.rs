@@ -1,0 +1,223 @@
+//! Retained messages on demand. The map of such a leaf is a cache, which serves while the uplink is down.
+//!
+//! 1. The leaf records the messages that arrive for its clients, and pulls nothing. Its parent announces nothing to it.
+//! 2. A client's lookup first asks the parent for its topic filter. The parent sends the entries that the leaf lacks.
+//! 3. The client is answered from the cache if there is no parent, or once the parent has been silent for [`WAIT`].
+//! 4. A new parent is asked again for the topic filters that still have subscribers.
+//! 5. A newer value that no lookup waits for is **repaired**: it is delivered to the plain subscriptions. Sessions and
+//!    durable subscriptions get the original events from the feed.
+
+use super::sync::{Path, Peer};
+use crate::context::{Context, Timer, stretch};
+use crate::envelope::RetainedMessage;
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::{RetainedMap, Streams};
+use crate::subscribers::ANY_TIME;
+use crate::{BrokerId, ClientId, ReplyExt, RequestId, RetainedQuery};
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_secs(3);
+/// Lookups are repeated after this much silence. It is long, so that a slow link carries no entry twice.
+const RETRY_DELAY: Duration = Duration::from_secs(300);
+const MAX_IN_FLIGHT: usize = 16;
+/// The most topic filters that are remembered, and the most clients' lookups that wait for each.
+const MAX_PATTERNS: usize = 4_096;
+const MAX_WAITING: usize = 256;
+/// A response ends after this many bytes of entries.
+const PAGE_BYTES: usize = 64 << 10;
+
+/// A client's lookup.
+#[derive(Debug)]
+pub(crate) struct Find {
+    pub(crate) client: ClientId,
+    pub(crate) request: RequestId,
+    pub(crate) query: RetainedQuery,
+    /// The filter of the events that the client may read, or `None` for all.
+    pub(crate) readable: Option<Filter>,
+}
+
+impl Find {
+    fn pattern(&self) -> &str {
+        self.query.pattern.as_deref().unwrap_or("#")
+    }
+
+    /// Replies with a page of this broker's map.
+    pub(super) fn answer(self, streams: &mut Streams, cx: &mut Context) {
+        let is_wanted = |event: &Event| self.readable.iter().chain([&self.query.filter]).all(|it| it.matches(event));
+        let page = streams.journal.retained().find(self.pattern(), self.query.from, cx.unix_micros(), is_wanted);
+        streams.journal.reply_ext_fenced(self.client, self.request, ReplyExt::Retained(page), cx);
+    }
+}
+
+/// The request for one page.
+#[derive(Debug)]
+struct Lookup {
+    pattern: String,
+    from: u64,
+    received: u64,
+}
+
+/// The leaf's side. See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct Demand {
+    /// The parent, once it has agreed to serve lookups.
+    parent: Option<BrokerId>,
+    is_parent_silent: bool,
+    /// The topic filters that have been looked up, each with the filter of its latest subscriber.
+    patterns: BTreeMap<String, Filter>,
+    /// Those that have yet to be sent.
+    due: BTreeSet<String>,
+    in_flight: BTreeMap<u64, Lookup>,
+    last_request: u64,
+    waiting: BTreeMap<String, Vec<Find>>,
+}
+
+impl Demand {
+    pub(super) fn find(&mut self, find: Find, streams: &mut Streams, net: &mut Network) {
+        let is_asked = self.want(find.pattern(), &find.query.filter, streams, net);
+        let has_room = self.waiting.get(find.pattern()).is_none_or(|others| others.len() < MAX_WAITING);
+        if is_asked && has_room && self.parent.is_some() && !self.is_parent_silent {
+            self.waiting.entry(find.pattern().to_owned()).or_default().push(find);
+        } else {
+            find.answer(streams, &mut net.cx);
+        }
+    }
+
+    /// Asks for a topic filter as soon as possible. Returns false if too many others are due.
+    pub(super) fn want(&mut self, pattern: &str, filter: &Filter, streams: &Streams, net: &mut Network) -> bool {
+        if self.due.len() >= MAX_PATTERNS {
+            return false;
+        }
+        if self.patterns.insert(pattern.to_owned(), filter.clone()).is_none() && self.patterns.len() > MAX_PATTERNS {
+            self.patterns.pop_first();
+        }
+        if self.in_flight.values().all(|lookup| lookup.pattern != pattern) {
+            self.due.insert(pattern.to_owned());
+            self.send_due(streams, net);
+        }
+        true
+    }
+
+    pub(super) fn on_parent_ready(&mut self, parent: BrokerId, streams: &Streams, net: &mut Network) {
+        if self.parent.replace(parent).is_none() {
+            self.patterns.retain(|_, filter| net.interest.announces_part_of(filter));
+            self.due = BTreeSet::new();
+            self.due.extend(self.patterns.keys().chain(self.waiting.keys()).cloned());
+            self.note_progress(streams, net);
+        }
+    }
+
+    /// The running timer answers the clients that wait.
+    pub(super) fn on_parent_gone(&mut self) {
+        self.parent = None;
+        self.in_flight.clear();
+    }
+
+    pub(super) fn on_timeout(&mut self, streams: &mut Streams, net: &mut Network) {
+        for find in std::mem::take(&mut self.waiting).into_values().flatten() {
+            find.answer(streams, &mut net.cx);
+        }
+        if std::mem::replace(&mut self.is_parent_silent, true) {
+            for lookup in std::mem::take(&mut self.in_flight).into_values() {
+                self.send(lookup.pattern, lookup.from, streams, net);
+            }
+        }
+        net.cx.timers.set(Timer::RetainedLookup, self.parent.map(|_| net.cx.now + RETRY_DELAY));
+    }
+
+    /// Handles a response to a lookup, and returns any other message.
+    pub(super) fn on_message(
+        &mut self,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) -> Option<RetainedMessage> {
+        match message {
+            RetainedMessage::Entry { request, version, event } if self.parent.is_some() => {
+                let is_awaited = self.in_flight.get_mut(&request).is_some_and(|lookup| {
+                    lookup.received += 1;
+                    self.waiting.contains_key(&lookup.pattern)
+                });
+                if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                    let head = streams.journal.retained().head();
+                    streams.durables.retained.retain_copy(version, &event, &mut streams.journal, &mut net.cx);
+                    if !is_awaited && streams.journal.retained().has_unexpired_change(head, net.cx.unix_micros()) {
+                        let id = net.cx.next_event_id();
+                        local.clients.deliver_published_by(id, None, &event, None, ANY_TIME, net);
+                    }
+                }
+            }
+            RetainedMessage::Found { request, sent, next } => {
+                let Lookup { pattern, from, received } = self.in_flight.remove(&request)?;
+                match if received == sent { next } else { Some(from) } {
+                    Some(from) => self.send(pattern, from, streams, net),
+                    None => {
+                        for find in self.waiting.remove(&pattern).unwrap_or_default() {
+                            find.answer(streams, &mut net.cx);
+                        }
+                    }
+                }
+            }
+            other => return Some(other),
+        }
+        self.note_progress(streams, net);
+        None
+    }
+
+    fn note_progress(&mut self, streams: &Streams, net: &mut Network) {
+        self.is_parent_silent = false;
+        net.cx.timers.set(Timer::RetainedLookup, None);
+        self.send_due(streams, net);
+    }
+
+    fn send_due(&mut self, streams: &Streams, net: &mut Network) {
+        while self.parent.is_some()
+            && self.in_flight.len() < MAX_IN_FLIGHT
+            && let Some(pattern) = self.due.pop_first()
+        {
+            self.send(pattern, 0, streams, net);
+        }
+        if !self.in_flight.is_empty() {
+            let wait = stretch(WAIT, net.uplink_round_trip());
+            net.cx.timers.start(Timer::RetainedLookup, net.cx.now + wait);
+        }
+    }
+
+    fn send(&mut self, pattern: String, from: u64, streams: &Streams, net: &mut Network) {
+        let Some(parent) = self.parent else { return };
+        let mut known = Vec::new();
+        streams.journal.retained().visit(&pattern, 0, |entry| {
+            known.push(entry.fingerprint);
+            true
+        });
+        self.last_request += 1;
+        let request = self.last_request;
+        Path::Parent.send(parent, &RetainedMessage::Lookup { request, from, known, pattern: pattern.clone() }, net);
+        self.in_flight.insert(request, Lookup { pattern, from, received: 0 });
+    }
+}
+
+/// The parent's side: sends one page of the entries that a peer may read and does not know.
+pub(super) fn serve(
+    peer: &Peer,
+    request: u64,
+    (pattern, from): (&str, u64),
+    known: &[u64],
+    map: &RetainedMap,
+    net: &mut Network,
+) {
+    let (known, mut sent, mut bytes): (BTreeSet<u64>, _, _) = (known.iter().copied().collect(), 0, 0);
+    let next = map.visit(pattern, from, |entry| {
+        if !known.contains(&entry.fingerprint) && peer.may_read(&entry.event) {
+            let event = entry.event.as_bytes().clone();
+            (sent, bytes) = (sent + 1, bytes + event.len());
+            peer.path.send(peer.id, &RetainedMessage::Entry { request, version: entry.version, event }, net);
+        }
+        bytes < PAGE_BYTES
+    });
+    peer.path.send(peer.id, &RetainedMessage::Found { request, sent, next }, net);
+}

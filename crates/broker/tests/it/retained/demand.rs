@@ -1,0 +1,127 @@
+//! Leaves that copy only the retained messages that they want.
+
+use super::*;
+
+/// A hub and two sites.
+fn sites(is_wanted_only: bool) -> (World, [BrokerId; 3]) {
+    let mut world = world();
+    let hub = world.start_gateway("hub");
+    world.config_ext.keep_alive = 60 * SECOND;
+    (world.config_ext.retained.is_wanted_only, world.config_ext.keep_unwanted_local) = (is_wanted_only, true);
+    let [north, south] = ["north", "south"].map(|name| start_site(&mut world, name, hub));
+    (world, [hub, north, south])
+}
+
+fn start_site(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
+    let leaf = world.start_leaf_with_log(name);
+    world.keep(leaf);
+    world.attach(leaf, parent);
+    world.publish_in(Mode::Durable, leaf, 0);
+    world.advance(10 * SECOND);
+    leaf
+}
+
+fn payloads(world: &World, broker: BrokerId) -> Vec<bytes::Bytes> {
+    world.deliveries(broker, 2).iter().map(|(_, event, _)| event.payload()).collect()
+}
+
+#[test]
+fn an_unwanted_topic_leaves_its_site_rarely_and_enters_no_other() {
+    let (mut world, [hub, north, south]) = sites(true);
+    world.crossings.clear();
+    for number in 0..100 {
+        world.retain(north, "camera", &number.to_string());
+        world.retain(hub, "other", "");
+        world.advance(SECOND);
+    }
+    assert_eq!(world.crossings, []);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.retained(hub), contents(&[("camera", "99")]));
+    assert!(world.crossings.iter().all(|(_, to, _)| *to != south));
+
+    world.kill(hub);
+    for number in 100..300 {
+        world.retain(north, "camera", &number.to_string());
+    }
+    world.start_gateway("hub");
+    world.attach(north, hub);
+    assert!(world.frames_in(60 * SECOND) < 50);
+    assert_eq!(world.retained(hub), contents(&[("camera", "299")]));
+}
+
+#[test]
+fn a_wanted_message_travels_immediately_and_serves_during_an_outage() {
+    for filter in ["topic = 'door'", "mqtt.retain = TRUE"] {
+        let (mut world, [hub, north, south]) = sites(true);
+        world.await_subscribe(south, 2, "s", filter);
+        world.retain(north, "door", "open");
+        world.advance(SECOND);
+        assert_eq!(payloads(&world, south), ["open"]);
+        world.cut(south, hub);
+        for broker in [hub, south] {
+            assert_eq!(world.retained(broker), contents(&[("door", "open")]));
+        }
+    }
+}
+
+#[test]
+fn a_lookup_fetches_only_the_changes_of_its_topics() {
+    let (mut world, [hub, north, _]) = sites(true);
+    for number in 0..200 {
+        world.retain(hub, &format!("{}/{number}", number % 2), &"x".repeat(2_000));
+    }
+    assert_eq!(world.look_up(north, Some("0/#")).len(), 100);
+    world.retain(hub, "0/0", "");
+    world.retain(hub, "0/2", "new");
+    world.advance(CONVERGENCE_TIME);
+    world.crossings.clear();
+    let found = world.look_up(north, Some("0/+"));
+    assert_eq!((found.len(), &*found["0/2"], world.crossings.len()), (99, "new", 4));
+    world.mute(north, hub);
+    assert_eq!(world.retained(north), found);
+
+    world.kill(north);
+    world.config_ext.retained.is_wanted_only = false;
+    start_site(&mut world, "north", hub);
+    assert_eq!(world.retained(north).len(), 199);
+}
+
+#[test]
+fn a_subscriber_gets_the_latest_value_after_an_outage() {
+    let (mut world, [hub, north, _]) = sites(true);
+    let lower = start_site(&mut world, "lower", north);
+    for leaf in [north, lower] {
+        world.await_subscribe(leaf, 2, "s", "topic = 'setpoint'");
+        assert_eq!(world.look_up(leaf, Some("setpoint")), contents(&[]));
+    }
+    world.cut(north, hub);
+    world.retain(hub, "setpoint", "1");
+    world.retain(hub, "setpoint", "2");
+    world.advance(SECOND);
+    world.attach(north, hub);
+    world.advance(10 * SECOND);
+    assert_eq!([payloads(&world, north), payloads(&world, lower)], [["2"], ["2"]]);
+}
+
+#[test]
+fn a_lower_leaf_without_the_setting_gets_everything() {
+    let (mut world, [hub, north, _]) = sites(true);
+    world.retain(hub, "before", "1");
+    world.config_ext.retained.is_wanted_only = false;
+    let lower = start_site(&mut world, "lower", north);
+    world.retain(hub, "after", "2");
+    world.advance(SECOND);
+    assert_eq!(world.retained(lower), world.retained(hub));
+}
+
+#[test]
+fn health_names_the_setting_where_messages_are_unwanted() {
+    let (mut world, [hub, north, south]) = sites(false);
+    world.await_subscribe(south, 2, "s", "topic = 'camera'");
+    for _ in 0..21 {
+        world.retain(hub, "camera", &"x".repeat(50_000));
+    }
+    world.advance(SECOND);
+    let is_named = |leaf| world.broker(leaf).status_ext().problems.iter().any(|it| it.kind == "retained_unwanted");
+    assert_eq!([north, south].map(is_named), [true, false]);
+}
