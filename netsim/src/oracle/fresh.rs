@@ -20,6 +20,7 @@ impl World {
         // Copy the scopes first, or different filters might represent the same scope.
         let sources = self.keep_scopes(&mut fresh);
         self.repeat_requests(&mut fresh);
+        self.repeat_mqtt(&mut fresh);
         if let Err(unsettled) = fresh.settle(Duration::from_secs(6), Duration::from_secs(600)) {
             return self.complain(format!("the freshly built network does not converge: {unsettled}"));
         }
@@ -29,6 +30,11 @@ impl World {
             let (Some(mut mine), Some(mut other)) = (self.status(host), fresh.status(host)) else { continue };
             if sources.contains(&host) {
                 (other.clients, other.advertisements) = (mine.clients, mine.advertisements);
+            }
+            // The connections of gateways and the backlogs of sessions are not part of the tables.
+            if self.mqtt.is_used() {
+                other.clients = mine.clients;
+                mine.durable.subscriptions.retain(|it| !self.mqtt.has_device(&it.name));
             }
             // A core broker keeps the filter of a leaf's backfill for as long as that waits for a source.
             if relays.contains(&host) {

@@ -9,6 +9,7 @@
 //! - A subscription that existed for a part of it **may** receive the event.
 //! - Any other subscription **must not** receive it.
 
+use crate::report::extended::Exercised;
 use enroute_filter::{Event, Filter};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,6 +124,9 @@ impl Copies {
 /// Replaces an event's payload with its publication number. Adding the number instead could exceed the event's limits.
 /// Filters read the payload of a large document, so that stays, followed by the number's bits as spaces and tabs.
 pub fn numbered(event: &Event, number: usize) -> Event {
+    if event.get(DELETION).is_some() {
+        return event.clone();
+    }
     let bits = (0..usize::BITS).rev().map(|bit| BIT_SYMBOLS[number >> bit & 1]);
     let payload = match is_large_document(event) {
         true => event.payload().trim_ascii_end().iter().copied().chain(bits).collect(),
@@ -133,12 +137,18 @@ pub fn numbered(event: &Event, number: usize) -> Event {
 
 /// The number that [`numbered`] has put into an event, if it has one.
 pub fn number_of(event: &Event) -> Option<usize> {
+    if let Some(number) = event.get(DELETION) {
+        return number.as_i64()?.try_into().ok();
+    }
     let payload = event.payload();
     let Some(bits) = payload.last_chunk::<{ usize::BITS as usize }>() else {
         return payload.as_ref().try_into().ok().map(usize::from_le_bytes);
     };
     bits.iter().try_fold(0, |number, bit| Some(number << 1 | BIT_SYMBOLS.iter().position(|it| it == bit)?))
 }
+
+/// The attribute that has the number of a retained message's deletion, whose payload must stay empty.
+pub(crate) const DELETION: &str = "netsim.deletion";
 
 const BIT_SYMBOLS: [u8; 2] = *b" \t";
 
@@ -161,6 +171,7 @@ pub struct History {
     complaints: Vec<String>,
     /// The deliveries that are missing although no surviving process can know it. No verdict counts them.
     pub(crate) undetectable: u64,
+    pub(crate) exercised: Exercised,
 }
 
 impl History {
@@ -179,6 +190,11 @@ impl History {
         if self.complaints.len() < MAX_VIOLATIONS {
             self.complaints.push(complaint);
         }
+    }
+
+    /// Counts an operation for the report.
+    pub(crate) fn count(&mut self, operation: &'static str) {
+        *self.exercised.entry(operation).or_default() += 1;
     }
 
     /// The descriptions of the violations.

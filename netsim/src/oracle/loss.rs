@@ -78,6 +78,15 @@ impl Losses {
         self.0.keys().copied().filter(move |at| after < *at)
     }
 
+    pub(crate) fn has(&self, at: Position) -> bool {
+        self.0.contains_key(&at)
+    }
+
+    /// Whether a fault rather than retention has taken an entry.
+    pub(crate) fn is_damaged(&self, at: Position) -> bool {
+        self.cause(at).is_some_and(|cause| !matches!(cause, Cause::Evicted | Cause::Released))
+    }
+
     fn cause(&self, at: Position) -> Option<Cause> {
         self.0.get(&at).map(|(_, cause)| *cause)
     }
@@ -110,7 +119,9 @@ pub(crate) struct Log<'a> {
 
 /// Whether a log entry stores an event. The payload makes each simulated event unique.
 pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
-    entry.ends_with(event.as_bytes())
+    /// The first byte of an entry of the map of retained messages, from which no subscriber gets the event.
+    const RETAINED_TAG: u8 = 22;
+    entry.ends_with(event.as_bytes()) && entry.first() != Some(&RETAINED_TAG)
 }
 
 /// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
@@ -216,6 +227,12 @@ impl Log<'_> {
     pub(crate) fn has_for(&self, event: &Event, name: &str) -> bool {
         let is_for_other = |entry: &[u8]| backfilled_for(entry).is_some_and(|owner| owner != name.as_bytes());
         self.segments.readable().any(|entry| stores(&entry.bytes, event) && !is_for_other(&entry.bytes))
+    }
+
+    /// Whether eviction or damage has taken an entry with an event. A lost tail does not count: it is fetched again.
+    pub(crate) fn has_discarded(&self, event: &Event) -> bool {
+        let is_discarded = |at| self.losses.cause(at).is_some_and(|cause| cause != Cause::Released);
+        self.segments.entries().any(|entry| stores(&entry.bytes, event) && is_discarded(entry.at))
     }
 
     /// Whether the log has a readable entry with an event.

@@ -31,8 +31,11 @@ pub(crate) mod paths;
 pub(crate) mod reliable;
 pub(crate) mod replays;
 pub(crate) mod requests;
+pub(crate) mod retained;
 mod routes;
+pub(crate) mod sessions;
 pub(crate) mod shared;
+pub(crate) mod wills;
 
 use crate::Bounds;
 use crate::oracle::copies::{CopyTracker, Location};
@@ -53,6 +56,13 @@ use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The outcome of a rule. A violation is a sentence without its subject.
+pub(crate) type Checked = Result<(), &'static str>;
+
+pub(crate) fn require(holds: bool, violation: &'static str) -> Checked {
+    if holds { Ok(()) } else { Err(violation) }
+}
 
 /// The state of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +153,7 @@ pub(crate) struct Oracle {
     pub(crate) replays: Replays,
     pub(crate) groups: GroupOracle,
     pub(crate) requests: Requests,
+    pub(crate) retained: retained::RetainedOracle,
     /// Set while the use of links is measured.
     pub(crate) link_usage: Option<LinkUsage>,
     pub(crate) refused: u64,
@@ -207,7 +218,7 @@ impl Oracle {
         (number, event)
     }
 
-    fn number_next(&mut self, event: &Event) -> (usize, Event) {
+    pub(crate) fn number_next(&mut self, event: &Event) -> (usize, Event) {
         let number = self.published;
         self.published += 1;
         (number, numbered(event, number))
@@ -223,20 +234,24 @@ impl Oracle {
         event: &Event,
     ) -> (usize, Event) {
         let (number, event) = self.number_next(event);
-        let (asked, answered) = (self.history.moment(), u64::MAX);
-        let promised = ReliableEvent {
-            client,
-            host,
-            is_durable,
-            event: event.clone(),
-            asked,
-            time: now,
-            answered,
-            is_revived: false,
-            id: None,
-        };
-        self.reliable.publications.insert(number, promised);
+        self.record_reliable(number, client, host, is_durable, now, event.clone());
         (number, event)
+    }
+
+    /// Records a reliable or durable publication that already has its number.
+    pub(crate) fn record_reliable(
+        &mut self,
+        number: usize,
+        client: usize,
+        host: usize,
+        is_durable: bool,
+        now: Time,
+        event: Event,
+    ) {
+        let (asked, answered) = (self.history.moment(), u64::MAX);
+        let promised =
+            ReliableEvent { client, host, is_durable, event, asked, time: now, answered, is_revived: false, id: None };
+        self.reliable.publications.insert(number, promised);
     }
 
     /// Records the number of copies that flooding would send for a publication.
@@ -262,6 +277,7 @@ impl Oracle {
     pub(crate) fn refused(&mut self, number: usize, now: Time) {
         self.refused += 1;
         self.reliable.refused(number);
+        self.retained.refused(number);
         if let Some(publication) = self.moved(number, now) {
             publication.outcome = Outcome::Refused;
         }

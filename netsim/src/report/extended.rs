@@ -1,7 +1,11 @@
 //! The figures for which the released, exhaustive reports have no field.
 
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fmt;
+
+/// The number of checked operations on sessions, retained messages and idempotency keys, by kind.
+pub(crate) type Exercised = BTreeMap<&'static str, u64>;
 
 /// A [`Report`](crate::Report) or an [`Explored`](crate::Explored), with further figures.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -13,11 +17,19 @@ pub struct Extended<R> {
     /// The acknowledged events that a subscriber lacks without a gap, because no surviving process can know of the
     /// loss. No other figure counts these deliveries.
     pub undetectable: u64,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) exercised: Exercised,
 }
 
 impl<R: fmt::Display> fmt::Display for Extended<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.report.fmt(f)?;
+        if !self.exercised.is_empty() {
+            writeln!(f, "exercised:")?;
+        }
+        for (operation, count) in &self.exercised {
+            writeln!(f, "{count:>9} {}", operation.replace('_', " "))?;
+        }
         match self.undetectable {
             0 => Ok(()),
             count => writeln!(f, "undetectable: {count} deliveries were lost where no surviving process could know it"),

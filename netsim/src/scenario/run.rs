@@ -52,7 +52,8 @@ impl Run {
     /// As [`Run::run`].
     pub fn run_extended(self) -> Result<crate::Extended<Report>, ScenarioError> {
         let (report, world) = self.run_and_keep()?;
-        Ok(crate::Extended { report, undetectable: world.oracle.history.undetectable })
+        let history = world.oracle.history;
+        Ok(crate::Extended { report, undetectable: history.undetectable, exercised: history.exercised })
     }
 
     /// Like [`Run::run`], but also returns the final world.

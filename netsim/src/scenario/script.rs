@@ -5,6 +5,7 @@ use crate::scenario::playback::Playback;
 use crate::scenario::population::Zipf;
 use crate::scenario::setup::{ClientSpec, initial_clients, network};
 use crate::world::failover::Failover;
+use crate::world::mqtt::messages::{check_topic, message};
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
@@ -42,6 +43,8 @@ pub struct Script {
     pub(crate) clients: usize,
     links: usize,
     is_signed: bool,
+    /// Whether each device has a clean session.
+    devices: BTreeMap<String, bool>,
     /// The brokers that `restart-all` starts.
     starters: Vec<usize>,
     /// The populations, with their topics if they have any.
@@ -74,6 +77,7 @@ impl Script {
             initial_clients,
             links: settings.pairs().count(),
             is_signed: settings.signed,
+            devices: BTreeMap::new(),
             starters: (0..settings.brokers.len()).filter(|broker| !settings.clones.contains_key(broker)).collect(),
             populations: populations.collect(),
             traffic: traffic(),
@@ -237,6 +241,35 @@ impl Script {
                     Retention { max_segments: segments, max_age: age_ms.map(Duration::from_millis), policy };
                 simulator_only(move |world| world.set_retention(broker, retention))
             }
+            StepExt::PublishOnce { key, event, .. } => {
+                ensure((1..=255).contains(&key.len()), "an idempotency key must have 1 to 255 bytes")?;
+                let event = read_event(&event)?;
+                simulator_only(move |world| world.publish_once(client, &key, &event))
+            }
+            StepExt::Retain { topic, delete, .. } => {
+                check_topic(&topic)?;
+                simulator_only(move |world| world.retain(client, &topic, delete))
+            }
+            StepExt::StartGateway { .. } => simulator_only(move |world| world.start_gateway(broker)),
+            StepExt::ConnectDevice { device, clean, subscribe, .. } => {
+                let was_clean = *self.devices.entry(device.clone()).or_insert(clean);
+                ensure(!device.is_empty(), "a device must have a name")?;
+                ensure(clean == was_clean, "a device must have the same value of `clean` in all its steps")?;
+                ensure(!clean || subscribe.is_empty(), "only a persistent session can subscribe")?;
+                subscribe.iter().try_for_each(|topic| check_topic(topic))?;
+                simulator_only(move |world| world.connect_device(&device, broker, clean, subscribe))
+            }
+            StepExt::DisconnectDevice { device, abrupt } => {
+                self.check_device(&device)?;
+                simulator_only(move |world| world.disconnect_device(&device, abrupt))
+            }
+            StepExt::PublishFromDevice { device, topic, event } => {
+                self.check_device(&device)?;
+                let event = event.map_or_else(|| Ok(self.traffic.event()), |line| read_event(&line))?;
+                let event = message(event.to_builder(), &topic)?;
+                simulator_only(move |world| world.publish_from_device(&device, event))
+            }
+            StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
             StepExt::MeasureLinks {} => simulator_only(World::measure_links),
             StepExt::CheckLinks {} => simulator_only(World::check_links),
             StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
@@ -256,6 +289,10 @@ impl Script {
                 simulator_only(move |world| world.fail_over(broker, Failover { election, frozen, runs }))
             }
         })
+    }
+
+    fn check_device(&self, name: &str) -> Result<(), ScenarioError> {
+        ensure(self.devices.contains_key(name), format!("no earlier step connects the device `{name}`"))
     }
 
     /// Parses a filter, or draws a random one.

@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 15] = [
+pub(crate) const NAMES: [&str; 22] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -30,6 +30,13 @@ pub(crate) const NAMES: [&str; 15] = [
     "measure-links",
     "check-links",
     "fail-over",
+    "publish-once",
+    "retain",
+    "start-gateway",
+    "connect-device",
+    "disconnect-device",
+    "publish-from-device",
+    "check-mqtt",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -189,6 +196,69 @@ pub enum StepExt {
         #[serde(default = "default_runs_ms")]
         runs_ms: u64,
     },
+    /// Publishes a durable event with an idempotency key. Repeat the step to retry it.
+    #[non_exhaustive]
+    PublishOnce {
+        /// The client, which has keys of its own.
+        client: String,
+        /// The key, of 1 to 255 bytes.
+        key: String,
+        /// The event as a line of JSON.
+        event: String,
+    },
+    /// Publishes a retained message as a durable event. The client's broker needs no gateway.
+    #[non_exhaustive]
+    Retain {
+        /// The client.
+        client: String,
+        /// The topic.
+        topic: String,
+        /// Whether the message is empty, which deletes that of the topic.
+        #[serde(default)]
+        delete: bool,
+    },
+    /// Gives a broker an MQTT gateway for the rest of the scenario, so that it keeps sessions and retained messages.
+    #[non_exhaustive]
+    StartGateway {
+        /// The broker.
+        broker: String,
+    },
+    /// Connects an MQTT client to a broker, whose gateway starts if necessary. It leaves its old connection silently.
+    #[non_exhaustive]
+    ConnectDevice {
+        /// The client id.
+        device: String,
+        /// The broker.
+        broker: String,
+        /// Whether the device has a clean session with a will instead of a persistent one. All its steps must agree.
+        #[serde(default)]
+        clean: bool,
+        /// The topics that a persistent session adds to its subscriptions.
+        #[serde(default)]
+        subscribe: Vec<String>,
+    },
+    /// Takes a device offline until its next `connect-device` step.
+    #[non_exhaustive]
+    DisconnectDevice {
+        /// The client id.
+        device: String,
+        /// Whether the connection ends without DISCONNECT, so that a will is due.
+        #[serde(default)]
+        abrupt: bool,
+    },
+    /// Publishes a message with QoS 2, as soon as the device is connected.
+    #[non_exhaustive]
+    PublishFromDevice {
+        /// The client id.
+        device: String,
+        /// The topic.
+        topic: String,
+        /// The message's other attributes as a line of JSON. Default: a random event.
+        event: Option<String>,
+    },
+    /// Waits for sessions and retained messages to converge, and checks them. All brokers must be up and connected.
+    #[non_exhaustive]
+    CheckMqtt {},
 }
 
 fn default_election_ms() -> u64 {
@@ -235,6 +305,8 @@ impl StepExt {
             StepExt::Produce { client, .. }
             | StepExt::SubscribeSince { client, .. }
             | StepExt::Purge { client, .. }
+            | StepExt::PublishOnce { client, .. }
+            | StepExt::Retain { client, .. }
             | StepExt::Seek { client, .. }
             | StepExt::CreateFromStart { client, .. }
             | StepExt::ConsumeByKey { client, .. }
@@ -251,6 +323,8 @@ impl StepExt {
             | StepExt::Restore { broker, .. }
             | StepExt::DamageLog { broker, .. }
             | StepExt::FailOver { broker, .. }
+            | StepExt::StartGateway { broker }
+            | StepExt::ConnectDevice { broker, .. }
             | StepExt::SetClock { broker, .. } => Some(broker),
             _ => None,
         }

@@ -13,6 +13,7 @@ use enroute_broker::{
     ClientId, CloseReason, EventFrame, EventId, Gap, Input, LeafMessage, LinkId, Message, Notice, Position, Time,
 };
 use rand::RngExt;
+use std::time::Duration;
 
 /// Whether a message only renews a lease.
 fn is_lease(message: &Message) -> bool {
@@ -73,6 +74,12 @@ impl World {
             usage.count_delivery((host, replaying), delivery, self.now);
         }
         match output {
+            Output::ReplyExt { client, .. } | Output::Reply { client, .. } | Output::DeliverDurably { client, .. }
+                if self.mqtt.owns(client) =>
+            {
+                // A gateway reacts after the broker's other outputs.
+                self.later(Duration::ZERO, Box::new(move |world| world.on_gateway_output(output)));
+            }
             Output::Send { link, message } => {
                 let message = self.signed(host, message);
                 if let Some(message) = self.intercept(host, message) {
@@ -109,6 +116,7 @@ impl World {
             Output::TakenOver { client, name } => self.on_taken_over(client, &name),
             Output::Append { at, entry } => {
                 self.note_append(host, at, &entry);
+                self.note_session_append(host, at, &entry);
                 self.submit_to_disk(host, DiskRequest::Append { at, entry, moment: self.oracle.history.moment() });
             }
             Output::Checkpoint(checkpoint) => self.submit_to_disk(host, DiskRequest::Checkpoint(checkpoint)),
@@ -159,8 +167,9 @@ impl World {
             }
             Output::Release { upto } => self.release(host, upto),
             Output::ReplyExt { client, request, reply } => self.on_reply_ext(client, request, &reply),
+            Output::Warning(warning) => self.mqtt.note_warning(host, &warning),
             // These appear only in the trace.
-            Output::Warning(_) | Output::Dropped { .. } | Output::LostAtShutdown { .. } => {}
+            Output::Dropped { .. } | Output::LostAtShutdown { .. } => {}
             output => self.complain(format!("the simulator does not know the output {output:?}")),
         }
     }
@@ -223,6 +232,7 @@ impl World {
 
     fn forward(&mut self, host: usize, link: LinkId, frame: EventFrame) {
         let Some((number, side)) = self.usable(host, link) else { return };
+        self.mqtt.last_frame = self.now;
         let bytes = enroute_wire::event_frame_size(&frame) as u64;
         let leaves = self.charge_output(host);
         let edge = self.net.connections[&number].edge;

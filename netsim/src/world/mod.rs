@@ -9,6 +9,7 @@ pub(crate) mod convergence;
 pub(crate) mod cpu;
 pub(crate) mod driver;
 pub(crate) mod failover;
+pub(crate) mod mqtt;
 pub(crate) mod network;
 pub(crate) mod restrictions;
 mod scheduler;
@@ -26,13 +27,14 @@ use cpu::Cpu;
 use enroute_broker::output::Output;
 use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
 use failover::Deposed;
+use mqtt::Mqtt;
 use network::Network;
 use network::leaf::Uplinks;
 use network::link::{Channel, Connection, EndState, draw};
 use scheduler::Scheduler;
 use shared_filters::SharedFilters;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 use std::io::Write;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -138,6 +140,7 @@ pub struct World {
     pub(crate) deposed: BTreeMap<u64, Deposed>,
     pub(crate) net: Network,
     pub(crate) clients: Clients,
+    pub(crate) mqtt: Mqtt,
     pub(crate) oracle: Oracle,
     pub(crate) metrics: Metrics,
     /// The shared store of remote filters, after a warm start. Without it, each broker has its own.
@@ -219,6 +222,7 @@ impl World {
             metrics: Metrics::new(net.edges.len()),
             net,
             clients: Clients::default(),
+            mqtt: Mqtt::default(),
             oracle: Oracle::new(settings.bounds.clone()),
             shared: None,
             bypass: None,
@@ -305,6 +309,13 @@ impl World {
     pub(crate) fn complain(&mut self, complaint: String) {
         let now = self.now.0;
         self.oracle.history.complain(format!("at {now} us: {complaint}"));
+    }
+
+    /// Records the violation of a rule, if there is one.
+    pub(crate) fn report(&mut self, subject: impl Display, checked: Result<(), impl Display>) {
+        if let Err(violation) = checked {
+            self.complain(format!("{subject} {violation}"));
+        }
     }
 
     pub(crate) fn schedule(&mut self, at: Time, event: SimEvent) {

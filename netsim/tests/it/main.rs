@@ -10,6 +10,7 @@ mod failover;
 mod faults;
 mod groups;
 mod leaves;
+mod mqtt;
 mod operations;
 mod random;
 mod replays;

@@ -1,8 +1,10 @@
-//! Runs two random schedules per seed, one with faults and one on slow links, and shrinks those that fail.
+//! Runs random schedules, and shrinks those that fail. Each seed has an ordinary schedule and one on slow links. An odd
+//! seed also has one with MQTT and idempotency keys.
 
 mod durable;
 mod failovers;
 mod groups;
+mod mqtt;
 mod operations;
 mod races;
 mod requests;
@@ -14,7 +16,9 @@ pub use schedule::schedule;
 pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
+use crate::report::extended::Exercised;
 use crate::{Extended, Report, Run, Scenario, ScenarioError, Verdict};
+use schedule::mqtt_schedule;
 use serde::Serialize;
 use std::any::Any;
 use std::cell::Cell;
@@ -100,6 +104,7 @@ struct Outcome {
     publications: u64,
     total: Verdict,
     undetectable: u64,
+    exercised: Exercised,
     virtual_time_us: u64,
     /// The schedule that failed, and its first violation.
     failure: Option<(Scenario, String)>,
@@ -124,10 +129,11 @@ impl Explore {
         silence_reported_panics();
         let outcomes = self.outcomes(progress);
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
-        let mut undetectable = 0;
+        let (mut undetectable, mut exercised) = (0, Exercised::new());
         for outcome in outcomes {
             explored.take(&outcome);
             undetectable += outcome.undetectable;
+            add_counts(&mut exercised, outcome.exercised);
             if let Some((scenario, complaint)) = outcome.failure {
                 explored.failures.push(self.shrink_failure(scenario, complaint));
             }
@@ -135,7 +141,7 @@ impl Explore {
                 break;
             }
         }
-        Ok(Extended { report: explored, undetectable })
+        Ok(Extended { report: explored, undetectable, exercised })
     }
 
     /// Runs the seeds, and returns their outcomes in order.
@@ -175,6 +181,12 @@ impl Explored {
     }
 }
 
+fn add_counts(total: &mut Exercised, counts: Exercised) {
+    for (operation, count) in counts {
+        *total.entry(operation).or_default() += count;
+    }
+}
+
 /// Runs a scenario, and converts a panic to a violation.
 fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
     let run = || {
@@ -204,7 +216,8 @@ fn complaints(scenario: &Scenario) -> Vec<String> {
 
 fn explore(seed: u64, brokers: usize) -> Outcome {
     let mut outcome = Outcome::default();
-    for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)] {
+    let mqtt = (seed % 2 == 1).then(|| mqtt_schedule(seed, brokers));
+    for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)].into_iter().chain(mqtt) {
         let (scenario, report) = match drawn {
             Ok(scenario) => {
                 let report = run(&scenario);
@@ -212,7 +225,8 @@ fn explore(seed: u64, brokers: usize) -> Outcome {
             }
             Err(error) => (Scenario { seed, ..Scenario::default() }, Err(error.to_string())),
         };
-        let complaint = report.map_or_else(Some, |Extended { report, undetectable }| {
+        let complaint = report.map_or_else(Some, |Extended { report, undetectable, exercised }| {
+            add_counts(&mut outcome.exercised, exercised);
             outcome.undetectable += undetectable;
             outcome.publications += report.publications as u64;
             outcome.total.add(&report.total);

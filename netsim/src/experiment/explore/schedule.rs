@@ -4,6 +4,7 @@
 //! healing an intact link does nothing.
 
 use super::failovers::Failovers;
+use super::mqtt::MqttSteps;
 use super::operations::Operations;
 use crate::{
     ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
@@ -20,6 +21,9 @@ const NAMES: [&str; 4] = ["w", "x", "y", "z"];
 /// The number of actions in a schedule.
 const ACTIONS_PER_SCHEDULE: usize = 250;
 
+/// The size of a schedule with MQTT. All gateways talk to each other, so their cost is quadratic.
+const MQTT_ACTIONS: usize = 150;
+const MAX_MQTT_BROKERS: usize = 7;
 /// About one action in this many is a [race](super::races).
 const RACE_RATIO: u32 = 25;
 
@@ -34,13 +38,27 @@ const EXPIRY_MS: u64 = 45_000;
 /// # Errors
 /// If `brokers` is zero or too large.
 pub fn schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
-    let mut random = seeded(seed, "explore");
+    generate(seed, brokers, false)
+}
+
+/// Generates a smaller schedule that adds stored sessions, retained messages and idempotency keys to the same faults.
+pub(super) fn mqtt_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+    let scenario = generate(seed, brokers.min(MAX_MQTT_BROKERS), true)?;
+    Ok(Scenario { name: format!("MQTT and keys with seed {seed}"), ..scenario })
+}
+
+fn generate(seed: u64, brokers: usize, has_mqtt: bool) -> Result<Scenario, ScenarioError> {
+    let mut random = seeded(seed, if has_mqtt { "explore with mqtt" } else { "explore" });
+    let max_leaves = if has_mqtt { brokers / 2 } else { brokers / 3 };
     let links = link_settings(&mut random);
-    let leaves = if random.random_bool(0.5) { random.random_range(0..=brokers / 3) } else { 0 };
-    let (topology, leaf_plans) = network(brokers, leaves, &mut random)?;
+    let leaves = if random.random_bool(0.5) { random.random_range(0..=max_leaves) } else { 0 };
+    let (topology, mut leaf_plans) = network(brokers, leaves, &mut random)?;
+    if has_mqtt {
+        connect_to_core(&mut leaf_plans, &topology.names);
+    }
     let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
     let clients = draft.clients();
-    let steps = draft.steps();
+    let steps = if has_mqtt { draft.steps_with_mqtt(seed) } else { draft.steps() };
     let publish_on_answers = draft.random.random_bool(0.5);
     let gather_ms = [None, None, Some(0), Some(50)][draft.random.random_range(0..4)];
     let log_parts = [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)];
@@ -103,6 +121,17 @@ fn network(brokers: usize, leaves: usize, random: &mut Random) -> Result<(Topolo
     let named = uplinks.map(|places| places.into_iter().map(|place| names[place].clone()).collect::<Vec<_>>());
     let leaf_plans = plan.names().into_iter().zip(named).filter(|(_, uplinks)| !uplinks.is_empty());
     Ok((topology, leaf_plans.map(|(name, uplinks)| LeafPlan { name, uplinks }).collect()))
+}
+
+/// Adds uplinks so that every leaf can reach the core. Random leaves may otherwise have only each other.
+fn connect_to_core(leaves: &mut [LeafPlan], core: &[String]) {
+    let mut connected = core.to_vec();
+    for leaf in leaves {
+        if !leaf.uplinks.iter().any(|uplink| connected.contains(uplink)) {
+            leaf.uplinks.push(core[0].clone());
+        }
+        connected.push(leaf.name.clone());
+    }
 }
 
 /// The generator of a schedule. Each feature has its own random generator, so adding one does not change the others.
@@ -261,6 +290,25 @@ impl ScheduleBuilder {
         self.steps.extend([Step::CheckFresh, Step::UnsubscribeAll]);
         self.settle();
         self.steps.push(Step::CheckEmpty);
+        std::mem::take(&mut self.steps)
+    }
+
+    /// A gateway never withdraws its subscription to retained messages, so these steps do not end with empty tables.
+    fn steps_with_mqtt(&mut self, seed: u64) -> Vec<Step> {
+        // Only schedules with durable events have restores, failovers and disk faults.
+        self.durable = self.durable.max(10);
+        self.settle();
+        let mut mqtt = MqttSteps::begin(seed, self);
+        let gap_ms = [20, 60, 200, 600][self.random.random_range(0..4)];
+        for _ in 0..MQTT_ACTIONS {
+            self.wait_up_to(gap_ms);
+            mqtt.act(self);
+            self.act();
+        }
+        self.steps.push(Step::ConnectAll);
+        mqtt.end(self);
+        self.settle();
+        self.steps.push(Step::CheckFresh);
         std::mem::take(&mut self.steps)
     }
 

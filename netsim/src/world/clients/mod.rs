@@ -7,6 +7,7 @@ mod admin;
 pub(crate) mod consumer;
 mod groups;
 mod handles;
+mod keys;
 pub(crate) mod probes;
 mod producers;
 mod seek;
@@ -142,6 +143,7 @@ pub(crate) struct Clients {
     last_session: u64,
     /// The unconfirmed seeks. Their subscriptions accept no other change, except for a deletion.
     seeks: BTreeMap<DurableId, seek::PendingSeek>,
+    keys: keys::Keys,
     /// The requests that await a reply.
     pub(super) open: BTreeMap<Ticket, PendingRequest>,
     /// The replies that [`World::await_answer`] can still collect.
@@ -395,10 +397,26 @@ impl World {
     }
 
     pub(crate) fn publish_for(&mut self, client: usize, event: &Event, purpose: Purpose) -> Option<Ticket> {
+        let (pending, event) = self.record_publication(client, event, purpose)?;
+        let ticket = self.clients.begin_request(client, pending)?;
+        let input = Input::PublishAs { client: ticket.client, request: ticket.request, purpose, event };
+        self.feed(self.clients[client].host, input);
+        Some(ticket)
+    }
+
+    /// Tells the oracle of a connected client's publication, and returns the numbered event.
+    fn record_publication(
+        &mut self,
+        client: usize,
+        event: &Event,
+        purpose: Purpose,
+    ) -> Option<(PendingRequest, Event)> {
         let session = self.clients[client].session?;
         let host = self.clients[client].host;
         self.oracle.history.tick();
-        let calm = self.oracle.calm && self.net.reaches_core(host);
+        // The oracle does not predict the paths to sessions and to maps of retained messages.
+        let is_message = self.mqtt.is_used() && event.get("topic").is_some();
+        let calm = self.oracle.calm && self.net.reaches_core(host) && !is_message;
         let (number, event) = match purpose {
             Purpose::Event(Mode::Reliable) => self.oracle.publish_reliably(client, host, false, self.now, event),
             Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => {
@@ -417,9 +435,7 @@ impl World {
             self.note_links();
             self.note(|| WorkloadEntry::Publish { client, event: event.clone() });
         }
-        let ticket = self.clients.begin_request(client, PendingRequest::Publication { number, host, allowed })?;
-        self.feed(host, Input::PublishAs { client: session, request: ticket.request, purpose, event });
-        Some(ticket)
+        Some((PendingRequest::Publication { number, host, allowed }, event))
     }
 
     /// Sends a client's reply to a request.
@@ -455,9 +471,13 @@ impl World {
         }
     }
 
-    /// Handles an extension reply. A purge is the only request that has one.
+    /// Handles an extension reply.
     pub(crate) fn on_reply_ext(&mut self, client: ClientId, request: RequestId, reply: &ReplyExt) {
         match reply {
+            ReplyExt::Duplicate(id) => {
+                let pending = self.clients.open.remove(&Ticket { client, request });
+                self.on_duplicate(pending, *id);
+            }
             ReplyExt::Count(_) => self.on_reply(client, request, Reply::Stored),
             _ => self.complain(format!("an unexpected reply: {reply:?}")),
         }
@@ -474,7 +494,7 @@ impl World {
             return self.complain(format!("a reply without a request: {client:?}, {request:?}, {reply:?}"));
         };
         if let PendingRequest::Publication { number, host, .. } = answer
-            && self.on_produced(host, number, &reply)
+            && (self.on_produced(host, number, &reply) || self.on_keyed_reply(number, &reply))
         {
             return;
         }
@@ -492,6 +512,7 @@ impl World {
             }
             (PendingRequest::Publication { number, host, allowed: true }, Reply::Published(receipt)) => {
                 self.oracle.answered(*number, *receipt, self.now);
+                self.note_receipt(*host, *number);
                 if self.oracle.reliable.get(*number).is_none() {
                     self.check_published(*host, receipt.id);
                 }

@@ -41,6 +41,12 @@ impl World {
         self.dial_at_start(host);
         self.wake_leaves();
         self.connect_clients_soon(host);
+        self.resume_gateway(host);
+    }
+
+    /// The time since 1970 on a broker's machine.
+    pub(crate) fn wall_clock(&self, host: usize) -> Duration {
+        Duration::from_micros((EPOCH_MS * 1_000).saturating_add_signed(self.hosts[host].disk.wall_us(self.now)))
     }
 
     /// Creates a broker from its machine's stored state.
@@ -59,6 +65,7 @@ impl World {
                 self.copy_disk([original, host]);
             }
         }
+        let wall_clock = self.wall_clock(host);
         let broker = &mut self.hosts[host];
         broker.generation += 1;
         broker.dials = 0;
@@ -99,6 +106,7 @@ impl World {
         };
         core.configure(broker.disk.retention.config(broker.run));
         core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
+        core.set_wall_clock(wall_clock, self.now);
         broker.core = Some(core);
         self.recover(host);
         self.send_restrictions(host);
@@ -381,6 +389,7 @@ impl World {
         }
         self.break_connections(|number, _| numbers.contains(&number));
         self.disconnect_clients(host);
+        self.stop_gateway(host);
     }
 
     /// Discards the end of a crashed broker, with its messages in flight.

@@ -92,6 +92,11 @@ impl World {
         self.trace(host, &("clock offset", offset_s));
         let offset_us = i64::from(offset_s) * 1_000_000;
         let previous_us = std::mem::replace(&mut self.hosts[host].disk.clock_offset_us, offset_us);
+        self.oracle.retained.has_wrong_clock |= offset_s != 0;
+        let wall_clock = self.wall_clock(host);
+        if let Some(core) = &mut self.hosts[host].core {
+            core.set_wall_clock(wall_clock, self.now);
+        }
         if let Ok(jump_us) = u64::try_from(offset_us - previous_us) {
             self.oracle.replays.clock_jumps.push(ClockJump { host, at: self.now, by: Duration::from_micros(jump_us) });
         }
@@ -110,6 +115,7 @@ impl World {
     fn roll_back(&mut self, host: usize, moment: u64) {
         (self.hosts[host].is_rolled_back, self.hosts[host].disk.has_had_fault) = (true, true);
         self.oracle.replays.roll_back(host);
+        self.roll_back_gateway(host, moment);
         let stored = self.hosts[host].disk.log.stored();
         self.oracle.history.undetectable += self.oracle.durable.roll_back(host, moment, stored, &self.oracle.reliable);
         for client in self.clients.iter_mut().filter(|client| client.host == host) {

@@ -254,6 +254,7 @@ impl World {
         if self.hosts[host].core.is_some() {
             self.oracle.disturb();
             self.hosts[host].disk.fail();
+            self.lose_gateway_disk(host);
             self.feed(host, Input::StorageFailed { reason: "the disk has failed".into() });
             self.start_disk_batch(host);
         }

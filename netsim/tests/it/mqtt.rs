@@ -1,0 +1,97 @@
+//! Stored sessions, retained messages and idempotency keys.
+
+use crate::{read_scenario, run_text};
+use enroute_netsim::{Explore, Run, Scenario};
+use serde_json::{Value, json};
+
+const NETWORK: &str = "topology = { shape = 'line', brokers = 2 }\nclient = [{ name = 'app', broker = 'b00' }]";
+
+/// Runs a scenario that must have no violation, and returns the counts of its operations.
+fn exercised(scenario: Scenario) -> Value {
+    let extended = Run::new(scenario, 1).and_then(Run::run_extended).expect("a good scenario");
+    assert!(extended.report.is_good(), "{extended}");
+    json!(extended)["exercised"].take()
+}
+
+fn text(steps: &[&str]) -> String {
+    steps.iter().fold(NETWORK.to_owned(), |text, step| format!("{text}\n[[step]]\ndo = {}", step.replace("; ", "\n")))
+}
+
+fn scenario(steps: &[&str]) -> Scenario {
+    Scenario::parse(&text(steps)).expect("good steps")
+}
+
+#[test]
+fn the_included_scenario_counts_its_operations() {
+    let counts = exercised(read_scenario("scenarios", "mqtt.toml"));
+    assert_eq!(counts["session_messages_delivered"], 4, "{counts}");
+    for name in ["sessions_refused", "sessions_resumed_elsewhere", "wills_published", "keys_repeated", "keys_refused"] {
+        assert_eq!(counts[name], 1, "{name}: {counts}");
+    }
+}
+
+#[test]
+fn a_second_session_inherits_the_queue_of_the_first() {
+    let counts = exercised(scenario(&[
+        "'cut'; link = ['b00', 'b01']",
+        "'connect-device'; device = 'd'; broker = 'b00'; subscribe = ['t']",
+        "'settle'",
+        "'connect-device'; device = 'd'; broker = 'b01'",
+        "'retain'; client = 'app'; topic = 't'",
+        "'settle'",
+        "'heal-all'",
+        "'check-mqtt'",
+    ]));
+    assert_eq!(counts["sessions_created_again"], 1, "{counts}");
+    assert!(counts["session_messages_delivered_while_diverged"].is_u64(), "{counts}");
+}
+
+#[test]
+fn a_key_expires_after_ten_minutes_of_running_time() {
+    let (publish, wait) = ("'publish-once'; client = 'app'; key = 'k'; event = '{}'", "'wait'; ms = 600_000");
+    let steps =
+        [publish, "'settle'", "'crash'; broker = 'b00'", wait, "'restart-all'", "'settle'", publish, wait, publish];
+    assert_eq!(exercised(scenario(&steps)), json!({ "keys_stored": 2, "keys_repeated": 1 }));
+}
+
+#[test]
+fn a_check_of_a_partitioned_network_is_a_violation() {
+    let report = run_text(&text(&["'cut'; link = ['b00', 'b01']", "'check-mqtt'"]), 1);
+    assert!(report.complaints[0].contains("needs a connected network"), "{report}");
+}
+
+#[test]
+fn an_invalid_step_is_refused_with_its_line() {
+    for (step, message) in [
+        ("'retain'; client = 'app'; topic = 'a/#'", "a topic must"),
+        ("'publish-once'; client = 'app'; key = ''; event = '{}'", "1 to 255 bytes"),
+        ("'disconnect-device'; device = 'other'", "no earlier step"),
+        ("'connect-device'; device = 'd'; broker = 'b00'; clean = true", "same value"),
+        ("'connect-device'; device = 'e'; broker = 'b00'; clean = true; subscribe = ['t']", "only a persistent"),
+    ] {
+        let scenario = scenario(&["'connect-device'; device = 'd'; broker = 'b00'", step]);
+        let error = Run::new(scenario, 1).err().expect(step).to_string();
+        assert!(error.starts_with("line ") && error.contains(message), "{error}");
+    }
+}
+
+#[test]
+fn random_schedules_exercise_every_operation() {
+    let explore = Explore { seeds: 12, first_seed: 1, brokers: 4, failures: 1, shrink_runs: 0 };
+    let explored = explore.run_extended(|_, _| {}).expect("a good size");
+    assert!(explored.report.is_good(), "{explored}");
+    for name in [
+        "keys_refused",
+        "keys_repeated",
+        "retained_deletions_read",
+        "retained_maps_compared",
+        "session_messages_published",
+        "session_messages_redelivered",
+        "sessions_fenced",
+        "sessions_refused",
+        "sessions_resumed_elsewhere",
+        "wills_published",
+    ] {
+        assert!(json!(explored)["exercised"][name].is_u64(), "{name}: {explored}");
+    }
+}
