@@ -1,11 +1,10 @@
-//! The map of retained messages: storage, limits, rights, and replication under faults.
+//! The map of retained messages: storage, limits, rights and replication. netsim tests it under random faults.
 
 mod demand;
 
-use crate::support::{Disk, HOUR, SECOND, World, decode, parse};
+use crate::support::{HOUR, SECOND, World, decode, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder, Filter};
-use enroute_testkit::{Random, seed};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,16 +86,6 @@ impl World {
         self.input(broker, Input::Stored { upto, is_full: true });
         self.input_ext(broker, InputExt::RetentionDue { upto, is_over_size: false });
         self.advance(SECOND / 10);
-    }
-
-    /// Restarts a broker from a copy of its disk, as the node does after a restore.
-    fn restore(&mut self, name: &str, backup: Disk, is_leaf: bool) -> BrokerId {
-        let after = backup.end();
-        self.disks.insert(BrokerId::of_peer(name), backup);
-        let broker = if is_leaf { self.start_leaf(name) } else { self.start(name) };
-        let until = Position { incarnation: self.incarnations[&broker], number: 0 };
-        self.input_ext(broker, InputExt::LogGap { after, until });
-        broker
     }
 
     fn frames_in(&mut self, span: Duration) -> usize {
@@ -347,123 +336,21 @@ fn a_full_map_evicts_tombstones_then_refuses_and_drops_and_a_higher_limit_repair
     assert_eq!(world.retained(small), contents(&[("a", "3"), ("b", "2"), ("d", "5")]));
 }
 
-/// A network of core brokers and leaves that suffers random faults, and the messages that it must end up with.
-struct Schedule {
-    world: World,
-    random: Random,
-    backups: BTreeMap<&'static str, Disk>,
-    expected: BTreeMap<String, String>,
-}
-
-/// The names of the brokers, each with those that it dials. Names tell the roles.
-const NETWORK: [(&str, &[&str]); 7] = [
-    ("a", &[]),
-    ("b", &["a"]),
-    ("plain", &["a", "b"]),
-    ("volatile", &["b", "plain"]),
-    ("leaf", &["a", "plain"]),
-    ("plain leaf", &["b", "plain"]),
-    ("lower leaf", &["plain leaf", "leaf"]),
-];
-
-impl Schedule {
-    fn is_up(&self, name: &str) -> bool {
-        self.world.brokers.contains_key(&BrokerId::of_peer(name))
-    }
-
-    fn start(&mut self, name: &str, backup: Option<Disk>) {
-        let broker = match (backup, name.ends_with("leaf")) {
-            (Some(backup), is_leaf) => self.world.restore(name, backup, is_leaf),
-            (None, true) => self.world.start_leaf_with_log(name),
-            (None, false) if name == "volatile" => self.world.start(name),
-            (None, false) => self.world.start_with_log(name),
-        };
-        if !name.starts_with("plain") {
-            self.world.keep(broker);
-        }
-    }
-
-    /// Replaces the links that a broker dials.
-    fn redial(&mut self, (name, others): (&str, &[&str])) {
-        let broker = BrokerId::of_peer(name);
-        let up: Vec<BrokerId> = others.iter().filter(|it| self.is_up(it)).map(|it| BrokerId::of_peer(it)).collect();
-        if !self.is_up(name) || up.is_empty() {
-            return;
-        }
-        for &other in &up {
-            self.world.cut(broker, other);
-            if !name.ends_with("leaf") {
-                self.world.link(broker, other);
-            }
-        }
-        if name.ends_with("leaf") {
-            self.world.attach(broker, *self.random.pick(&up));
-        }
-    }
-
-    fn heal(&mut self) {
-        for member in NETWORK {
-            if !self.is_up(member.0) {
-                self.start(member.0, None);
-            }
-            self.redial(member);
-            self.world.advance(SECOND);
-        }
-        self.world.advance(CONVERGENCE_TIME);
-    }
-
-    fn step(&mut self, number: usize) {
-        let member @ (name, others) = *self.random.pick(&NETWORK);
-        let (broker, has_log) = (BrokerId::of_peer(name), name != "volatile");
-        let other = (!others.is_empty()).then(|| *self.random.pick(others)).map(BrokerId::of_peer);
-        match (self.random.below(20), other) {
-            _ if !self.is_up(name) => {
-                self.start(name, None);
-                self.redial(member);
-            }
-            // Only a map or a log keeps a message while its broker is cut off.
-            (0..=8, _) if has_log && name != "plain leaf" => {
-                let topic = format!("t/{}", self.random.below(12));
-                let payload = if self.random.below(4) == 0 { String::new() } else { number.to_string() };
-                self.world.retain(broker, &topic, &payload);
-                self.expected.insert(topic, payload);
-            }
-            (9 | 10, _) => self.world.kill(broker),
-            (11, Some(other)) => self.world.cut(broker, other),
-            (12, Some(other)) => self.world.mute(broker, other),
-            (13 | 14, _) if has_log && !name.starts_with("plain") => self.world.turn_log_over(broker),
-            (15, _) if has_log => _ = self.backups.insert(name, self.world.disks[&broker].clone()),
-            (16, _) if self.backups.contains_key(name) => {
-                // Messages that no other broker has are lost with the disk.
-                self.heal();
-                self.world.kill(broker);
-                self.start(name, self.backups.get(name).cloned());
-            }
-            _ => self.redial(member),
-        }
-        let pause = *self.random.pick(&[1, 5, 15, 40, 200, 3_000, 70_000]);
-        self.world.advance(Duration::from_millis(pause));
-    }
-}
-
-/// `ENROUTE_RETAINED_SEEDS` sets the number of schedules.
 #[test]
-fn all_gateways_converge_on_the_latest_messages_after_random_faults() {
-    let seeds = std::env::var("ENROUTE_RETAINED_SEEDS").map_or(8, |seeds| seeds.parse().expect("a number"));
-    for seed in (seed(1)..).take(seeds) {
-        let mut schedule =
-            Schedule { world: world(), random: Random(seed), backups: BTreeMap::new(), expected: BTreeMap::new() };
-        // Short leases would spend most of the run on renewals.
-        schedule.world.config_ext.keep_alive = 60 * SECOND;
-        schedule.heal();
-        for number in 0..150 {
-            schedule.step(number);
+fn a_gateway_without_a_log_recovers_its_map_and_passes_it_on() {
+    let mut world = world();
+    let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
+    world.retain(a, "kept", "1");
+    for (payload, expected) in [("2", &[("kept", "1"), ("t", "2")][..]), ("", &[("kept", "1")])] {
+        world.retain(a, "t", payload);
+        let volatile = world.start("volatile");
+        world.keep(volatile);
+        for other in [a, b] {
+            world.link(volatile, other);
+            world.advance(CONVERGENCE_TIME);
+            world.cut(volatile, other);
         }
-        schedule.heal();
-        schedule.expected.retain(|_, payload| !payload.is_empty());
-        for (name, _) in NETWORK.into_iter().filter(|(name, _)| !name.starts_with("plain")) {
-            assert_eq!(schedule.world.retained(BrokerId::of_peer(name)), schedule.expected, "seed {seed}, {name}");
-        }
-        assert_eq!(schedule.world.frames_in(HOUR), 0, "seed {seed}");
+        assert_eq!([volatile, b].map(|broker| world.retained(broker)), [contents(expected), contents(expected)]);
+        world.kill(volatile);
     }
 }

@@ -1,7 +1,6 @@
-//! Stored sessions: their queues, their takeover across the network, and both under random faults.
+//! Stored sessions: their queues and their takeover across the network. netsim tests both under random faults.
 
 mod failover;
-mod faults;
 mod network;
 mod queues;
 mod transfers;
