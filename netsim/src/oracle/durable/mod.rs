@@ -136,9 +136,18 @@ impl DurableOracle {
         subscription.consumers.insert(connection, ConsumerState::default());
     }
 
-    /// Records the confirmation of an attachment, unless another consumer has changed the filter meanwhile.
-    pub(crate) fn answered(&mut self, place: &DurableId, connection: u64, filter: &Filter, moment: u64) {
-        let is_meant = |it: &&mut Subscription| it.has_consumer(connection) && it.filter == *filter;
+    /// Records the confirmation of an attachment, unless the filter has changed meanwhile, even if back again.
+    pub(crate) fn answered(
+        &mut self,
+        place: &DurableId,
+        connection: u64,
+        filter: &Filter,
+        changes: usize,
+        moment: u64,
+    ) {
+        let is_meant = |it: &&mut Subscription| {
+            it.has_consumer(connection) && it.filter == *filter && it.earlier_filters.len() == changes
+        };
         let subscription = self.subscriptions.get_mut(place).filter(is_meant);
         if let Some(subscription) = subscription {
             subscription.answered.get_or_insert(moment);

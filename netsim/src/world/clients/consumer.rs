@@ -35,8 +35,8 @@ pub(crate) struct Consumer {
 /// A request about a durable subscription that awaits its reply.
 #[derive(Clone, Debug)]
 pub(crate) enum DurableRequest {
-    /// An attachment with this filter.
-    Attach(DurableId, Filter),
+    /// An attachment with this filter, after this many changes of the filter.
+    Attach(DurableId, Filter, usize),
     /// A filter change. The number counts the changes of the filter, including this one.
     Changed(DurableId, Filter, usize),
     /// The creation of a subscription that starts with the oldest event. Its broker knew these sources at the request.
@@ -62,7 +62,7 @@ impl DurableRequest {
     /// The subscription that the request is about.
     pub(crate) fn place(&self) -> &DurableId {
         match self {
-            DurableRequest::Attach(place, _)
+            DurableRequest::Attach(place, ..)
             | DurableRequest::Changed(place, ..)
             | DurableRequest::Created { place, .. }
             | DurableRequest::Acknowledged(place, _)
@@ -91,7 +91,8 @@ impl World {
         let is_unchanged = self.oracle.durable.confirmed_filter(&place) == Some(&filter);
         self.oracle.durable.attach(&place, self.net.is_leaf(place.0), client, session.0, &filter, shares);
         let shared = shares.then_some(ConsumerLimits { at_once: MAX_IN_FLIGHT, within: None });
-        let (name, answer) = (place.1.clone(), PendingRequest::Durable(DurableRequest::Attach(place, filter.clone())));
+        let (name, changes) = (place.1.clone(), self.oracle.durable.filter_changes(&place));
+        let answer = PendingRequest::Durable(DurableRequest::Attach(place, filter.clone(), changes));
         let key = self.clients[client].consumer.keys.get(&name).filter(|_| shares).cloned();
         if is_unchanged && key.is_none() {
             return self.ask(client, answer, Command::SubscribeDurably { name, filter, shared });
@@ -233,8 +234,8 @@ impl World {
     pub(crate) fn on_durable_reply(&mut self, session: ClientId, request: &DurableRequest, reply: &Reply) {
         let moment = self.oracle.history.moment();
         match (request, reply) {
-            (DurableRequest::Attach(place, filter), Reply::InForce { .. } | Reply::Partial { .. }) => {
-                self.oracle.durable.answered(place, session.0, filter, moment);
+            (DurableRequest::Attach(place, filter, changes), Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.durable.answered(place, session.0, filter, *changes, moment);
             }
             (DurableRequest::Changed(place, filter, changes), Reply::InForce { .. } | Reply::Partial { .. }) => {
                 self.oracle.durable.filter_is_active(place, filter, *changes, moment);
