@@ -167,8 +167,10 @@ impl Sessions {
     }
 
     fn answer(&mut self, peer: BrokerId, name: Arc<str>, ticket: u64, lower: &Layers) {
-        let places = lower.streams.journal.directory().places(&name).iter().copied();
-        let places = places.filter(|place| place.is_superseded() || self.route_to(place.home).is_none()).collect();
+        let places = lower.streams.journal.directory().places(&name);
+        // The home of a superseded session must learn of the winner, even if it has not met the winner's home yet.
+        let has_conflict = places.iter().any(Place::is_superseded);
+        let places = places.iter().copied().filter(|it| has_conflict || self.route_to(it.home).is_none()).collect();
         self.peers.send(peer, &SessionMessage::Answer { name, ticket, places });
     }
 

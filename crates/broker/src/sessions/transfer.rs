@@ -6,6 +6,8 @@
 //!    failure it starts again, and the winner skips the events that it has.
 //! 3. Events that were published before the winner had the subscriptions may still wait at their sources. The session
 //!    therefore ends only when this broker has read every known source. Later events reach the winner directly.
+//! 4. A leaf is not told which sources are unreachable. Its session stays for [`LATE_EVENT_WAIT`], and recognises the
+//!    earlier events by their age. A converted session that no client has claimed does not wait.
 
 use super::{Layers, SessionTimer, Sessions};
 use crate::envelope::session::{
@@ -29,6 +31,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which all transfers are checked. It doubles up to the second value while nothing happens.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The time for which a leaf waits for the events of sources that were unreachable during the transfer.
+const LATE_EVENT_WAIT: Duration = Duration::from_secs(600);
 /// A session is not reported as due during its transfer.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
@@ -52,6 +56,10 @@ struct Transfer {
     /// The events that have been read and not sent.
     batch: Vec<SessionDelivery>,
     progress: Progress,
+    /// The time of the winner's acceptance, while a leaf waits for events that were published before it.
+    awaits_events_before: Option<Time>,
+    /// Whether this broker has known the winner itself, rather than only been told to give way.
+    has_known_winner: bool,
     has_warned: bool,
 }
 
@@ -129,6 +137,8 @@ impl Sessions {
     pub(super) fn begin_transfer(&mut self, name: &Arc<str>, floor: u64, lower: &mut Layers) {
         let transfer = self.transfers.by_name.entry(name.clone()).or_default();
         transfer.floor = transfer.floor.max(floor);
+        let others = lower.streams.journal.directory().places(name);
+        transfer.has_known_winner |= others.iter().any(|place| place.standing.stamp >= floor);
         self.resume_transfer(name, lower);
     }
 
@@ -167,6 +177,7 @@ impl Sessions {
             if let Some((unread, session)) = unread.as_ref().zip(lower.streams.journal.session(name)) {
                 transfer.progress.advance(unread, session.last_sequence(), now);
             }
+            transfer.awaits_events_before.take_if(|accepted| *accepted + LATE_EVENT_WAIT <= now);
             let is_due = matches!(transfer.state, State::Paused(until) if until <= now);
             if is_due {
                 transfer.state = State::Unconnected;
@@ -214,11 +225,13 @@ impl Sessions {
         }
         let must_offer = matches!(transfer.progress, Progress::Unoffered);
         let is_drained = !must_offer && self.read_batch(name, lower);
-        let Some(Transfer { batch, progress, .. }) = self.transfers.by_name.get_mut(name) else { return false };
+        let Some(Transfer { batch, progress, awaits_events_before, .. }) = self.transfers.by_name.get_mut(name) else {
+            return false;
+        };
         match circuit {
             _ if !must_offer && !is_drained && !is_full(batch) => {}
             _ if !must_offer && batch.is_empty() => {
-                if progress.is_complete() {
+                if progress.is_complete() && awaits_events_before.is_none() {
                     self.end_transfer(name, lower);
                     self.delete_superseded(name, lower);
                 }
@@ -248,9 +261,11 @@ impl Sessions {
         while !is_full(&transfer.batch)
             && let Some(event) = lower.streams.durables.sessions.next_delivery(name, journal, &mut lower.net.cx)
         {
+            let is_late =
+                transfer.awaits_events_before.is_some_and(|accepted| lower.net.cx.now.since(accepted) < event.age);
             match event.sequence {
                 0 => {}
-                sequence if transfer.progress.covers(&event) => covered.push(sequence),
+                sequence if transfer.progress.covers(&event) && !is_late => covered.push(sequence),
                 _ => transfer.batch.push(event),
             }
         }
@@ -268,7 +283,11 @@ impl Sessions {
             }
             (State::Offering(_), Response::Edited { refusal: None, .. }) => {
                 if matches!(transfer.progress, Progress::Unoffered) {
-                    transfer.progress = Progress::Accepted(lower.net.cx.now + 2 * lower.net.longest_round_trip());
+                    let accepted = lower.net.cx.now + 2 * lower.net.longest_round_trip();
+                    transfer.progress = Progress::Accepted(accepted);
+                    let is_claimed = lower.streams.journal.session(&name).is_some_and(|it| !it.standing.is_unclaimed());
+                    transfer.awaits_events_before =
+                        (is_claimed && lower.net.interest.uplink.is_some()).then_some(accepted);
                     self.check_transfers_soon(lower.net);
                 }
             }
@@ -286,6 +305,9 @@ impl Sessions {
         let (own, journal) = (lower.net.cx.identity.id, &lower.streams.journal);
         let Some(session) = journal.session(name) else { return self.end_transfer(name, lower) };
         let stamp = session.standing.stamp;
+        // Only a broker that has known the winner can tell that it has ended. Any other may have yet to hear of it.
+        let has_witness = findings.places.iter().any(|(it, _)| it.home == own && it.is_superseded())
+            || self.transfers.by_name.get(name).is_some_and(|it| it.has_known_winner);
         let rivals =
             findings.places.iter().filter(|(it, _)| it.home != own && !it.is_superseded() && it.rank() > (stamp, own));
         match rivals.max_by_key(|(place, _)| place.rank()) {
@@ -301,7 +323,7 @@ impl Sessions {
             }
             Some((winner, _)) if !winner.standing.is_persistent => self.abandon_transfer(name, lower),
             // A leaf without a path to the core knows too little to conclude that the winner has ended.
-            None if findings.is_complete && lower.streams.unread_sources(lower.net).is_some() => {
+            None if has_witness && findings.is_complete && lower.streams.unread_sources(lower.net).is_some() => {
                 self.abandon_transfer(name, lower);
             }
             Some(_) | None => self.pause_transfer(name, lower),
