@@ -1,0 +1,7 @@
+//! Compiles each Rust block of the README and of every page below `docs` as a doctest, without running it.
+//!
+//! A block is the body of an asynchronous function that can use `?`, `Duration`, the root of `enroute`, and a
+//! connected `client`.
+
+#[cfg(doctest)]
+include!(concat!(env!("OUT_DIR"), "/examples.rs"));
