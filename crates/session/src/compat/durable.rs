@@ -122,7 +122,7 @@ impl DurableSubscription {
 
     /// The index of an event in `unacked`, and its position in the log of the current broker.
     fn find(&self, event: EventId) -> Option<(usize, Position)> {
-        let index = self.unacked.iter().position(|(id, _)| *id == event)?;
+        let index = self.unacked.iter().position(|(id, handle)| *id == event && handle.position().is_some())?;
         Some((index, self.unacked[index].1.position()?))
     }
 

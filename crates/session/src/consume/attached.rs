@@ -291,6 +291,7 @@ impl Attached {
             drop(contents);
             self.queue
                 .close(&ClientError::invalid("all messages in flight were dropped: a group's messages need ack()"));
+            self.detach();
         }
     }
 
