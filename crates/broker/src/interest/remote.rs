@@ -40,7 +40,7 @@ pub(crate) struct RemoteInterest {
     pub(crate) filters: Box<dyn RemoteFilters>,
     /// The core brokers whose answer to a new scope has arrived only in part. A large answer can take longer than
     /// publications wait, so these brokers get every event meanwhile.
-    answering: BTreeSet<BrokerId>,
+    pub(super) answering: BTreeSet<BrokerId>,
     /// A reusable buffer for the result of [`RemoteInterest::interested`].
     interested: Vec<Owner>,
 }

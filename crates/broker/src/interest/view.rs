@@ -201,6 +201,9 @@ impl Interests {
 
     /// Updates the view after a broker's answer, reachability or start phase may have changed.
     pub(crate) fn view_changed_by(&mut self, broker: BrokerId, router: &Router, cx: &Context) {
+        if router.topology().route(broker).is_none() {
+            self.remote.answering.remove(&broker);
+        }
         let answered = self.has_answered(broker, router);
         if answered {
             self.view.response_deadlines.answered(broker);

@@ -1,4 +1,4 @@
-//! Defers the changes of a link state that only improve routes, so that several share one flood.
+//! Defers the changes of a link state that do not affect reachability, so that several share one flood.
 //!
 //! A flood crosses every link of the network, and many brokers that join together each gain several links and correct
 //! their costs many times. This broker routes by its own link state too, so it agrees with the others meanwhile.

@@ -18,7 +18,7 @@ const WINDOW: u64 = 10_000_000;
 pub(super) struct Overtaken {
     /// Their times, by topic filter and topic.
     times: HashMap<(String, String), i64>,
-    latest: i64,
+    pruned_at: i64,
 }
 
 fn topic_and_time(event: &Event) -> Option<(&str, i64)> {
@@ -29,14 +29,14 @@ impl Overtaken {
     /// Notes the result of a subscription's lookup.
     pub(super) fn note(&mut self, subscription: &str, event: &Event, now: i64) {
         if let Some((topic, at)) = topic_and_time(event).filter(|(_, at)| at.abs_diff(now) < WINDOW) {
-            self.times.insert((subscription.to_owned(), topic.to_owned()), at);
-            self.latest = now;
+            self.times.insert((subscription.to_owned(), topic.to_owned()), at.min(now));
         }
     }
 
-    pub(super) fn expire(&mut self, now: impl FnOnce() -> i64) {
-        if !self.times.is_empty() && self.latest.abs_diff(now()) >= WINDOW {
-            self.times = HashMap::new();
+    pub(super) fn expire(&mut self, now: impl Fn() -> i64) {
+        if !self.times.is_empty() && self.pruned_at.abs_diff(now()) >= WINDOW {
+            self.pruned_at = now();
+            self.times.retain(|_, at| at.abs_diff(self.pruned_at) < WINDOW);
         }
     }
 
@@ -71,6 +71,9 @@ mod tests {
         {
             assert!(!overtaken.contains(subscription, &state(topic, at, qos)));
         }
+        overtaken.note("#", &state("fast clock", 9, 0), 6);
+        assert!(!overtaken.contains("#", &state("fast clock", 7, 0)));
+        overtaken.note("#", &state("b", WINDOW as i64, 0), WINDOW as i64);
         overtaken.expire(|| 6 + WINDOW as i64);
         assert!(!overtaken.contains("#", &state("a", 4, 0)));
     }
