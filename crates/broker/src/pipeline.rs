@@ -266,7 +266,9 @@ impl Broker {
                     net,
                 ),
                 Envelope::Reply(reply) => local.requests.on_reply(reply, net),
-                Envelope::Retained(message) => self.retained.on_core_message(frame.id.origin, message, streams, net),
+                Envelope::Retained(message) => {
+                    self.retained.on_core_message(frame.id.origin, message, streams, local, net)
+                }
                 Envelope::Malformed => net.cx.counters.strays += 1,
                 Envelope::Unknown => net.cx.report_unknown_message(frame.id.origin),
             }

@@ -52,10 +52,12 @@ pub(crate) enum RetainedMessage {
         event: Bytes,
     },
     Offer(Offer),
-    /// Requests the entries for a topic filter from a slot on, except those with the fingerprints in `known`.
+    /// Requests the entries for a topic filter from a slot on, that have changed since `after`, except those
+    /// with the fingerprints in `known`.
     Lookup {
         request: u64,
         from: u64,
+        after: ChangeCursor,
         known: Vec<u64>,
         pattern: String,
     },
@@ -64,6 +66,7 @@ pub(crate) enum RetainedMessage {
         request: u64,
         sent: u64,
         next: Option<u64>,
+        head: ChangeCursor,
     },
 }
 
@@ -121,10 +124,14 @@ impl RetainedMessage {
             RetainedMessage::Offer(Offer { request, sent, fingerprints, upto, is_end }) => {
                 (OFFER, [&upto.numbers()[..], &[*request, *sent, u64::from(*is_end)], fingerprints].concat(), &[])
             }
-            RetainedMessage::Lookup { request, from, known, pattern } => {
-                (LOOKUP, [&[*request, *from, known.len() as u64], &known[..]].concat(), pattern.as_bytes())
+            RetainedMessage::Lookup { request, from, after, known, pattern } => (
+                LOOKUP,
+                [&after.numbers()[..], &[*request, *from, known.len() as u64], known].concat(),
+                pattern.as_bytes(),
+            ),
+            RetainedMessage::Found { request, sent, next, head } => {
+                (FOUND, [head.numbers(), [*request, *sent, next.unwrap_or(0)]].concat(), &[])
             }
-            RetainedMessage::Found { request, sent, next } => (FOUND, vec![*request, *sent, next.unwrap_or(0)], &[]),
         };
         let mut body = Vec::with_capacity(2 + 8 * numbers.len() + event.len());
         body.extend([CONTROL_MARKER, kind]);
@@ -140,14 +147,6 @@ impl RetainedMessage {
         if let (ENTRY, &[request, version]) = (kind, &numbers[..]) {
             return Some(RetainedMessage::Entry { request, version, event: body.slice(ENTRY_HEADER_BYTES..) });
         }
-        if let (LOOKUP, &[request, from, count, ref rest @ ..]) = (kind, &numbers[..]) {
-            let known = rest.get(..usize::try_from(count).ok()?)?.to_vec();
-            let pattern = str::from_utf8(&header[8 * (3 + known.len())..]).ok()?.to_owned();
-            return Some(RetainedMessage::Lookup { request, from, known, pattern });
-        }
-        if let (FOUND, &[request, sent, next, ..]) = (kind, &numbers[..]) {
-            return Some(RetainedMessage::Found { request, sent, next: (next > 0).then_some(next) });
-        }
         let (cursor, rest) = numbers.split_first_chunk()?;
         let cursor = ChangeCursor::of(*cursor);
         match (kind, rest) {
@@ -159,6 +158,14 @@ impl RetainedMessage {
             (OFFER, &[request, sent, is_end, ref fingerprints @ ..]) => {
                 let fingerprints = fingerprints.to_vec();
                 Some(RetainedMessage::Offer(Offer { request, sent, fingerprints, upto: cursor, is_end: is_end != 0 }))
+            }
+            (LOOKUP, &[request, from, count, ref rest @ ..]) => {
+                let known = rest.get(..usize::try_from(count).ok()?)?.to_vec();
+                let pattern = str::from_utf8(&header[8 * (6 + known.len())..]).ok()?.to_owned();
+                Some(RetainedMessage::Lookup { request, from, after: cursor, known, pattern })
+            }
+            (FOUND, &[request, sent, next, ..]) => {
+                Some(RetainedMessage::Found { request, sent, next: (next > 0).then_some(next), head: cursor })
             }
             _ => None,
         }
@@ -188,8 +195,14 @@ mod tests {
         for message in [
             RetainedMessage::Announce(summary),
             RetainedMessage::Announce(MapSummary { is_on_demand: true, ..summary }),
-            RetainedMessage::Lookup { request: 8, from: 9, known: vec![10], pattern: "plant/+/state".into() },
-            RetainedMessage::Found { request: 8, sent: 9, next: Some(10) },
+            RetainedMessage::Lookup {
+                request: 8,
+                from: 9,
+                after: head,
+                known: vec![10],
+                pattern: "plant/+/state".into(),
+            },
+            RetainedMessage::Found { request: 8, sent: 9, next: Some(10), head },
             RetainedMessage::Ack { head, own: None },
             RetainedMessage::Ack { head, own: Some(summary) },
             RetainedMessage::Pull { request: 8, after: head, max_bytes: 9, wanted: vec![10, 11] },

@@ -4,17 +4,18 @@
 //! 2. A client's lookup first asks the parent for its topic filter. The parent sends the entries that the leaf lacks.
 //! 3. The client is answered from the cache if there is no parent, or once the parent has been silent for [`WAIT`].
 //! 4. A new parent is asked again for the topic filters that still have subscribers.
-//! 5. A newer value that no lookup waits for is **repaired**: it is delivered to the plain subscriptions. Sessions and
-//!    durable subscriptions get the original events from the feed.
+//! 5. The parent forwards the copies that it pulls from other maps, if the leaf subscribes to them.
+//! 6. A newer value from rules 3 to 5 is **repaired**: it is delivered to the plain subscriptions, and to the sessions
+//!    that have subscribed since it was published. The others get the original events from the feed.
 
 use super::sync::{Path, Peer};
 use crate::context::{Context, Timer, stretch};
-use crate::envelope::RetainedMessage;
+use crate::envelope::{ChangeCursor, RetainedMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams};
 use crate::subscribers::ANY_TIME;
-use crate::{BrokerId, ClientId, ReplyExt, RequestId, RetainedQuery};
+use crate::{BrokerId, ClientId, Position, ReplyExt, RequestId, RetainedQuery};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,11 +54,24 @@ impl Find {
 }
 
 /// The request for one page.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Lookup {
     pattern: String,
     from: u64,
     received: u64,
+    /// The parent's head when it answered the first page.
+    head: Option<ChangeCursor>,
+}
+
+/// A topic filter that has been looked up.
+#[derive(Debug)]
+struct Pattern {
+    /// The filter of its latest subscriber.
+    filter: Filter,
+    /// The parent that last answered it, that parent's head, and the head of this map afterwards.
+    answered: Option<(BrokerId, ChangeCursor, Position)>,
+    /// Whether its subscribers may have missed values.
+    needs_repair: bool,
 }
 
 /// The leaf's side. See the [module documentation](self).
@@ -66,9 +80,8 @@ pub(super) struct Demand {
     /// The parent, once it has agreed to serve lookups.
     parent: Option<BrokerId>,
     is_parent_silent: bool,
-    /// The topic filters that have been looked up, each with the filter of its latest subscriber.
-    patterns: BTreeMap<String, Filter>,
-    /// Those that have yet to be sent.
+    patterns: BTreeMap<String, Pattern>,
+    /// The topic filters that have yet to be sent.
     due: BTreeSet<String>,
     in_flight: BTreeMap<u64, Lookup>,
     last_request: u64,
@@ -91,7 +104,9 @@ impl Demand {
         if self.due.len() >= MAX_PATTERNS {
             return false;
         }
-        if self.patterns.insert(pattern.to_owned(), filter.clone()).is_none() && self.patterns.len() > MAX_PATTERNS {
+        let new = || Pattern { filter: Filter::never(), answered: None, needs_repair: false };
+        self.patterns.entry(pattern.to_owned()).or_insert_with(new).filter = filter.clone();
+        if self.patterns.len() > MAX_PATTERNS {
             self.patterns.pop_first();
         }
         if self.in_flight.values().all(|lookup| lookup.pattern != pattern) {
@@ -103,7 +118,8 @@ impl Demand {
 
     pub(super) fn on_parent_ready(&mut self, parent: BrokerId, streams: &Streams, net: &mut Network) {
         if self.parent.replace(parent).is_none() {
-            self.patterns.retain(|_, filter| net.interest.announces_part_of(filter));
+            self.patterns.retain(|_, pattern| net.interest.announces_part_of(&pattern.filter));
+            self.patterns.values_mut().for_each(|pattern| pattern.needs_repair = true);
             self.due = BTreeSet::new();
             self.due.extend(self.patterns.keys().chain(self.waiting.keys()).cloned());
             self.note_progress(streams, net);
@@ -122,7 +138,7 @@ impl Demand {
         }
         if std::mem::replace(&mut self.is_parent_silent, true) {
             for lookup in std::mem::take(&mut self.in_flight).into_values() {
-                self.send(lookup.pattern, lookup.from, streams, net);
+                self.send(lookup, streams, net);
             }
         }
         net.cx.timers.set(Timer::RetainedLookup, self.parent.map(|_| net.cx.now + RETRY_DELAY));
@@ -141,6 +157,7 @@ impl Demand {
                 let is_awaited = self.in_flight.get_mut(&request).is_some_and(|lookup| {
                     lookup.received += 1;
                     self.waiting.contains_key(&lookup.pattern)
+                        && !self.patterns.get(&lookup.pattern).is_some_and(|it| it.needs_repair)
                 });
                 if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
                     let head = streams.journal.retained().head();
@@ -148,24 +165,44 @@ impl Demand {
                     if !is_awaited && streams.journal.retained().has_unexpired_change(head, net.cx.unix_micros()) {
                         let id = net.cx.next_event_id();
                         local.clients.deliver_published_by(id, None, &event, None, ANY_TIME, net);
+                        let age = Duration::from_micros(net.cx.unix_micros().saturating_sub(version));
+                        streams.durables.sessions.pass_to_later_subscribers(
+                            id,
+                            &event,
+                            age,
+                            &streams.journal,
+                            &mut net.cx,
+                        );
                     }
                 }
             }
-            RetainedMessage::Found { request, sent, next } => {
-                let Lookup { pattern, from, received } = self.in_flight.remove(&request)?;
-                match if received == sent { next } else { Some(from) } {
-                    Some(from) => self.send(pattern, from, streams, net),
-                    None => {
-                        for find in self.waiting.remove(&pattern).unwrap_or_default() {
-                            find.answer(streams, &mut net.cx);
-                        }
-                    }
+            RetainedMessage::Found { request, sent, next, head } => {
+                let mut lookup = self.in_flight.remove(&request)?;
+                // The link is ordered, so earlier lookups have been lost.
+                while let Some(lost) = self.in_flight.first_entry().filter(|it| *it.key() < request) {
+                    let lost = lost.remove();
+                    self.send(lost, streams, net);
+                }
+                let head = *lookup.head.get_or_insert(head);
+                match if lookup.received == sent { next } else { Some(lookup.from) } {
+                    Some(from) => self.send(Lookup { from, ..lookup }, streams, net),
+                    None => self.finish(&lookup.pattern, head, streams, &mut net.cx),
                 }
             }
             other => return Some(other),
         }
         self.note_progress(streams, net);
         None
+    }
+
+    fn finish(&mut self, pattern: &str, head: ChangeCursor, streams: &mut Streams, cx: &mut Context) {
+        if let Some(pattern) = self.patterns.get_mut(pattern) {
+            pattern.answered = self.parent.map(|parent| (parent, head, streams.journal.retained().head()));
+            pattern.needs_repair = false;
+        }
+        for find in self.waiting.remove(pattern).unwrap_or_default() {
+            find.answer(streams, cx);
+        }
     }
 
     fn note_progress(&mut self, streams: &Streams, net: &mut Network) {
@@ -179,7 +216,7 @@ impl Demand {
             && self.in_flight.len() < MAX_IN_FLIGHT
             && let Some(pattern) = self.due.pop_first()
         {
-            self.send(pattern, 0, streams, net);
+            self.send(Lookup { pattern, ..Lookup::default() }, streams, net);
         }
         if !self.in_flight.is_empty() {
             let wait = stretch(WAIT, net.uplink_round_trip());
@@ -187,17 +224,20 @@ impl Demand {
         }
     }
 
-    fn send(&mut self, pattern: String, from: u64, streams: &Streams, net: &mut Network) {
+    fn send(&mut self, lookup: Lookup, streams: &Streams, net: &mut Network) {
         let Some(parent) = self.parent else { return };
+        let (pattern, from) = (lookup.pattern.clone(), lookup.from);
+        let answered = self.patterns.get(&pattern).and_then(|it| it.answered).filter(|(by, ..)| *by == parent);
+        let (after, own_head) = answered.map(|(_, after, own_head)| (after, own_head)).unwrap_or_default();
         let mut known = Vec::new();
         streams.journal.retained().visit(&pattern, 0, |entry| {
-            known.push(entry.fingerprint);
+            known.extend((entry.changed > own_head).then_some(entry.fingerprint));
             true
         });
         self.last_request += 1;
         let request = self.last_request;
-        Path::Parent.send(parent, &RetainedMessage::Lookup { request, from, known, pattern: pattern.clone() }, net);
-        self.in_flight.insert(request, Lookup { pattern, from, received: 0 });
+        Path::Parent.send(parent, &RetainedMessage::Lookup { request, from, after, known, pattern }, net);
+        self.in_flight.insert(request, Lookup { received: 0, ..lookup });
     }
 }
 
@@ -206,18 +246,38 @@ pub(super) fn serve(
     peer: &Peer,
     request: u64,
     (pattern, from): (&str, u64),
-    known: &[u64],
+    (after, known): (ChangeCursor, &[u64]),
     map: &RetainedMap,
     net: &mut Network,
 ) {
     let (known, mut sent, mut bytes): (BTreeSet<u64>, _, _) = (known.iter().copied().collect(), 0, 0);
+    let (after, head) = (peer.position_of(after, map), peer.summary(map, &net.cx).head);
     let next = map.visit(pattern, from, |entry| {
-        if !known.contains(&entry.fingerprint) && peer.may_read(&entry.event) {
+        if entry.changed > after && !known.contains(&entry.fingerprint) && peer.may_read(&entry.event) {
             let event = entry.event.as_bytes().clone();
             (sent, bytes) = (sent + 1, bytes + event.len());
             peer.path.send(peer.id, &RetainedMessage::Entry { request, version: entry.version, event }, net);
         }
         bytes < PAGE_BYTES
     });
-    peer.path.send(peer.id, &RetainedMessage::Found { request, sent, next }, net);
+    peer.path.send(peer.id, &RetainedMessage::Found { request, sent, next, head }, net);
+}
+
+/// Applies rule 5 to the entries that have changed after a position.
+pub(super) fn forward_copies(
+    after: Position,
+    peers: &BTreeMap<BrokerId, Peer>,
+    map: &RetainedMap,
+    local: &mut Recipients,
+    net: &mut Network,
+) {
+    for entry in map.changes_after(after) {
+        for link in local.clients.index.matches(&entry.event).1 {
+            let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
+            if let Some(peer) = peer.filter(|peer| peer.is_on_demand && peer.may_read(&entry.event)) {
+                let (version, event) = (entry.version, entry.event.as_bytes().clone());
+                peer.path.send(peer.id, &RetainedMessage::Entry { request: 0, version, event }, net);
+            }
+        }
+    }
 }

@@ -257,10 +257,11 @@ impl Retained {
         from: BrokerId,
         message: RetainedMessage,
         streams: &mut Streams,
+        local: &mut Recipients,
         net: &mut Network,
     ) {
         if streams.durables.retained.keeps_retained() {
-            self.on_message(from, Path::Core, message, streams, net);
+            self.on_message(from, Path::Core, message, streams, local, net);
         } else if let RetainedMessage::Announce(summary) = message {
             Path::Core.send(from, &RetainedMessage::Ack { head: summary.head, own: None }, net);
         }
@@ -275,7 +276,7 @@ impl Retained {
     ) {
         let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) else { return };
         if let Some(message) = self.demand.on_message(message, streams, local, net) {
-            self.on_message(parent, Path::Parent, message, streams, net);
+            self.on_message(parent, Path::Parent, message, streams, local, net);
             if self.peers.get(&parent).is_some_and(|peer| peer.is_on_demand) {
                 self.demand.on_parent_ready(parent, streams, net);
             }
@@ -310,7 +311,7 @@ impl Retained {
             self.activate(streams, local, net);
         }
         if streams.durables.retained.keeps_retained() {
-            self.on_message(leaf, path, message, streams, net);
+            self.on_message(leaf, path, message, streams, local, net);
         } else if let RetainedMessage::Announce(summary) = message {
             path.send(leaf, &RetainedMessage::Ack { head: summary.head, own: None }, net);
         }
@@ -322,13 +323,16 @@ impl Retained {
         path: Path,
         message: RetainedMessage,
         streams: &mut Streams,
+        local: &mut Recipients,
         net: &mut Network,
     ) {
         let Some(peer) = self.peers.get(&from).filter(|peer| peer.path == path) else { return };
-        let RetainedMessage::Lookup { request, from: slot, known, pattern } = message else {
-            return sync::on_message(&mut self.peers, from, message, streams, net);
+        let RetainedMessage::Lookup { request, from: slot, after, known, pattern } = message else {
+            let head = streams.journal.retained().head();
+            sync::on_message(&mut self.peers, from, message, streams, net);
+            return demand::forward_copies(head, &self.peers, streams.journal.retained(), local, net);
         };
-        demand::serve(peer, request, (&pattern, slot), &known, streams.journal.retained(), net);
+        demand::serve(peer, request, (&pattern, slot), (after, &known), streams.journal.retained(), net);
         // What this leaf lacks itself reaches the lower one later, as a repaired value.
         if net.cx.retains_on_demand() && slot == 0 {
             self.demand.want(&pattern, retained_filter(), streams, net);

@@ -134,7 +134,12 @@ impl Peer {
         self.readable.iter().all(|filter| filter.matches(event))
     }
 
-    fn summary(&self, map: &RetainedMap, cx: &Context) -> MapSummary {
+    /// The position of a cursor that this peer has sent. One beyond the head belongs to a lost history.
+    pub(super) fn position_of(&self, cursor: ChangeCursor, map: &RetainedMap) -> Position {
+        if cursor.rights == self.rights && cursor.at <= map.head() { cursor.at } else { Position::default() }
+    }
+
+    pub(super) fn summary(&self, map: &RetainedMap, cx: &Context) -> MapSummary {
         let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
         MapSummary { head: ChangeCursor { rights: self.rights, at: map.head() }, digest: map.digest(), is_on_demand }
     }
@@ -292,9 +297,7 @@ impl Peer {
     }
 
     fn offer(&self, request: u64, sent: u64, after: ChangeCursor, max_bytes: u64, map: &RetainedMap) -> Offer {
-        // A cursor beyond the head belongs to a history that this broker has lost.
-        let is_valid = after.rights == self.rights && after.at <= map.head();
-        let mut at = if is_valid { after.at } else { Position::default() };
+        let mut at = self.position_of(after, map);
         let head = self.shown.unwrap_or(map.head());
         let changes = map.changes_after(at).take_while(|entry| entry.changed <= head);
         let (mut changes, mut fingerprints, mut bytes) = (changes.peekable(), Vec::new(), 0);

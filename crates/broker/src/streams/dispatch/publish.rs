@@ -58,7 +58,7 @@ impl Streams {
     /// number of those that match it.
     #[inline]
     pub(crate) fn offer(&mut self, id: EventId, event: &Event, net: &mut Network) -> usize {
-        self.durables.retained.retain_passing(id, event, Duration::ZERO, &mut self.journal, &mut net.cx);
+        self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
         if !self.durables.has_durable_subscriptions() && !self.replays.has_replays() {
             return 0;
         }
@@ -92,7 +92,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> DeliveryCounts {
-        self.durables.retained.retain_passing(id, event, Duration::ZERO, &mut self.journal, &mut net.cx);
+        self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
         if stream == Stream::Reliable {
             return self.deliver_now(id, Some(stream), event, from, local, net);
         }

@@ -56,7 +56,6 @@ impl Durables {
             {
                 let latest = net.cx.latest_publish_time(age);
                 let arrival = Arrival { id, stream: Some(Stream::Durable), event: &event, latest, age: total_age };
-                self.retained.retain_passing(id, &event, total_age, lower.journal, &mut net.cx);
                 self.store_for_durable(arrival, lower.journal, &mut net.cx);
             }
             if self.has_durable_subscriptions() {

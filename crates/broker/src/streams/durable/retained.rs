@@ -121,16 +121,9 @@ impl RetainedStore {
 
     /// Records an event that has arrived for a client, at a leaf whose map subscribes to nothing itself.
     #[inline]
-    pub(crate) fn retain_passing(
-        &mut self,
-        id: EventId,
-        event: &Event,
-        age: Duration,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) {
+    pub(crate) fn retain_passing(&mut self, id: EventId, event: &Event, journal: &mut Journal, cx: &mut Context) {
         if cx.retains_on_demand() && self.keeps_retained() && id.origin != cx.identity.id && !id.is_request() {
-            self.retain_event(id.origin, event, age, journal, cx);
+            self.retain_event(id.origin, event, Duration::ZERO, journal, cx);
         }
     }
 

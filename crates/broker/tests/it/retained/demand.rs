@@ -125,3 +125,25 @@ fn health_names_the_setting_where_messages_are_unwanted() {
     let is_named = |leaf| world.broker(leaf).status_ext().problems.iter().any(|it| it.kind == "retained_unwanted");
     assert_eq!([north, south].map(is_named), [true, false]);
 }
+
+#[test]
+fn a_withheld_value_reaches_a_later_subscriber_at_another_site() {
+    let (mut world, [_, north, south]) = sites(true);
+    world.retain(north, "door", "open");
+    world.advance(SECOND);
+    world.await_subscribe(south, 2, "s", "topic = 'door'");
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(payloads(&world, south), ["open"]);
+}
+
+#[test]
+fn a_repeated_lookup_of_thousands_of_topics_fetches_none() {
+    let (mut world, [hub, north, _]) = sites(true);
+    for number in 0..2_100 {
+        world.publish(hub, 1, undated(&number.to_string(), "x").build().unwrap());
+    }
+    world.advance(10 * SECOND);
+    assert_eq!(world.retained(north).len(), 2_100);
+    world.crossings.clear();
+    assert_eq!((world.retained(north).len(), world.crossings.len()), (2_100, 4));
+}

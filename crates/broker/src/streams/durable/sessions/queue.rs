@@ -317,6 +317,22 @@ impl SessionStore {
         }
     }
 
+    /// Passes a retained message of some age to the connected sessions that have subscribed since it was published.
+    pub(crate) fn pass_to_later_subscribers(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        age: Duration,
+        journal: &Journal,
+        cx: &mut Context,
+    ) {
+        let [earlier, mut later] = [cx.latest_publish_time(age), Time(u64::MAX)]
+            .map(|latest| self.find_audience(event, || false, latest, journal).passing);
+        later.retain(|name| earlier.binary_search(name).is_err());
+        let body = Body { id, event: event.clone(), stored: cx.uptime(), age: Duration::ZERO, is_durable: false };
+        self.pass(&later, Position::default(), &body, journal, cx);
+    }
+
     /// Offers the sessions a durable event of this broker that has just been appended.
     pub(crate) fn offer_published(&mut self, at: Position, event: &Event, journal: &mut Journal, cx: &mut Context) {
         let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX), journal, cx);
