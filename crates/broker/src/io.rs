@@ -69,7 +69,7 @@ pub enum Input {
         /// The command.
         command: Command,
     },
-    /// A client publishes a best-effort event. The reply is [`Reply::Published`] once the event has been sent.
+    /// A client publishes a best-effort event. The reply is [`Published`](crate::Reply::Published) once it is sent.
     Publish {
         /// The client.
         client: ClientId,
