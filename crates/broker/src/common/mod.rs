@@ -5,6 +5,7 @@ mod batch_match;
 mod bound;
 mod cleanup;
 mod consumer;
+mod cover;
 mod peer_tests;
 mod publications;
 
@@ -13,5 +14,6 @@ pub(crate) use batch_match::{EVENTS_PER_THREAD, MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
+pub(crate) use cover::{MAX_COVER_BYTES, cover};
 pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;

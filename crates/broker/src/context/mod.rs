@@ -101,7 +101,11 @@ impl Context {
     /// This broker's own capabilities.
     pub(crate) fn capabilities(&self) -> Capabilities {
         let own = Capabilities::of_start(self.identity.start_nonce);
-        if self.config_ext.run.is_some() { own.with(Capability::Lineage).with(Capability::IndexedTests) } else { own }
+        if self.config_ext.run.is_some() {
+            own.with(Capability::Lineage).with(Capability::IndexedTests).with(Capability::FeedStarts)
+        } else {
+            own
+        }
     }
 
     /// The capabilities that this broker states. It states none if its start nonce shows them all.

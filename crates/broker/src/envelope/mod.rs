@@ -33,8 +33,8 @@ pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use signal::{Missed, Request, Signal};
 pub(crate) use stream::{
-    Age, FeedRequest, FetchResponse, FetchStatus, Origin, Stream, StreamEnvelope, StreamMessage, encode_copy_for_leaf,
-    is_durable_copy, is_packed, is_statement, max_event_bytes,
+    Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, Stream, StreamEnvelope,
+    StreamMessage, encode_copy_for_leaf, is_durable_copy, is_packed, is_statement, max_event_bytes,
 };
 pub use stream::{invites_to, invites_to_durable, is_control};
 pub use test_marks::restore_tests;
@@ -140,7 +140,13 @@ mod tests {
         let part =
             |status| FetchResponse { fetch_id: a, previous: b, at: c, age, status, event: event.clone(), lost: None };
         let stated = crate::capabilities::Capabilities::NONE;
-        let request = FeedRequest { feed: a, since: age, after: vec![(BrokerId(7), b)], filter: filter.clone() };
+        let request = FeedRequest {
+            feed: a,
+            since: age,
+            after: vec![(BrokerId(7), b)],
+            filter: filter.clone(),
+            starts: Vec::new(),
+        };
         let (seven, all) = ([1, 2, 3, 4, 5, 6, 9], filter.to_bytes());
         let cases: [(StreamMessage, u8, &[u64], &[u8]); _] = [
             (StreamMessage::Prompt { prompt: a, stated }, 16, &[1, 2], b""),

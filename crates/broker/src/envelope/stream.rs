@@ -21,7 +21,8 @@
 //! | relay status | feed, number, 1 if the relay has caught up |
 //!
 //! A prompt and a fetch may end with the sender's capabilities, which earlier releases ignore. A gap in a response,
-//! a feed or a relay may end with a [`LostRange`], if its receiver has the capability for that.
+//! a feed or a relay may end with a [`LostRange`], if its receiver has the capability for that. Likewise, a feed
+//! request may have [starts](FeedStart) before its filter, each with microseconds, a length and a filter.
 //!
 //! These kinds refer to the reliable stream. Adding 16 selects the durable stream. Adding 32 means that a broker id of
 //! eight bytes follows the kind: the leaf broker that owns the stream or, in a message from a leaf, the recipient.
@@ -173,24 +174,44 @@ pub(crate) struct FeedRequest {
     pub(crate) since: Duration,
     pub(crate) after: Vec<(BrokerId, Position)>,
     pub(crate) filter: Filter,
+    /// Further filters, which want only recent events. Only a feed has any.
+    pub(crate) starts: Vec<FeedStart>,
 }
+
+/// A filter of a feed, and the greatest age of the events that it wants.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FeedStart {
+    pub(crate) age: Duration,
+    pub(crate) filter: Filter,
+}
+
+pub(crate) const MAX_FEED_STARTS: u64 = 12;
+/// The number of starts is in the upper half of the number of sources.
+const STARTS_SHIFT: u32 = 32;
 
 impl FeedRequest {
     /// The numbers that precede the filter.
     pub(super) fn numbers(&self) -> impl Iterator<Item = u64> {
-        let FeedRequest { feed, since, after, .. } = self;
+        let FeedRequest { feed, since, after, starts, .. } = self;
+        let counts = (starts.len() as u64) << STARTS_SHIFT | after.len() as u64;
         let positions = after.iter().flat_map(|(source, at)| [source.0, at.incarnation, at.number]);
-        [feed.incarnation, feed.number, micros(*since), after.len() as u64].into_iter().chain(positions)
+        [feed.incarnation, feed.number, micros(*since), counts].into_iter().chain(positions)
     }
 
     pub(super) fn read(mut numbers: Numbers) -> Option<FeedRequest> {
-        let (feed, since, count) = (numbers.position()?, numbers.duration()?, numbers.number()?);
+        let (feed, since, counts) = (numbers.position()?, numbers.duration()?, numbers.number()?);
         // The length of the body limits this allocation.
         let mut after = Vec::new();
-        for _ in 0..count {
+        for _ in 0..counts as u32 {
             after.push((BrokerId(numbers.number()?), numbers.position()?));
         }
-        Some(FeedRequest { feed, since, after, filter: Filter::from_bytes(&numbers.rest).ok()? })
+        let mut starts = Vec::new();
+        for _ in 0..Some(counts >> STARTS_SHIFT).filter(|count| *count <= MAX_FEED_STARTS)? {
+            let (age, length) = (Duration::from_micros(numbers.fixed()?), usize::try_from(numbers.fixed()?).ok()?);
+            starts.push(FeedStart { age, filter: Filter::from_bytes(numbers.rest.get(..length)?).ok()? });
+            numbers.rest.advance(length);
+        }
+        Some(FeedRequest { feed, since, after, starts, filter: Filter::from_bytes(&numbers.rest).ok()? })
     }
 }
 
@@ -567,7 +588,14 @@ impl Header {
     }
 
     fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {
-        self.write(kind, &[], request.numbers(), &for_request(&request.filter).to_bytes())
+        let mut filters = Vec::new();
+        for FeedStart { age, filter } in &request.starts {
+            let filter = for_request(filter).to_bytes();
+            filters.extend([micros(*age), filter.len() as u64].into_iter().flat_map(u64::to_le_bytes));
+            filters.extend_from_slice(&filter);
+        }
+        filters.extend_from_slice(&for_request(&request.filter).to_bytes());
+        self.write(kind, &[], request.numbers(), &filters)
     }
 
     fn write_response(&self, kind: u8, part: &FetchResponse) -> Bytes {

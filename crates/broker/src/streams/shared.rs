@@ -1,7 +1,8 @@
 //! The helpers for positions, gaps and times that several owners use.
 
-use crate::envelope::LostRange;
+use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
+use crate::envelope::{FeedRequest, LostRange};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::time::Duration;
@@ -26,6 +27,15 @@ fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
     // The source has gone back, and the point where the two histories diverge is unknown.
     let until = Position { incarnation: before.incarnation.saturating_add(1).min(u64::MAX - 1), number: 0 };
     Gap { after: event_id(source, Position::default()), until: event_id(source, until) }
+}
+
+/// Replaces the starts of a request with one filter that also covers theirs.
+pub(super) fn drop_starts(request: &mut FeedRequest) {
+    let starts = std::mem::take(&mut request.starts);
+    if !starts.is_empty() {
+        let filters = starts.iter().map(|start| &start.filter).chain([&request.filter]);
+        request.filter = cover(filters.flat_map(|filter| filter.conjunctions()), MAX_COVER_BYTES);
+    }
 }
 
 /// The core broker at the end of this leaf's path.

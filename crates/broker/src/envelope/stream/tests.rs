@@ -49,7 +49,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         }),
     );
     let after = vec![(BrokerId(1), a), (BrokerId(2), b)];
-    let request = FeedRequest { feed: a, since: span, after, filter: Filter::always() };
+    let request = FeedRequest { feed: a, since: span, after, filter: Filter::always(), starts: Vec::new() };
     messages.extend([StreamMessage::Feed(request.clone()), StreamMessage::Relay(request.clone())]);
     let signals = [
         Signal::Probe(u64::MAX),

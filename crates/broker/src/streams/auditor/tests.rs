@@ -30,7 +30,7 @@ fn audit(filter: &str) -> Vec<Signal> {
     let leaf = connect_leaf(net);
     lower.pacer.assume(leaf, Time(u64::MAX));
     let (after, filter) = (vec![(net.cx.identity.id, at(2))], Filter::parse(filter).unwrap());
-    let request = FeedRequest { feed: at(1), since: Duration::ZERO, after, filter };
+    let request = FeedRequest { feed: at(1), since: Duration::ZERO, after, filter, starts: Vec::new() };
     auditor.audit_for_leaf(leaf, Stream::Durable, &request, base!(lower), net);
     let signal_of = |output| match output {
         Output::Forward { frame, .. }

@@ -2,7 +2,6 @@
 
 use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
-use crate::context::Context;
 use crate::envelope::{Missed, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
 use crate::interest::Network;
 use crate::output::Output;
@@ -31,7 +30,7 @@ impl Streams {
 
     /// Requests the audits whose interest the parent has acknowledged.
     pub(crate) fn request_audits(&mut self, local: &Recipients, net: &mut Network) {
-        let durable_filter = |cx: &Context| self.durables.durable_filter(&self.journal, cx);
+        let durable_filter = || self.durables.wanted(&self.journal).cover();
         self.leaf_streams.send_audit_requests(durable_filter, &mut self.pacer, local, net);
     }
 

@@ -243,7 +243,10 @@ impl Streams {
             Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, &net.cx),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
-            Signal::Capabilities { capabilities, .. } if is_leaf => on_statement_from_core(from, capabilities, net),
+            Signal::Capabilities { capabilities, .. } if is_leaf => {
+                on_statement_from_core(from, capabilities, net);
+                self.leaf_streams.on_path_statement(net);
+            }
             Signal::Capabilities { capabilities, .. } => {
                 on_statement_from_peer(from, capabilities, &mut self.pacer, net)
             }

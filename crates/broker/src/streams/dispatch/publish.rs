@@ -155,6 +155,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let had_filters = self.durables.sessions.has_filters();
+        let added: Vec<_> = change.put.iter().filter_map(|(_, value)| value.filter.clone()).collect();
         let record = SessionRecord::Changed { name: name.clone(), step, change };
         let has_new_filters = self.durables.apply_edit(&record, &mut self.journal, net);
         if has_new_filters {
@@ -174,7 +175,7 @@ impl Streams {
             None => self.journal.append_session(record, &mut net.cx),
         }
         if has_new_filters {
-            self.durables.update_feed(lower!(self), net);
+            self.durables.update_feed(&added, lower!(self), net);
         }
         if had_filters != self.durables.sessions.has_filters() {
             announce_home(SESSIONS_NAME, !had_filters, net);

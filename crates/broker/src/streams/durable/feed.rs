@@ -4,24 +4,54 @@ use super::intake::Arrival;
 use super::{Durables, Lower};
 use crate::envelope::{LostRange, Stream};
 use crate::interest::Network;
-use crate::streams::leaf::FeedOrder;
+use crate::streams::journal::Journal;
+use crate::streams::leaf::{FeedOrder, Wanted};
 use crate::streams::shared::{event_id, gap_of};
-use crate::{EventId, Gap, Position};
+use crate::{EventId, Gap, Position, Time};
 use bytes::Bytes;
-use enroute_filter::Event;
+use enroute_covering::overlaps;
+use enroute_filter::{Event, Filter};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Durables {
+    /// The filters of all durable subscriptions and stored sessions.
+    pub(crate) fn wanted<'a>(&self, journal: &'a Journal) -> Wanted<'a> {
+        let mut wanted = Vec::new();
+        for (name, subscription) in &journal.ledger().subscriptions {
+            let created = self.created.get(name).copied().unwrap_or_default();
+            let start = |new| match self.replaced_filters.get(name) {
+                Some((changed, old)) if !old.conjunctions().iter().any(|old| overlaps(old, new)) => *changed,
+                _ => created,
+            };
+            wanted.extend(subscription.filter.conjunctions().iter().map(|it| (start(it), it)));
+        }
+        let sessions = journal.ledger().sessions.sessions.values().filter(|session| session.subscriptions > 0);
+        for keyed in sessions.flat_map(|session| &session.values) {
+            let conjunctions = keyed.value.filter.iter().flat_map(|filter| filter.conjunctions());
+            wanted.extend(conjunctions.map(|it| (keyed.subscribed_at, it)));
+        }
+        Wanted(wanted)
+    }
+
+    /// Remembers the filter of a subscription before it is replaced, so that only the new part gets a new start.
+    pub(super) fn note_replaced_filter(&mut self, name: &Arc<str>, lower: &Lower, now: Time) {
+        if let Some(old) = lower.journal.ledger().subscriptions.get(name)
+            && self.replaced_filters.get(name).is_none_or(|(changed, _)| lower.leaf_streams.is_settled(*changed))
+        {
+            self.replaced_filters.insert(name.clone(), (now, old.filter.clone()));
+        }
+    }
+
     /// Adapts the feed to changed subscriptions.
-    pub(crate) fn update_feed(&self, lower: &mut Lower, net: &mut Network) {
-        if lower.leaf_streams.adapt_feed(self.has_durable_subscriptions(), net) {
+    pub(crate) fn update_feed(&self, added: &[Arc<Filter>], lower: &mut Lower, net: &mut Network) {
+        if lower.leaf_streams.adapt_feed(self.has_durable_subscriptions(), added, net) {
             self.restart_feed(lower, net);
         }
     }
 
     pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
-        let filter = self.durable_filter(lower.journal, &net.cx);
-        lower.leaf_streams.request_feed(filter, lower.readers, lower.journal, net);
+        lower.leaf_streams.request_feed(&self.wanted(lower.journal), lower.readers, lower.journal, net);
     }
 
     /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.

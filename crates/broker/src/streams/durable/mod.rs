@@ -65,6 +65,8 @@ pub(crate) struct Durables {
     waiting_scans: VecDeque<Scan>,
     /// The creation times of the subscriptions that this incarnation has created.
     created: BTreeMap<Arc<str>, Time>,
+    /// For a subscription whose filter has changed: the time, and the filter that the feed has served before.
+    replaced_filters: BTreeMap<Arc<str>, (Time, Arc<Filter>)>,
     subscriptions: FilterIndex<Arc<str>>,
     /// The consumers of each durable subscription.
     consumers: BTreeMap<Arc<str>, ConsumerSet>,
@@ -178,17 +180,6 @@ impl Durables {
             _ => {}
         }
         journal.apply_recovered(at, record, event);
-    }
-
-    /// The union of the filters of all durable subscriptions and stored sessions, if there are any.
-    pub(super) fn durable_filter(&self, journal: &Journal, cx: &Context) -> Option<Filter> {
-        if !self.has_durable_subscriptions() {
-            return None;
-        }
-        let Some(of_sessions) = self.sessions.session_filters(journal) else { return Some(Filter::always()) };
-        let filters = journal.ledger().subscriptions.values().map(|it| &it.filter).chain(of_sessions);
-        let wanted = filters.flat_map(|filter| filter.conjunctions().iter().cloned());
-        Some(Filter::any_of(wanted, &cx.config.limits).unwrap_or_else(|_| Filter::always()))
     }
 
     /// Marks the log as failed, and refuses all requests that wait for it.

@@ -299,6 +299,7 @@ impl Durables {
             self.created.insert(name.clone(), net.cx.now);
         }
         if has_new_filter {
+            self.note_replaced_filter(name, lower, net.cx.now);
             lower.readers.store_cursors(lower.journal, &mut net.cx);
             self.register_durable(name, filter, net);
         }
@@ -313,7 +314,7 @@ impl Durables {
             self.report_unannounced_losses(name, lower.journal, &mut net.cx);
         }
         if has_new_filter {
-            self.update_feed(lower, net);
+            self.update_feed(std::slice::from_ref(filter), lower, net);
         }
         if is_new {
             announce_home(name, true, net);
@@ -356,6 +357,7 @@ impl Durables {
         }
         self.remove_durable(name, net);
         self.created.remove(name);
+        self.replaced_filters.remove(name);
         self.end_consumers(name, Some(client), &mut net.cx);
         self.stop_backfill(name, lower, net);
         lower.journal.append(
@@ -366,7 +368,7 @@ impl Durables {
         );
         self.recount(name, true, lower, net);
         announce_home(name, false, net);
-        self.update_feed(lower, net);
+        self.update_feed(&[], lower, net);
     }
 }
 

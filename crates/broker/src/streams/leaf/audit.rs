@@ -10,6 +10,7 @@
 
 use super::LeafStreams;
 use crate::capabilities::Capability;
+use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
 use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
@@ -25,8 +26,6 @@ use std::time::Duration;
 const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
 /// An audit that would have to continue more often than this reports a gap instead.
 const MAX_CONTINUATIONS: u64 = 256;
-/// With more conjunctions than this, an audit asks for all events.
-const MAX_CONJUNCTIONS: usize = 256;
 
 /// The audits of this leaf broker.
 #[derive(Debug, Default)]
@@ -125,7 +124,7 @@ impl LeafStreams {
     /// durable subscriptions, if there are any.
     pub(crate) fn send_audit_requests(
         &mut self,
-        durable_filter: impl Fn(&Context) -> Option<Filter>,
+        durable_filter: impl Fn() -> Option<Filter>,
         pacer: &mut Pacer,
         local: &Recipients,
         net: &mut Network,
@@ -140,22 +139,19 @@ impl LeafStreams {
             let (mut wanted, mut oldest) = (Vec::new(), net.cx.now);
             for subscription in local.clients.subscriptions() {
                 oldest = oldest.min(subscription.created_at);
-                let room = (MAX_CONJUNCTIONS + 1).saturating_sub(wanted.len());
-                wanted.extend(subscription.filter.conjunctions().iter().take(room).cloned());
+                wanted.extend(subscription.filter.conjunctions());
             }
             // The feed brings only durable events.
-            if stream == Stream::Reliable
-                && let Some(filter) = durable_filter(&net.cx)
-            {
+            let durable = (stream == Stream::Reliable).then(&durable_filter).flatten();
+            if let Some(filter) = &durable {
                 oldest = oldest.min(net.cx.started_at);
-                wanted.extend(filter.conjunctions().iter().cloned());
+                wanted.extend(filter.conjunctions());
             }
             if wanted.is_empty() || !net.parent_supports(Capability::Signals) {
                 *slot = None;
                 continue;
             }
-            let filter = (wanted.len() <= MAX_CONJUNCTIONS).then(|| Filter::any_of(wanted, &net.cx.config.limits).ok());
-            let filter = filter.flatten().unwrap_or_else(Filter::always);
+            let filter = cover(wanted, MAX_COVER_BYTES);
             self.audits.resumed.retain(|origin, _| origin.1 != stream);
             self.audits.continuations = 0;
             self.audits.last_request += 1;
@@ -166,7 +162,7 @@ impl LeafStreams {
             let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
             let after = recent.map(|(source, at, _)| (*source, *at)).collect();
             let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));
-            let request = FeedRequest { feed, since, after, filter };
+            let request = FeedRequest { feed, since, after, filter, starts: Vec::new() };
             // A core broker of release 0.1.1 above that parent ignores the request.
             let message = StreamMessage::Signal(Signal::Audit(request));
             pacer.send_message(core_of(net), net.cx.own_stream(stream), &message, net);

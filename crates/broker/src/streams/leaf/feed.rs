@@ -8,10 +8,13 @@
 //! filter, but travels on the control stream. Each leaf on the path therefore holds a request back until its parent has
 //! acknowledged the interest.
 //!
+//! A new subscription has a [start](super::wanted). The request gives it as an age, plus a margin for its own transit.
+//! The proxy answers at once, and a leaf that gets this answer later than the margin repeats the request.
+//!
 //! Durable events for the leaf's other subscriptions arrive separately, and count only for those. While the feed of a
 //! directly attached leaf is live, one message serves both purposes.
 
-use super::LeafStreams;
+use super::{LeafStreams, Wanted};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
@@ -20,18 +23,24 @@ use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
 use crate::streams::replay::{ACK_BATCH, ACK_BATCH_BYTES};
-use crate::streams::shared::{FOREVER, core_of};
+use crate::streams::shared::{FOREVER, core_of, drop_starts};
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
+use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 use smallvec::SmallVec;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The shortest time between two feed requests for changed subscriptions. Each request joins all their filters.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
-/// The delay before a feed of all events is narrowed. It already covers every new subscription.
+/// The interval grows by its own length for this many conjunctions.
+const CONJUNCTIONS_PER_INTERVAL: usize = 10_000;
+/// A feed with more conjunctions than this is wide, as is one of all events.
+const MAX_NARROW_CONJUNCTIONS: usize = 256;
+/// The delay before a wide feed is adapted to changes that it already covers.
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
-/// A larger filter is replaced by one that matches all events, which limits the cost of joining and sending it.
-const MAX_FILTER_BYTES: usize = 32 << 10;
+/// A start reaches back at least this much further, because the proxy measures from the arrival of the request.
+const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// The state of this leaf broker's current feed.
 #[derive(Debug, Default)]
@@ -47,8 +56,13 @@ pub(super) struct Feed {
     downtime: Duration,
     /// Whether it has brought the backlogs of all reachable sources.
     is_caught_up: bool,
-    /// Whether its filter matches all events.
-    is_unfiltered: bool,
+    /// Its filters, if it is wide.
+    wide_filters: Vec<Filter>,
+    requested_at: Time,
+    /// The time at which its starts were sent and their margin, until its first message arrives.
+    margin: Option<(Time, Duration)>,
+    /// Whether its starts were left out, because the path was not known to support them.
+    lacks_starts: bool,
     /// The earliest time of the next request for changed subscriptions.
     next_request: Time,
 }
@@ -70,7 +84,7 @@ pub(crate) enum FeedOrder {
     Next,
     /// It belongs to an earlier feed.
     Stale,
-    /// An earlier message is missing, so the leaf needs a new feed.
+    /// An earlier message is missing or the starts are too late, so the leaf needs a new feed.
     Broken,
 }
 
@@ -89,11 +103,13 @@ impl LeafStreams {
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
     /// Returns true if the caller has to request a new feed now.
-    pub(crate) fn adapt_feed(&mut self, has_subscriptions: bool, net: &mut Network) -> bool {
+    pub(crate) fn adapt_feed(&mut self, has_subscriptions: bool, added: &[Arc<Filter>], net: &mut Network) -> bool {
         if net.interest.uplink.is_none() {
             return false;
         }
-        if self.feed.is_unfiltered && has_subscriptions {
+        let wide = &self.feed.wide_filters;
+        let is_covered = |new: &Arc<Filter>| wide.iter().any(|filter| filter_covers(filter, new));
+        if has_subscriptions && !wide.is_empty() && added.iter().all(is_covered) {
             net.cx.timers.start(Timer::RequestFeed, net.cx.now + NARROWING_DELAY);
         } else if net.cx.now < self.feed.next_request {
             // The current feed must stop now: it would move the positions past events that only the new filter matches.
@@ -106,27 +122,21 @@ impl LeafStreams {
         false
     }
 
-    /// Requests a new feed, which continues after the positions that this leaf has reached. There is no `filter`
-    /// without durable subscriptions.
-    pub(crate) fn request_feed(
-        &mut self,
-        filter: Option<Filter>,
-        readers: &Readers,
-        journal: &Journal,
-        net: &mut Network,
-    ) {
+    /// Requests a new feed, which continues after the positions that this leaf has reached.
+    pub(crate) fn request_feed(&mut self, wanted: &Wanted, readers: &Readers, journal: &Journal, net: &mut Network) {
         net.cx.timers.set(Timer::RequestFeed, None);
-        if filter.is_none() && self.feed.number == 0 {
+        if wanted.0.is_empty() && self.feed.number == 0 {
             return;
         }
-        let filter =
-            Some(filter.unwrap_or_else(Filter::never)).filter(|filter| filter.to_bytes().len() <= MAX_FILTER_BYTES);
-        let filter = filter.unwrap_or_else(Filter::always);
+        let (filter, starts) = wanted.split(self.settled_at, net.cx.now);
+        let filters = starts.iter().map(|start| &start.filter).chain([&filter]);
+        let is_wide = wanted.0.len() > MAX_NARROW_CONJUNCTIONS || filters.clone().any(|it| *it == Filter::always());
         self.feed = Feed {
             number: self.feed.number + 1,
-            is_caught_up: filter.conjunctions().is_empty(),
-            is_unfiltered: filter == Filter::always(),
-            next_request: net.cx.now + REQUEST_INTERVAL,
+            is_caught_up: wanted.0.is_empty(),
+            wide_filters: filters.filter(|_| is_wide).cloned().collect(),
+            requested_at: net.cx.now,
+            next_request: net.cx.now + REQUEST_INTERVAL * (1 + wanted.0.len() / CONJUNCTIONS_PER_INTERVAL) as u32,
             ..Feed::default()
         };
         let read = readers.cursors().iter().filter(|((_, stream), _)| *stream == Stream::Durable);
@@ -139,7 +149,7 @@ impl LeafStreams {
         } else {
             journal.interested_since(&net.cx).min(FOREVER)
         };
-        let request = FeedRequest { feed: self.feed(&net.cx), since, after, filter };
+        let request = FeedRequest { feed: self.feed(&net.cx), since, after, filter, starts };
         let id = net.cx.next_control_id();
         self.send_feed_request(id, MAX_UPSTREAM_HOPS, request, net);
     }
@@ -157,9 +167,40 @@ impl LeafStreams {
         let released: Vec<_> = self.held_feed_requests.extract_if(.., is_covered).collect();
         for (_, HeldRequest { mut request, id, hop_limit, held_at, .. }) in released {
             request.since = request.since.saturating_add(net.cx.now.since(held_at)).min(FOREVER);
+            for start in &mut request.starts {
+                start.age = start.age.saturating_add(net.cx.now.since(held_at));
+            }
+            if id.origin == net.cx.identity.id && !request.starts.is_empty() {
+                self.prepare_starts(&mut request, net);
+            }
             let event = StreamMessage::Feed(request).to_bytes(Stream::Durable, None);
             net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
         }
+    }
+
+    /// Adds the margin to the starts of this leaf's request, or removes them if the path does not support them.
+    fn prepare_starts(&mut self, request: &mut FeedRequest, net: &Network) {
+        if !net.supports(core_of(net), Capability::FeedStarts) {
+            self.feed.lacks_starts = true;
+            return drop_starts(request);
+        }
+        let margin = self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
+        self.feed.margin = Some((net.cx.now, margin));
+        for start in &mut request.starts {
+            start.age += margin;
+        }
+    }
+
+    /// Repeats a request that has left without its starts, if the path turns out to support them.
+    pub(crate) fn on_path_statement(&self, net: &mut Network) {
+        if self.feed.lacks_starts && net.supports(core_of(net), Capability::FeedStarts) {
+            net.cx.timers.set(Timer::RequestFeed, Some(net.cx.now));
+        }
+    }
+
+    /// Whether a feed has caught up that was requested at this time or later.
+    pub(crate) fn is_settled(&self, time: Time) -> bool {
+        time <= self.settled_at
     }
 
     /// Discards the held requests on a new path. Lower leaves learn of that path too, and repeat them.
@@ -172,6 +213,9 @@ impl LeafStreams {
         if feed != self.feed(cx) {
             FeedOrder::Stale
         } else if number != self.feed.received + 1 {
+            FeedOrder::Broken
+        } else if let Some((sent_at, _)) = self.feed.margin.take().filter(|(at, margin)| cx.now.since(*at) > *margin) {
+            self.measured_margin = 2 * cx.now.since(sent_at);
             FeedOrder::Broken
         } else {
             self.feed.received = number;
@@ -194,6 +238,7 @@ impl LeafStreams {
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
         if id.origin == cx.identity.id {
             self.feed.is_caught_up = true;
+            (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
             readers.advance(origin, at, journal, cx);
             readers.store_cursors(journal, cx);
         } else if at == Position::default() {

@@ -8,8 +8,10 @@ mod feed;
 #[cfg(test)]
 mod tests;
 mod transit;
+mod wanted;
 
 pub(crate) use feed::FeedOrder;
+pub(crate) use wanted::Wanted;
 
 use super::pacing::Pacer;
 use super::readers::Readers;
@@ -18,16 +20,21 @@ use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
-use crate::{BrokerId, EventId, Position};
+use crate::{BrokerId, EventId, Position, Time};
 use audit::Audits;
 use feed::{Feed, HeldRequest};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use transit::Transit;
 
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct LeafStreams {
     feed: Feed,
+    /// The request time of the last feed that has caught up. The positions have passed all earlier starts.
+    settled_at: Time,
+    /// Twice the time that the last late feed took to begin, until a feed catches up.
+    measured_margin: Duration,
     /// The feed requests that have not been sent upstream yet, by the leaf that made them.
     held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
     audits: Audits,

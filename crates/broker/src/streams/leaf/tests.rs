@@ -3,14 +3,19 @@ use crate::envelope::Missed;
 use crate::streams::fixtures::{PEER, at, network};
 use crate::streams::journal::Journal;
 use crate::streams::shared::event_id;
-use enroute_filter::Filter;
+use enroute_filter::Conjunction;
 use std::time::Duration;
 
 #[test]
 fn only_the_next_message_of_the_current_feed_is_accepted() {
     let (mut leaf, net) = (LeafStreams::default(), &mut network());
     for _ in 0..2 {
-        leaf.request_feed(Some(Filter::always()), &Readers::default(), &Journal::default(), net);
+        leaf.request_feed(
+            &Wanted(vec![(Time(0), &Conjunction::always())]),
+            &Readers::default(),
+            &Journal::default(),
+            net,
+        );
     }
     let orders = [(1, 1), (2, 1), (2, 3)].map(|(feed, number)| leaf.accept_in_feed(at(feed), number, &net.cx));
     assert_eq!(orders, [FeedOrder::Stale, FeedOrder::Next, FeedOrder::Broken]);

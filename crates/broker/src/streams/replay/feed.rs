@@ -1,6 +1,6 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
-use super::{Replays, Selection, Target};
+use super::{Replays, Selection, Starts, Target};
 use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::envelope::{FeedRequest, Stream, StreamMessage, is_durable_copy};
@@ -8,9 +8,11 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::Base;
 use crate::streams::pacing::{Outgoing, Pacer};
+use crate::streams::shared::drop_starts;
 use crate::{BrokerId, ClientId, EventId, LinkId, Position};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The messages of a feed or relay are acknowledged in batches of this number or this size. The window of a replay
 /// holds 16 batches.
@@ -24,12 +26,19 @@ fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
 
 impl Replays {
     /// Starts a feed for a leaf broker, in place of its previous one.
-    pub(crate) fn feed_leaf(&mut self, leaf: BrokerId, request: FeedRequest, base: &mut Base, net: &mut Network) {
-        let FeedRequest { feed, since, after, filter } = request;
+    pub(crate) fn feed_leaf(&mut self, leaf: BrokerId, mut request: FeedRequest, base: &mut Base, net: &mut Network) {
+        let (starts, has_starts) = (Starts::of(&request), !request.starts.is_empty());
+        drop_starts(&mut request);
+        let FeedRequest { feed, since, after, filter, .. } = request;
         let key = feed_key(leaf);
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
             self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, base, net);
+            if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
+                replay.starts = starts;
+                // This message has no effect, but its arrival shows the leaf that the request was on time.
+                self.send_mark(&key, net.cx.own_id(Position::default()), Duration::ZERO);
+            }
             self.resend_read_ahead(&key, leaf, net);
             self.resume_replay(&key, base, net);
         }

@@ -252,6 +252,12 @@ impl Replays {
             self.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO);
         }
         if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
+            if let Some((_, progress)) = self.progress_of(number)
+                && std::mem::take(&mut progress.needs_mark)
+            {
+                let id = event_id(source, progress.offset);
+                self.send_mark(&key, id, Duration::ZERO);
+            }
             self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, base, net);
         } else if let Some(size) = credit {
             let (origin, credit) = ((source, Stream::Durable), Signal::Credit(Request::Replay(part.fetch_id), size));

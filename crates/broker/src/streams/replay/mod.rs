@@ -17,6 +17,7 @@ mod read_ahead;
 mod relay;
 mod resume;
 mod standby;
+mod starts;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ use enroute_filter::{Event, Filter};
 use read_ahead::ReadAhead;
 use relay::{Relay, Relays};
 use standby::Standby;
+use starts::Starts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,6 +120,7 @@ pub(super) struct Replay {
     filter: Arc<Filter>,
     /// The same filter, if it comes from a leaf broker.
     leaf_filter: Option<PeerFilter>,
+    starts: Starts,
     /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
@@ -185,6 +188,8 @@ struct Progress {
     /// The last gap, so that the source's record of the same loss is not reported again.
     last_gap: Option<Gap>,
     barrier: Barrier,
+    /// Whether a feed has skipped events, so that the leaf needs the position at the end of the response.
+    needs_mark: bool,
 }
 
 /// The state of the [barrier](super::sources::barrier) that precedes the first fetch from a leaf broker's stream.
@@ -234,6 +239,10 @@ impl Replays {
     /// log, so the driver queues them for a slow client as it does for a plain subscription.
     fn deliver(&mut self, key: &Key, id: EventId, event: &Event, durable: bool, age: Age, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
+        if replay.starts.excludes(event, age.running, net.cx.now.since(replay.created)) {
+            replay.sources.entry(id.origin).or_default().needs_mark = true;
+            return;
+        }
         let event = event.as_bytes().clone();
         if replay.target != Target::Client {
             if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
@@ -430,6 +439,7 @@ impl Replays {
             relay,
             filter: filter.clone(),
             leaf_filter: target.leaf().map(|_| PeerFilter::new(filter.clone())),
+            starts: Starts::default(),
             since: since.min(FOREVER),
             created: net.cx.now,
             question: if target.is_feed() { 0 } else { self.ask_standby_leaves(base.pacer, net) },

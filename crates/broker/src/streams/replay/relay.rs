@@ -162,7 +162,7 @@ impl Replays {
         (relay.received, relay.acknowledged, relay.bytes, relay.downtime) = (0, 0, 0, Duration::ZERO);
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
-        let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter };
+        let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter, starts: Vec::new() };
         send_request(request, net);
         self.check_replay_soon(key, &mut net.cx);
     }
@@ -175,7 +175,7 @@ impl Replays {
     fn cancel_relay(&mut self, number: u64, net: &mut Network) {
         if self.relays.keys.remove(&number).is_some() {
             let (feed, filter) = (net.cx.own_position(number), Filter::never());
-            let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter };
+            let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter, starts: Vec::new() };
             send_request(request, net);
         }
     }
@@ -364,7 +364,7 @@ impl Replays {
 impl Replays {
     /// Starts a relay for a leaf, or ends it if the filter matches nothing.
     pub(crate) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest, base: &mut Base, net: &mut Network) {
-        let FeedRequest { feed, since, after, filter } = request;
+        let FeedRequest { feed, since, after, filter, .. } = request;
         let key = key_of(leaf, feed);
         self.end_replay(&key, base, net);
         // The leaf reports a request without an answer to its client.

@@ -13,3 +13,4 @@ mod shared;
 mod skipping;
 mod slow_links;
 mod unwanted;
+mod uplink;

@@ -130,6 +130,7 @@ impl Durables {
         }
         for name in &subscriptions {
             self.created.remove(name);
+            self.replaced_filters.remove(name);
             self.end_consumers(name, None, &mut net.cx);
             self.stop_backfill(name, lower, net);
             announce_home(name, false, net);

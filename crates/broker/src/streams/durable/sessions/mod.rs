@@ -37,8 +37,6 @@ const MAX_TOTAL_SESSION_BYTES: usize = 384 << 20;
 const MAX_UNSTORED_BYTES: usize = 64 << 20;
 /// The size that a change counts for besides its keys, values and acknowledgements.
 const CHANGE_OVERHEAD: usize = 256;
-/// A leaf broker with more subscriptions of sessions asks for all durable events instead of joining their filters.
-const MAX_JOINED_FILTERS: usize = 1_024;
 /// A session that stays due is reported again after this time.
 const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -104,13 +102,6 @@ impl SessionStore {
         status.sessions = journal.ledger().sessions.sessions.len() as u64;
         status.sessions_waiting = self.queues.total() as u64;
         status.problems.extend(self.queues.problem(cx));
-    }
-
-    /// The filters of all sessions, or `None` if they are too many to join.
-    pub(super) fn session_filters<'a>(&self, journal: &'a Journal) -> Option<Vec<&'a Arc<Filter>>> {
-        let sessions = journal.ledger().sessions.sessions.values().filter(|session| session.subscriptions > 0);
-        let filters = sessions.flat_map(|session| &session.values).filter_map(|it| it.value.filter.as_ref());
-        (self.filter_count <= MAX_JOINED_FILTERS).then(|| filters.collect())
     }
 
     /// The time until the next session is due.

@@ -1,0 +1,28 @@
+//! Keeps the events that precede a leaf's new subscriptions off its uplink.
+
+use crate::common::PeerFilter;
+use crate::envelope::FeedRequest;
+use crate::streams::shared::FOREVER;
+use enroute_filter::{Event, Filter};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The filters of a feed, each with the age of its start at the time of the request. It is empty if none has a start.
+#[derive(Debug, Default)]
+pub(super) struct Starts(Vec<(Duration, PeerFilter)>);
+
+impl Starts {
+    pub(super) fn of(request: &FeedRequest) -> Starts {
+        let settled = request.starts.first().map(|_| (FOREVER, &request.filter));
+        let all = request.starts.iter().map(|it| (it.age.min(FOREVER), &it.filter)).chain(settled);
+        Starts(all.map(|(age, filter)| (age, PeerFilter::new(Arc::new(Filter::clone(filter))))).collect())
+    }
+
+    /// Whether an event is older than all filters that match it, `elapsed` after the request.
+    pub(super) fn excludes(&self, event: &Event, age: Duration, elapsed: Duration) -> bool {
+        // The source's clock may be slightly faster.
+        let least_age = (age - age / 100).saturating_sub(elapsed);
+        self.0.iter().any(|(start, _)| *start < least_age)
+            && !self.0.iter().any(|(start, filter)| least_age <= *start && filter.may_match(event))
+    }
+}

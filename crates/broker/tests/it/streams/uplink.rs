@@ -1,0 +1,114 @@
+//! An uplink carries only what its own site needs.
+
+use crate::support::*;
+use enroute_broker::*;
+
+fn hub() -> (World, BrokerId) {
+    let mut world = World::new();
+    (world.is_extended, world.config_ext.run) = (true, Some(RunConfig::default()));
+    let hub = world.start_with_log("hub");
+    (world, hub)
+}
+
+fn join(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
+    let leaf = world.start_leaf_with_log(name);
+    world.input_ext(leaf, InputExt::LogFormat(LOG_FORMAT));
+    world.attach(leaf, parent);
+    world.advance(SETTLE_TIME);
+    leaf
+}
+
+/// Publishes durable events, and then begins to count frames.
+fn publish(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
+    for value in values {
+        world.publish_in(Mode::Durable, broker, value);
+    }
+    world.advance(SETTLE_TIME);
+    world.crossings.clear();
+}
+
+/// The frames on the links of a leaf, once the network has settled.
+fn frames(world: &mut World, leaf: BrokerId) -> usize {
+    world.advance(SETTLE_TIME);
+    world.crossings.iter().filter(|(from, to, _)| *from == leaf || *to == leaf).count()
+}
+
+#[test]
+fn a_new_or_changed_subscription_downloads_no_history() {
+    for (name, is_nested) in [("new", false), ("new", true), ("old", false)] {
+        let (mut world, hub) = hub();
+        let parent = if is_nested { join(&mut world, "middle", hub) } else { hub };
+        let leaf = join(&mut world, "leaf", parent);
+        world.await_command(leaf, 1, durable_subscription("old", "x < 0"));
+        world.disconnect(leaf, 1);
+        publish(&mut world, hub, 1..=100);
+        world.await_command(leaf, 2, durable_subscription(name, "x > 0"));
+        assert!(frames(&mut world, leaf) < 20);
+        // The position has passed the skipped events, so a restart does not bring them either.
+        world.kill(leaf);
+        publish(&mut world, hub, [101]);
+        join(&mut world, "leaf", parent);
+        world.await_command(leaf, 3, durable_subscription(name, "x > 0"));
+        assert!(frames(&mut world, leaf) < 30);
+        assert_eq!(world.consumed(leaf, 3), [101]);
+    }
+}
+
+#[test]
+fn each_subscription_of_an_offline_leaf_keeps_its_own_backlog() {
+    let (mut world, hub) = hub();
+    let leaf = join(&mut world, "leaf", hub);
+    world.await_command(leaf, 1, durable_subscription("old", "x < 0"));
+    world.advance(SETTLE_TIME);
+    world.cut(leaf, hub);
+    publish(&mut world, hub, -1..=100);
+    world.subscribe_durably(leaf, 2);
+    publish(&mut world, hub, [101, -2]);
+    world.attach(leaf, hub);
+    assert!(frames(&mut world, leaf) < 30);
+    assert_eq!((world.consumed(leaf, 1), world.consumed(leaf, 2)), (vec![-1, -2], vec![101]));
+}
+
+#[test]
+fn a_delayed_request_skips_no_event_of_its_subscription() {
+    let (mut world, hub) = hub();
+    let leaf = join(&mut world, "leaf", hub);
+    publish(&mut world, hub, [1]);
+    world.delay = 5 * SECOND;
+    world.command(leaf, 2, durable_subscription("all", "x > 0"));
+    world.advance(SECOND);
+    world.publish_in(Mode::Durable, hub, 2);
+    world.advance(5 * SETTLE_TIME);
+    assert_eq!(world.consumed(leaf, 2).last(), Some(&2));
+}
+
+#[test]
+fn a_hub_of_an_earlier_release_serves_a_new_subscription() {
+    let mut world = World::new();
+    world.is_extended = true;
+    let hub = world.start_with_log("hub");
+    world.config_ext.run = Some(RunConfig::default());
+    let leaf = join(&mut world, "leaf", hub);
+    publish(&mut world, hub, 1..=50);
+    world.subscribe_durably(leaf, 2);
+    assert!(frames(&mut world, leaf) > 50, "the request has no starts");
+    publish(&mut world, hub, [51]);
+    assert_eq!(world.consumed(leaf, 2), [51]);
+}
+
+#[test]
+fn a_feed_for_many_subscriptions_brings_no_unrelated_events() {
+    let (mut world, hub) = hub();
+    let leaf = join(&mut world, "leaf", hub);
+    for n in 1_000..1_300 {
+        world.command(leaf, n, durable_subscription(&format!("s{n}"), &format!("x = {n} AND y{n} IS NULL")));
+    }
+    publish(&mut world, hub, []);
+    world.await_command(leaf, 2, durable_subscription("uncovered", "x = 2000"));
+    publish(&mut world, hub, []);
+    for x in (1..=100).chain([1_100, 2_000]) {
+        world.publish_in(Mode::Durable, hub, x);
+    }
+    assert!(frames(&mut world, leaf) < 20);
+    assert_eq!((world.consumed(leaf, 1_100), world.consumed(leaf, 2)), (vec![1_100], vec![2_000]));
+}
