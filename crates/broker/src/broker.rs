@@ -270,7 +270,7 @@ impl Broker {
 
     /// Starts watching a filter. The next [`Broker::take_watched`] returns the first result.
     pub fn watch(&mut self, watch: WatchId, filter: Filter) {
-        self.net.interest.add_watch(watch, filter)
+        self.net.interest.add_watch(watch, filter, &mut self.net.cx)
     }
 
     /// Stops watching a filter.
@@ -293,6 +293,7 @@ impl Broker {
     pub fn interested(&mut self, event: &Event, now: Time) -> Interested {
         let Broker { net, local, .. } = self;
         net.cx.now = net.cx.now.max(now);
+        net.interest.note_poll(&mut net.cx);
         let wanted = local.clients.index.has_match(event)
             || local.groups.matches_any(event)
             || (net.interest.can_trust_remote_interest(&net.cx) && !net.interest.interested(event).is_empty());

@@ -210,6 +210,11 @@ impl Broker {
             Some(_) => net.interest.send_event_up(id, hop_limit, event, &mut net.cx),
         };
         let sent = here.leaves.and(beyond);
+        if let Publisher::Leaf(from) = publisher
+            && here.total() + sent.copies == 0
+        {
+            net.interest.leaves.note_unwanted(from.link, event.as_bytes().len(), &mut net.cx);
+        }
         if let Publisher::Client(client, request) | Publisher::Request(client, request, _) = publisher {
             self.net.cx.send_receipt((client, request), id, sent.copies - sent.unroutable, complete);
         }

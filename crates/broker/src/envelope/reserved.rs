@@ -37,6 +37,7 @@
 //! | session key [`CLEAN_START_KEY`] | the time of a clean start, which clients do not see |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
 //! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
+//! | lease request numbers with [`MATCH_ALL_BIT`] | the leaf accepts a match-all filter |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
 //!
 //! # Defined by `enroute-protocol`
@@ -149,6 +150,9 @@ pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
 pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// The bits of a lease request's number from here up are the wanted duration in seconds, or 0 for the default.
 pub(crate) const LEASE_SECONDS_SHIFT: u32 = 32;
+/// Marks the lease requests of a leaf that accepts a match-all filter in place of filters that cost too much. A stated
+/// capability would not do, because it can arrive after the scope, which the parent answers with all filters.
+pub(crate) const MATCH_ALL_BIT: u64 = 1 << 31;
 /// Marks a lookup by a broker that has the durable subscription.
 pub(crate) const HOME_BIT: u64 = 1 << 63;
 /// Marks a lookup by a broker that has deleted the durable subscription.

@@ -35,11 +35,18 @@ pub(super) struct Watches {
     watched: BTreeMap<WatchId, Watched>,
     /// Whether a result may differ from the reported one.
     stale: bool,
+    /// Whether the driver has ever asked about a single event.
+    is_polled: bool,
 }
 
 impl Watches {
     pub(super) fn is_empty(&self) -> bool {
         self.watched.is_empty()
+    }
+
+    /// Whether a publisher relies on exact answers.
+    pub(super) fn is_used(&self) -> bool {
+        self.is_polled || !self.is_empty()
     }
 
     /// Updates the watches for a change of one source's filters.
@@ -80,10 +87,17 @@ fn overlaps_any<'a>(filter: &Filter, mut conjunctions: impl Iterator<Item = &'a 
 
 impl Interests {
     /// See [`Broker::watch`](crate::Broker::watch).
-    pub(crate) fn add_watch(&mut self, watch: WatchId, filter: Filter) {
+    pub(crate) fn add_watch(&mut self, watch: WatchId, filter: Filter, cx: &mut Context) {
+        self.require_real_filters(cx);
         let watched = Watched { filter, local: None, remote: None, reported: None };
         self.watches.watched.insert(watch, watched);
         self.watches.mark_stale();
+    }
+
+    /// Records a call of [`Broker::interested`](crate::Broker::interested).
+    pub(crate) fn note_poll(&mut self, cx: &mut Context) {
+        self.watches.is_polled = true;
+        self.require_real_filters(cx);
     }
 
     /// See [`Broker::unwatch`](crate::Broker::unwatch).

@@ -36,6 +36,7 @@ impl Leaves {
                 epoch: None,
                 has_never_moved: false,
                 table: 0,
+                budget: None,
                 interest: InterestReceiver::default(),
                 filters: FilterSet::default(),
                 scope_version: 0,

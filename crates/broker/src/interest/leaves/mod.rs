@@ -1,6 +1,7 @@
 //! The leaf brokers attached to this one, with their interest, their scopes and the filters announced to them.
 
 mod attach;
+mod budget;
 mod inbound;
 mod quench;
 
@@ -46,6 +47,8 @@ struct Leaf {
     /// The owner id of `scope` in this broker's own scope.
     scope_number: u64,
     quenched: Option<Quenched>,
+    /// Set while it accepts a match-all filter in place of filters that cost too much.
+    budget: Option<budget::Budget>,
     counts: LinkCounts,
 }
 

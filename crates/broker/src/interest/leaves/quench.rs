@@ -9,11 +9,13 @@
 //! parent cancels the lease of a leaf that keeps an acknowledgement waiting for too long, as if its link had failed.
 
 use super::Leaves;
+use super::budget::{Budget, step_size};
 use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::LEASE_SECONDS_SHIFT;
+use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, MATCH_ALL_BIT};
 use crate::envelope::{has_group_marker, without_marker};
 use crate::interest::deadlines::ResponseDeadlines;
+use crate::interest::sync::receiver::FilterSet;
 use crate::interest::sync::sender::InterestSender;
 use crate::interest::uplink::Uplink;
 use crate::interest::{Interests, Source};
@@ -51,7 +53,7 @@ fn ack_timeout(link: LinkId, cx: &Context) -> Duration {
 #[derive(Debug, Default)]
 pub(super) struct Quenched {
     pub(super) sender: InterestSender,
-    /// Whether the leaf was sent a match-all filter, because the real filters exceed its table.
+    /// Whether the leaf was sent a match-all filter, because the real filters exceed its table or its budget.
     is_match_all: bool,
     /// The number and arrival time of the pending lease request.
     lease_request: Option<(u64, Time)>,
@@ -78,6 +80,18 @@ struct WantedFilter {
     conjunction: Arc<Conjunction>,
     /// The number of those sources. All clients count as one, and each leaf and remote broker as another.
     sources: usize,
+}
+
+/// The filters in a leaf's scope that any other source wants.
+fn of_others<'a>(
+    wanted: &'a BTreeMap<AnnouncedFilter, WantedFilter>,
+    own: &FilterSet,
+    scope: &ScopeView,
+) -> impl Iterator<Item = &'a AnnouncedFilter> {
+    let is_needed = |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
+        wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
+    };
+    wanted.iter().filter(is_needed).map(|(filter, _)| filter)
 }
 
 /// An acknowledgement that waits until the quenched leaves have the acknowledged filters.
@@ -151,6 +165,36 @@ impl Leaves {
         self.by_link.values().filter_map(|leaf| Some(&leaf.quenched.as_ref()?.sender))
     }
 
+    /// Whether all quenched leaves accept a match-all filter.
+    pub(crate) fn accept_match_all(&self) -> bool {
+        self.by_link.values().all(|leaf| leaf.quenched.is_none() || leaf.budget.is_some())
+    }
+
+    /// Counts a leaf's event that nobody wants, and returns to the real filters if those have become cheaper.
+    pub(crate) fn note_unwanted(&mut self, link: LinkId, bytes: usize, cx: &mut Context) {
+        if let (Some(leaf), Some(wanted)) = (self.by_link.get_mut(&link), &self.quench.wanted)
+            && let (Some(quenched), Some(budget)) = (&mut leaf.quenched, &mut leaf.budget)
+            && quenched.is_match_all
+            && budget.waste(bytes)
+            && budget.review(step_size(of_others(wanted, &leaf.filters, &leaf.scope)))
+        {
+            quenched.sender.resync();
+            self.send_steps(link, cx);
+        }
+    }
+
+    /// Records whether a leaf accepts a match-all filter, and replaces one that it no longer accepts.
+    fn set_budget(&mut self, link: LinkId, is_accepted: bool, cx: &mut Context) {
+        let Some(leaf) = self.by_link.get_mut(&link).filter(|leaf| leaf.budget.is_some() != is_accepted) else {
+            return;
+        };
+        leaf.budget = is_accepted.then(Budget::default);
+        if let Some(quenched) = leaf.quenched.as_mut().filter(|it| it.is_match_all && !is_accepted) {
+            quenched.sender.resync();
+            self.send_steps(link, cx);
+        }
+    }
+
     fn send_steps_to_all(&mut self, cx: &mut Context) {
         for link in self.attached() {
             self.send_steps(link, cx);
@@ -163,17 +207,18 @@ impl Leaves {
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
         let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
         let Some(Quenched { sender, is_match_all, owes_since, .. }) = &mut leaf.quenched else { return };
-        if sender.peak_filters() > table as u64 && !*is_match_all {
-            sender.request_full_sync(sender.scope_version);
+        let budget = &mut leaf.budget;
+        let is_too_costly = budget
+            .as_mut()
+            .zip(sender.ready_changes())
+            .is_some_and(|(budget, changes)| !budget.spend(step_size(changes)));
+        if (sender.peak_filters() > table as u64 || is_too_costly) && !*is_match_all {
+            sender.resync();
         }
-        let of_others = |(filter, wanted): &(&AnnouncedFilter, &WantedFilter)| {
-            wanted.sources > usize::from(own.contains(filter)) && scope.overlaps(&wanted.conjunction)
-        };
         let number = sender.next_number();
         let step = sender.next_step(number, false, || {
-            let wanted = wanted.iter().filter(of_others).map(|(filter, _)| filter.clone());
-            let wanted: Vec<AnnouncedFilter> = wanted.take(table.saturating_add(1)).collect();
-            *is_match_all = wanted.len() > table;
+            let wanted: Vec<_> = of_others(wanted, own, scope).take(table.saturating_add(1)).cloned().collect();
+            *is_match_all = wanted.len() > table || budget.as_mut().is_some_and(|it| !it.spend(step_size(&wanted)));
             if *is_match_all { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
         });
         let Some(step) = step else { return };
@@ -352,7 +397,11 @@ impl Interests {
     }
 
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
-        let now = cx.now;
+        let (now, accepts_match_all) = (cx.now, number & MATCH_ALL_BIT != 0);
+        self.leaves.set_budget(link, accepts_match_all, cx);
+        if !accepts_match_all {
+            self.require_real_filters(cx);
+        }
         if let Some(quenched) = self.leaves.by_link.get_mut(&link).and_then(|leaf| leaf.quenched.as_mut()) {
             quenched.lease_request = Some((number, now));
             quenched.requested = requested_lease(number, &cx.config);

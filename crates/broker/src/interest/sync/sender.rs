@@ -85,6 +85,18 @@ impl InterestSender {
         self.filters + self.pending.as_ref().map_or(0, |pending| pending.added.len() as u64)
     }
 
+    /// The queued additions and removals, if there are any and the window has room for them.
+    pub(crate) fn ready_changes(&self) -> Option<impl Iterator<Item = &AnnouncedFilter>> {
+        let pending = self.pending.as_ref().filter(|it| it.in_flight.len() < STEP_WINDOW && !it.has_no_changes())?;
+        Some(pending.added.iter().chain(&pending.removed))
+    }
+
+    /// Requests a full sync for the latest scope.
+    pub(crate) fn resync(&mut self) {
+        let due = self.pending.as_ref().and_then(|pending| pending.full_sync_due);
+        self.request_full_sync(due.unwrap_or(self.scope_version));
+    }
+
     /// The number of steps that are unacknowledged or only partly sent.
     pub(crate) fn in_flight(&self) -> usize {
         self.pending.as_ref().map_or(0, |pending| pending.in_flight.len() + usize::from(pending.snapshot.is_some()))
@@ -138,8 +150,7 @@ impl InterestSender {
             && !std::mem::replace(&mut self.marks.is_lifted, true)
             && self.marks.widened() > 0;
         if needs_sync {
-            let due = self.pending.as_ref().and_then(|pending| pending.full_sync_due);
-            self.request_full_sync(due.unwrap_or(self.scope_version));
+            self.resync();
         }
         needs_sync
     }

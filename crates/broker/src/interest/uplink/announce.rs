@@ -92,6 +92,9 @@ impl Interests {
         let (version, scope) = (self.scope().version(), self.scope().announced().clone());
         let publishes = scope != Scope::Nobody;
         self.end_lease(cx);
+        if publishes {
+            self.offer_match_all(cx);
+        }
         self.send_up(LeafMessage::Scope { version, scope }, cx);
         if publishes {
             self.request_lease(cx);

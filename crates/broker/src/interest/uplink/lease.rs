@@ -6,7 +6,7 @@
 //! an old parent repeats without reading it.
 
 use crate::context::{Context, MAX_ROUND_TRIP, Timer};
-use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, PARENT};
+use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, MATCH_ALL_BIT, PARENT};
 use crate::interest::Interests;
 use crate::interest::leaves::{DeferredAck, MAX_LEASE, honoured, requested_lease};
 use crate::interest::sync::receiver::Progress;
@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// The maximum number of outstanding lease requests.
 const MAX_LEASE_REQUESTS: usize = 8;
+/// A leaf with at least this keep-alive interval is taken to pay for its traffic.
+const METERED_KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// The current lease and the requests for the next one.
 #[derive(Debug, Default)]
@@ -24,6 +26,8 @@ pub(super) struct Lease {
     /// The numbers and send times of the outstanding requests.
     requests: VecDeque<(u64, Time)>,
     last_request: u32,
+    /// Whether the parent has been told that this leaf accepts a match-all filter.
+    accepts_match_all: bool,
     requested_at: Time,
     /// The duration of the parent's last grant. It is zero if that was revoked or came too late.
     granted: Option<Duration>,
@@ -104,17 +108,42 @@ impl Interests {
         Err(CloseReason::Violation(what.into()))
     }
 
+    /// Whether this is a metered leaf that needs the remote interest only to save best-effort uploads.
+    fn accepts_match_all(&self, cx: &Context) -> bool {
+        let is_metered = cx.config_ext.keep_alive >= METERED_KEEP_ALIVE && cx.config_ext.run.is_some();
+        is_metered && !cx.config_ext.keep_unwanted_local && !self.watches.is_used() && self.leaves.accept_match_all()
+    }
+
+    /// Tells the parent before the first scope that a match-all filter is acceptable. This request gets no lease.
+    pub(super) fn offer_match_all(&mut self, cx: &mut Context) {
+        if self.accepts_match_all(cx)
+            && let Some(uplink) = &mut self.uplink
+            && !std::mem::replace(&mut uplink.lease.accepts_match_all, true)
+        {
+            self.send_up(LeafMessage::Renew { number: MATCH_ALL_BIT }, cx);
+        }
+    }
+
+    /// Renews the lease at once if the parent believes that a match-all filter is acceptable.
+    pub(crate) fn require_real_filters(&self, cx: &mut Context) {
+        if self.uplink.as_ref().is_some_and(|uplink| uplink.lease.accepts_match_all) {
+            cx.timers.set(Timer::RenewLease, Some(cx.now));
+        }
+    }
+
     /// Requests a lease and schedules the next request.
     pub(crate) fn request_lease(&mut self, cx: &mut Context) {
-        let publishes = !self.scope().is_nobody();
+        let (publishes, accepts_match_all) = (!self.scope().is_nobody(), self.accepts_match_all(cx));
         let Some(uplink) = self.uplink.as_mut().filter(|uplink| publishes && uplink.attached().is_some()) else {
             return;
         };
         let lease = &mut uplink.lease;
         let wanted = lease.wanted(self.leaves.longest_lease_request(), cx);
         let seconds = if wanted > cx.config.lease { wanted.as_millis().div_ceil(1_000) as u64 } else { 0 };
-        lease.last_request = lease.last_request.wrapping_add(1);
-        let number = seconds << LEASE_SECONDS_SHIFT | u64::from(lease.last_request);
+        lease.last_request = (lease.last_request + 1) % MATCH_ALL_BIT as u32;
+        lease.accepts_match_all = accepts_match_all;
+        let flag = if accepts_match_all { MATCH_ALL_BIT } else { 0 };
+        let number = seconds << LEASE_SECONDS_SHIFT | flag | u64::from(lease.last_request);
         lease.requested_at = cx.now;
         lease.requests.push_back((number, cx.now));
         if lease.requests.len() > MAX_LEASE_REQUESTS {

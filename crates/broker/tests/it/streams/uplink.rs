@@ -112,3 +112,54 @@ fn a_feed_for_many_subscriptions_brings_no_unrelated_events() {
     assert!(frames(&mut world, leaf) < 20);
     assert_eq!((world.consumed(leaf, 1_100), world.consumed(leaf, 2)), (vec![1_100], vec![2_000]));
 }
+
+/// A metered leaf that publishes, after 200 subscriptions of the hub, of which client 1 has `x = 1`.
+fn metered_site(keep_unwanted_local: bool) -> (World, BrokerId, BrokerId) {
+    let (mut world, hub) = hub();
+    (world.config_ext.keep_alive, world.config_ext.keep_unwanted_local) = (60 * SECOND, keep_unwanted_local);
+    let leaf = join(&mut world, "leaf", hub);
+    publish(&mut world, leaf, [0]);
+    world.await_subscribe(hub, 1, "s", "x = 1");
+    for n in 1..200 {
+        world.await_subscribe(hub, 2, &format!("s{n}"), &format!("topic = '{n:050}'"));
+    }
+    (world, hub, leaf)
+}
+
+fn filters_at_leaf(world: &mut World, hub: BrokerId) -> u64 {
+    world.advance(SETTLE_TIME);
+    world.status(hub).leaves[0].told
+}
+
+#[test]
+fn a_metered_leaf_gets_the_filters_of_others_only_while_they_pay() {
+    let (mut world, hub, leaf) = metered_site(false);
+    assert_eq!(filters_at_leaf(&mut world, hub), 1);
+    world.cut(leaf, hub);
+    world.attach(leaf, hub);
+    assert_eq!(filters_at_leaf(&mut world, hub), 1, "a new link starts without the filters");
+    for x in [1].into_iter().chain([2; 1_500]).chain([1]) {
+        world.await_publish(leaf, 9, event("x", x));
+    }
+    assert_eq!((filters_at_leaf(&mut world, hub), world.values(hub, 1)), (200, vec![1, 1]));
+}
+
+#[test]
+fn a_leaf_that_depends_on_the_real_filters_gets_them() {
+    let (mut world, hub, _) = metered_site(true);
+    assert_eq!(filters_at_leaf(&mut world, hub), 200);
+    let causes: [fn(&mut World, BrokerId); 3] = [
+        |world, leaf| world.broker(leaf).watch(WatchId(1), parse("x = 2")),
+        |world, leaf| _ = world.interested(leaf, 2),
+        |world, leaf| {
+            world.config_ext.keep_unwanted_local = true;
+            let lower = join(world, "lower", leaf);
+            publish(world, lower, [0]);
+        },
+    ];
+    for cause in causes {
+        let (mut world, hub, leaf) = metered_site(false);
+        cause(&mut world, leaf);
+        assert_eq!(filters_at_leaf(&mut world, hub), 200);
+    }
+}
