@@ -30,6 +30,7 @@
 //! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
+//! | relay numbers with [`LIVE_RELAY_BIT`] | the relay needs no barriers |
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
@@ -148,6 +149,8 @@ pub(crate) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
 /// Relays are numbered from here, and feeds from 1.
 pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
+/// Marks the relay of a replay that starts now or has caught up.
+pub(crate) const LIVE_RELAY_BIT: u64 = 1 << 62;
 /// The bits of a lease request's number from here up are the wanted duration in seconds, or 0 for the default.
 pub(crate) const LEASE_SECONDS_SHIFT: u32 = 32;
 /// Marks the lease requests of a leaf that accepts a match-all filter in place of filters that cost too much. A stated

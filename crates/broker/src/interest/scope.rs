@@ -12,7 +12,7 @@ use crate::context::{Context, Timer};
 use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, Router, ScopeView};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
-use enroute_filter::Conjunction;
+use enroute_filter::{Conjunction, Event};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +74,11 @@ impl OwnScope {
 
     pub(crate) fn announced(&self) -> &Scope {
         &self.announced
+    }
+
+    /// An advertised conjunction that matches an event.
+    pub(crate) fn advertisement_of(&self, event: &Event) -> Option<&Conjunction> {
+        self.forest.roots().find(|root| root.matches(event))
     }
 
     fn current(&self) -> Scope {

@@ -209,6 +209,11 @@ impl Leaves {
         self.sources.get(&leaf).copied()
     }
 
+    /// The scope of the link that leads to a leaf with streams, unless it is empty.
+    pub(crate) fn scope_of_source(&self, leaf: BrokerId) -> Option<&ScopeView> {
+        Some(&self.by_link.get(&self.link_to_source(leaf)?)?.scope).filter(|scope| **scope != ScopeView::Nobody)
+    }
+
     /// Sends a stream message towards a leaf broker below.
     pub(crate) fn send_down(&self, leaf: BrokerId, id: EventId, body: Bytes, cx: &mut Context) {
         if let Some(link) = self.link_to_source(leaf) {

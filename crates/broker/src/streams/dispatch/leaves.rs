@@ -20,6 +20,7 @@ impl Streams {
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.sources.forget_path(&mut self.pacer, &net.cx);
         self.leaf_streams.drop_feed_requests();
+        self.journal.announce_lost_scope(net);
         state_capabilities(net);
         self.sources.send_streams_upstream(outlets!(self), net);
         self.sources.announce_standby(&mut self.pacer, &self.journal, net);

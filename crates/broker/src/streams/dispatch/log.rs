@@ -28,8 +28,7 @@ impl Streams {
         }
         if self.journal.ledger().publishes {
             self.sources.resume_after(stored, &net.cx);
-            // The scope of the stored events is unknown, so other brokers must announce all their filters.
-            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+            self.journal.announce_scope(net);
         }
         self.sources.report_lost_reliable_events(&self.journal, net);
         self.durables.recount_all(lower!(self), net);
@@ -38,6 +37,7 @@ impl Streams {
 
     /// Handles the report that the log is stored up to a position. `is_full` asks for a checkpoint.
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
+        self.journal.announce_lost_scope(net);
         self.commit_upto(upto, local, net);
         self.durables.sessions.wake_unstored_sessions();
         self.leaf_streams.acknowledge_feed(&self.journal, net);

@@ -252,6 +252,9 @@ impl Streams {
             }
             Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, net),
             Signal::Verdict(verdict) if is_from_leaf => {
+                if verdict.resume.is_some() {
+                    self.sources.note_leaf_loss(theirs);
+                }
                 send_verdict(verdict.reader, theirs, verdict, &mut self.pacer, net)
             }
             Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),

@@ -5,6 +5,7 @@ use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::sessions::Body;
 use crate::context::Context;
 use crate::envelope::Stream;
+use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::readers::Readers;
@@ -34,8 +35,10 @@ impl Durables {
         event: &Event,
         action: OnCommit,
         journal: &mut Journal,
-        cx: &mut Context,
+        net: &mut Network,
     ) {
+        journal.record_scope(event, net);
+        let cx = &mut net.cx;
         journal.begin_incarnation(cx);
         // The map's entry goes first, so that no crash can leave an acknowledged message without it.
         self.retained.retain_local(event, journal, cx);

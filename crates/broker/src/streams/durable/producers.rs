@@ -131,7 +131,7 @@ impl Durables {
             &event.clone(),
             OnCommit::Publish(client, request, event, names),
             lower.journal,
-            &mut net.cx,
+            net,
         );
         Ok(())
     }
@@ -175,7 +175,7 @@ impl Durables {
         let names = self.add_to_backlog(&event, lower.journal, &net.cx);
         let record = LogRecord::PublishedOnce(key);
         let action = OnCommit::Publish(client, request, event.unshared(), names);
-        self.append_published(&record, &event, action, lower.journal, &mut net.cx);
+        self.append_published(&record, &event, action, lower.journal, net);
         Ok(())
     }
 }

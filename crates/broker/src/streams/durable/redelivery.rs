@@ -115,7 +115,7 @@ impl Durables {
             }
             let names = self.add_to_backlog(&letter, journal, &net.cx);
             let record = LogRecord::Published { publisher: None };
-            self.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, &mut net.cx);
+            self.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, net);
         }
         let record = LogRecord::DeadLettered { name: name.clone(), id, age };
         journal.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);

@@ -101,6 +101,8 @@ pub(crate) enum LogRecord {
     Trail { source: BrokerId, trail: Trail },
     /// This incarnation is about to acknowledge reliable events, or all readers have confirmed them.
     ReliableEvents { are_confirmed: bool },
+    /// Later durable events of this leaf broker may match this filter.
+    Advertised(Filter),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -9,6 +9,7 @@ use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
 use super::retained::RetainedMap;
+use super::scope::StoredScope;
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
@@ -26,6 +27,7 @@ const KEYS_SECTION: u8 = 3;
 const HOMES_SECTION: u8 = 4;
 /// Only a log of format 2 has this section.
 const LINEAGE_SECTION: u8 = 5;
+const SCOPE_SECTION: u8 = 7;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(crate) const MAX_PENDING_GAPS: usize = 64;
@@ -226,6 +228,8 @@ pub(crate) struct Ledger {
     pub(crate) retained: RetainedMap,
     #[serde(skip)]
     pub(super) keys: KeyTable,
+    #[serde(skip)]
+    pub(super) scope: StoredScope,
     /// The session store applies their entries, because that needs the matcher.
     #[serde(skip)]
     pub(crate) sessions: super::sessions::SessionTable,
@@ -238,6 +242,7 @@ impl Ledger {
             return Some(Ledger { history: History::of_new_log(), ..Ledger::default() });
         }
         let (mut ledger, rest) = decode::<Ledger>(bytes)?;
+        ledger.scope.is_unknown = ledger.publishes;
         let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
         let (fields, rest) = decode(rest)?;
         (ledger.history, ledger.digests, ledger.last_missing, ledger.evicted_upto, ledger.remote_homes) = fields;
@@ -255,6 +260,10 @@ impl Ledger {
                 }
                 HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
                 LINEAGE_SECTION => (ledger.lineage, rest) = decode(section)?,
+                SCOPE_SECTION => {
+                    (ledger.scope.filters, rest) = decode(section)?;
+                    ledger.scope.is_unknown = false;
+                }
                 _ => return None,
             }
         }
@@ -283,11 +292,15 @@ impl Ledger {
         if self.lineage != Lineage::default() {
             encode(&(LINEAGE_SECTION, &self.lineage), &mut bytes);
         }
+        if !self.scope.filters.is_empty() {
+            encode(&(SCOPE_SECTION, &self.scope.filters), &mut bytes);
+        }
         bytes.into()
     }
 
     /// Applies the next entry. The caller adds events to backlogs, because that needs the matcher.
     pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
+        self.scope.apply(record, event);
         match record {
             LogRecord::Published { publisher } => {
                 self.publishes = true;
@@ -394,6 +407,7 @@ impl Ledger {
                 self.keys.insert(*key, at);
             }
             LogRecord::Session(_) => self.publishes |= event.is_some(),
+            LogRecord::Advertised(_) => {}
             LogRecord::Started { downtime } => self.downtime = *downtime,
             LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);
@@ -437,6 +451,18 @@ mod tests {
 
     fn at(number: u64) -> Position {
         Position { incarnation: 1, number }
+    }
+
+    #[test]
+    fn a_checkpoint_keeps_the_scope_until_an_event_is_outside_it() {
+        let mut ledger = Ledger::default();
+        ledger.apply(at(1), &LogRecord::Advertised(Filter::parse("n = 2").unwrap()), None);
+        for (n, is_unknown) in [(2, false), (3, true)] {
+            let event = crate::streams::fixtures::event(n);
+            ledger.apply(at(n as u64), &LogRecord::Published { publisher: None }, Some(&event));
+            let opened = Ledger::from_checkpoint(&ledger.to_checkpoint()).unwrap();
+            assert_eq!((opened.scope.is_unknown, &opened.scope), (is_unknown, &ledger.scope));
+        }
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod lineage;
 mod read_filter;
 mod retained;
 mod runs;
+mod scope;
 mod sessions;
 mod space;
 mod summary;
@@ -93,6 +94,8 @@ pub(crate) struct Journal {
     /// Sources that are recorded when the log has begun.
     unrecorded_sources: BTreeSet<BrokerId>,
     space: Space,
+    /// Whether a loss has been appended since the scope was last announced.
+    has_new_loss: bool,
 }
 
 /// The decoded result of a read.
@@ -141,6 +144,7 @@ impl Journal {
         self.begin_incarnation(cx);
         let at = Position::from(cx.next_event_id());
         self.ledger.apply(at, record, event);
+        self.has_new_loss |= scope::is_loss(record);
         // The ledger still tracks acknowledgements in memory until the broker stops.
         if self.failed.is_some() {
             return;

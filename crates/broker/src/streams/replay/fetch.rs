@@ -1,6 +1,8 @@
 //! A replay's fetches from its sources, and the handling of their responses.
 
+use super::standby::answer_timeout;
 use super::{Barrier, Key, Progress, Replay, Replays, Target};
+use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
@@ -17,6 +19,10 @@ use std::time::Duration;
 /// A fetch reaches back at least this much further than the window, because the source measures from its arrival.
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
+/// A feed does not measure the transit of its fetches, so they reach back this much further than its starts.
+const START_MARGIN: Duration = Duration::from_secs(60);
+/// A leaf that has left a barrier unanswered counts as overdue for this long, unless it answers another one.
+const OVERDUE_TIME: Duration = Duration::from_secs(180);
 /// A source gets credit only while fewer deliveries than this are unacknowledged. Credit lets it exceed the window.
 const MAX_BACKLOG_FOR_CREDIT: usize = 1_000;
 
@@ -29,13 +35,21 @@ impl Replays {
 
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
+        let is_overdue = self.is_overdue(source, &net.cx);
         let progress = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
         if let Some(progress) = progress
-            && progress.barrier.has_expired(source, net)
+            && progress.barrier.has_expired(source, is_overdue, net)
         {
             progress.barrier = Barrier::Done;
+            if !is_overdue {
+                self.overdue.insert(source, net.cx.now);
+            }
             self.report_unreachable(key, source, net);
         }
+    }
+
+    fn is_overdue(&self, source: BrokerId, cx: &Context) -> bool {
+        self.overdue.get(&source).is_some_and(|since| cx.now.since(*since) < OVERDUE_TIME)
     }
 
     fn close_fetch(&mut self, fetch_id: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
@@ -48,8 +62,8 @@ impl Replays {
 }
 
 impl Barrier {
-    fn has_expired(self, source: BrokerId, net: &Network) -> bool {
-        let timeout = net.cx.config.subscribe_wait + 5 * net.round_trip(source);
+    fn has_expired(self, source: BrokerId, is_overdue: bool, net: &Network) -> bool {
+        let timeout = answer_timeout(source, is_overdue, net);
         matches!(self, Barrier::Sent(at) if net.cx.now.since(at) >= timeout)
     }
 }
@@ -93,7 +107,7 @@ impl Replays {
         };
         let (window, is_feed) = (replay.window_length(net.cx.now), replay.target.is_feed());
         let filter = replay.filter.clone();
-        let needs_barrier = proxy != source && !is_feed && !replay.is_caught_up;
+        let needs_barrier = proxy != source && replay.asks_leaves && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         let number = base.readers.next_fetch_number();
@@ -112,6 +126,8 @@ impl Replays {
         net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + retry));
         // Events that the margin adds are skipped here.
         let since = if is_feed || source == net.cx.identity.id { window } else { window + margin };
+        let start = replay.starts.earliest(|filter| !base.sources.cannot_match(origin, filter, net));
+        let since = since.min(start + net.cx.now.since(replay.created) + margin + START_MARGIN);
         let fetch_id = net.cx.own_position(number);
         match proxy == net.cx.identity.id {
             true => base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net),
@@ -136,8 +152,9 @@ impl Replays {
             true => base.is_responding_to(self, origin, request, net),
             false => base.pacer.is_paced(proxy) && base.readers.is_reachable(source, base.sources, net),
         };
+        let is_overdue = self.is_overdue(source, &net.cx);
         let Some((_, progress)) = self.progress_of(fetch_id) else { return };
-        if incoming.is_none() || !may_be_pending || progress.barrier.has_expired(source, net) {
+        if incoming.is_none() || !may_be_pending || progress.barrier.has_expired(source, is_overdue, net) {
             return self.repeat_fetch(fetch_id, base, net);
         }
         let retry = net.retry_delay(proxy, progress.retry.advance());
@@ -184,9 +201,14 @@ impl Replays {
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         let is_relay = matches!(replay.target, Target::Relay(..));
         let keeps_up = replay.window.has_room() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
+        // A leaf gets no first position in a stream that has nothing for it, or its requests would grow with the fleet.
+        let is_unrelated = part.previous == Position::default()
+            && matches!(replay.target, Target::Feed(leaf, _) if net.supports(leaf, Capability::FeedStarts))
+            && base.sources.cannot_match((source, Stream::Durable), &replay.filter, net);
         let has_margin = !replay.target.is_feed() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
+            self.overdue.remove(&source);
             if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
                 (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
                 // The barrier has measured the round trip to the leaf, which only its proxy knows otherwise.
@@ -231,7 +253,9 @@ impl Replays {
                 self.note_backfill_gap(key.0, id, part.lost.map(|_| gap), part.age, &net.cx);
                 self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
-                self.send_mark(&key, id, Duration::ZERO);
+                if !is_unrelated {
+                    self.send_mark(&key, id, Duration::ZERO);
+                }
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(
                     base.readers.proxy_or_source((source, Stream::Durable)),

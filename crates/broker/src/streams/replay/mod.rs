@@ -7,7 +7,7 @@
 //! A replay is complete or says what it lacks. It has caught up when every reachable source is live, and each known
 //! source that is unreachable at that moment is first reported as a gap, unless the replay asks for none of its past.
 //! After a start or a failover, such a source first gets time to return. At a leaf broker, a [relay] brings
-//! the events of other sources. A source that is a leaf broker must first answer a
+//! the events of other sources. For a replay of the past, a source that is a leaf broker must first answer a
 //! [barrier](super::sources::barrier).
 
 mod catch_up;
@@ -32,7 +32,7 @@ use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::envelope::reserved::{LIVE_RELAY_BIT, RETAINED_CLIENT};
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
 use crate::output::Output;
@@ -82,6 +82,8 @@ pub(crate) struct Replays {
     read_ahead: ReadAhead,
     relays: Relays,
     standby: Standby,
+    /// The leaves that have left a barrier unanswered, each with the time of its expiry.
+    overdue: BTreeMap<BrokerId, Time>,
     /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
     backfills: u64,
     /// The details of the gaps that have been output for backfills, until those take them.
@@ -124,7 +126,9 @@ pub(super) struct Replay {
     /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
-    /// The number of its question to the leaves on [standby], or 0 for a feed.
+    /// Whether it waits for the events that leaves have not sent yet. Only a new replay of the past does.
+    asks_leaves: bool,
+    /// The number of its question to the leaves on [standby], or 0 if it asks none.
     question: u64,
     /// The progress of delivery for each source.
     sources: BTreeMap<BrokerId, Progress>,
@@ -402,6 +406,11 @@ impl Replays {
         base: &mut Base,
         net: &mut Network,
     ) -> Arc<Filter> {
+        let asks_leaves = match target {
+            Target::Client => !since.is_zero() || !after.is_empty() || self.is_backfill(key.0),
+            Target::Feed(..) => false,
+            Target::Relay(_, relay) => relay.number & LIVE_RELAY_BIT == 0,
+        };
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
         let replaced = match target {
@@ -442,7 +451,8 @@ impl Replays {
             starts: Starts::default(),
             since: since.min(FOREVER),
             created: net.cx.now,
-            question: if target.is_feed() { 0 } else { self.ask_standby_leaves(base.pacer, net) },
+            asks_leaves,
+            question: if asks_leaves { self.ask_standby_leaves(base.pacer, net) } else { 0 },
             sources,
             trails: BTreeMap::new(),
             window: Window::default(),

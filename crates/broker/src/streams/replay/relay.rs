@@ -10,7 +10,7 @@
 use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::{Key, Replays, Selection, Target};
 use crate::capabilities::Capability;
-use crate::envelope::reserved::FIRST_RELAY_NUMBER;
+use crate::envelope::reserved::{FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
 use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::output::Output;
@@ -154,7 +154,8 @@ impl Replays {
         let since = replay.window_length(net.cx.now) + request_timeout(net);
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
-        let number = FIRST_RELAY_NUMBER + self.relays.requests;
+        let flag = if replay.asks_leaves && !replay.is_caught_up { 0 } else { LIVE_RELAY_BIT };
+        let number = FIRST_RELAY_NUMBER + flag + self.relays.requests;
         self.relays.requests += 1;
         self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);

@@ -1,7 +1,7 @@
 //! Leaf brokers that have a log, but have not offered a durable stream on their current path.
 //!
 //! Such a leaf acknowledges its first durable event several round trips before its offer reaches the core. It therefore
-//! tells its core broker that it is on **standby**. Each replay there asks those leaves, and catches up only when each
+//! tells its core broker that it is on **standby**. Each replay of the past asks those leaves, and catches up only when each
 //! has offered its stream or has answered that it still has none.
 
 use super::Replays;
@@ -13,12 +13,24 @@ use crate::streams::readers::request_prompt;
 use crate::streams::signals::{UNASKED, send_standby};
 use crate::{BrokerId, Time};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A leaf that has failed to answer an earlier replay is awaited only this long, besides the round trips.
+const OVERDUE_WAIT: Duration = Duration::from_secs(1);
+
+/// The time for which a replay awaits a leaf's answer to a question or a barrier.
+pub(super) fn answer_timeout(leaf: BrokerId, is_overdue: bool, net: &Network) -> Duration {
+    let wait = net.cx.config.subscribe_wait;
+    5 * net.round_trip(leaf) + if is_overdue { wait.min(OVERDUE_WAIT) } else { wait }
+}
 
 /// The leaves on standby at this core broker.
 #[derive(Debug, Default)]
 pub(super) struct Standby {
     /// Each leaf, with the last question that it has answered or was not asked.
     answered: BTreeMap<BrokerId, u64>,
+    /// The time of the first question since the last answer of each leaf.
+    silent_since: BTreeMap<BrokerId, Time>,
     last_question: u64,
 }
 
@@ -31,7 +43,10 @@ impl Standby {
         net: &Network,
     ) -> impl Iterator<Item = (BrokerId, Time)> {
         let silent = self.answered.iter().filter(move |(_, answered)| **answered < question);
-        silent.map(move |(&leaf, _)| (leaf, asked_at + net.cx.config.subscribe_wait + 5 * net.round_trip(leaf)))
+        silent.map(move |(&leaf, _)| {
+            let first = self.silent_since.get(&leaf).map_or(asked_at, |since| asked_at.min(*since));
+            (leaf, (first + answer_timeout(leaf, false, net)).max(asked_at + answer_timeout(leaf, true, net)))
+        })
     }
 }
 
@@ -40,6 +55,7 @@ impl Replays {
     pub(super) fn ask_standby_leaves(&mut self, pacer: &mut Pacer, net: &mut Network) -> u64 {
         self.standby.last_question += 1;
         for leaf in self.standby.answered.keys().copied().collect::<Vec<_>>() {
+            self.standby.silent_since.entry(leaf).or_insert(net.cx.now);
             send_standby(leaf, self.standby.last_question, pacer, net);
         }
         self.standby.last_question
@@ -47,6 +63,7 @@ impl Replays {
 
     /// Handles a leaf's announcement or answer.
     pub(crate) fn on_standby(&mut self, leaf: BrokerId, question: u64, base: &mut Base, net: &mut Network) {
+        self.standby.silent_since.remove(&leaf);
         if question == UNASKED {
             self.standby.answered.insert(leaf, self.standby.last_question);
             if net.supports(leaf, Capability::Lineage) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
@@ -61,5 +78,7 @@ impl Replays {
     /// Stops asking a leaf that has offered its durable stream or has left.
     pub(crate) fn end_standby(&mut self, leaf: BrokerId) {
         self.standby.answered.remove(&leaf);
+        self.standby.silent_since.remove(&leaf);
+        self.overdue.remove(&leaf);
     }
 }

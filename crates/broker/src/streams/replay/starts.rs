@@ -18,6 +18,11 @@ impl Starts {
         Starts(all.map(|(age, filter)| (age, PeerFilter::new(Arc::new(Filter::clone(filter))))).collect())
     }
 
+    /// The age of the earliest start among the filters that concern a source.
+    pub(super) fn earliest(&self, concerns: impl Fn(&Filter) -> bool) -> Duration {
+        self.0.iter().filter(|(_, it)| concerns(&it.requested)).map(|(age, _)| *age).max().unwrap_or(FOREVER)
+    }
+
     /// Whether an event is older than all filters that match it, `elapsed` after the request.
     pub(super) fn excludes(&self, event: &Event, age: Duration, elapsed: Duration) -> bool {
         // The source's clock may be slightly faster.

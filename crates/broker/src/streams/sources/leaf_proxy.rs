@@ -19,12 +19,12 @@ use super::source::Source;
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
 use crate::envelope::reserved::BARRIER_INCARNATION;
-use crate::envelope::{Origin, StreamMessage};
+use crate::envelope::{Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::{EventId, Position, Time};
 use bytes::Bytes;
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 use std::time::Duration;
 
 /// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
@@ -122,6 +122,21 @@ impl Sources {
         self.remove_readers_of(origin);
         net.cx.timers.set(Timer::EvictEvents(origin), None);
         self.streams.forget(origin);
+    }
+
+    /// Whether this is the proxy of a durable stream in which no event so far can match a filter. In every release, a
+    /// leaf's scope covers its whole log, and arrives before the events.
+    pub(crate) fn cannot_match(&self, origin: Origin, filter: &Filter, net: &Network) -> bool {
+        origin.1 == Stream::Durable
+            && self.serves(origin)
+            && !self.streams[origin].has_new_loss
+            && net.interest.leaves.scope_of_source(origin.0).is_some_and(|scope| !scope.overlaps_any(filter))
+    }
+
+    pub(crate) fn note_leaf_loss(&mut self, origin: Origin) {
+        if let Some(source) = self.streams.get_mut(origin) {
+            source.has_new_loss = true;
+        }
     }
 
     /// Records that an event or a response has arrived from a leaf.

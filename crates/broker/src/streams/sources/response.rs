@@ -232,7 +232,11 @@ impl Sources {
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(outlets.journal, &net.cx);
         self.skip_runs_of_old_leaf(&mut response, net);
-        if self.streams[origin].is_partial {
+        // A fetch with a position gets no shortcut, because only the leaf can validate that.
+        if since.is_some() && response.filter.as_ref().is_some_and(|it| self.cannot_match(origin, &it.requested, net)) {
+            response.at = self.streams[origin].head();
+            return self.end_response(&response, FetchStatus::CaughtUp, outlets, net);
+        } else if self.streams[origin].is_partial {
             return self.fetch_from_leaf(response, since.unwrap_or_default(), outlets, net);
         } else if since.is_none() && is_own {
             if self.fence_response(&response, outlets.journal, &mut net.cx) {

@@ -109,6 +109,8 @@ pub(super) struct Source {
     pub(super) pushed_after: Option<Position>,
     /// Whether that leaf [skips](super::upstream) unwanted events, so that `events` may lack some.
     pub(super) is_partial: bool,
+    /// Whether that leaf has found a loss, which its scope may not cover yet.
+    pub(super) has_new_loss: bool,
     /// Whether that leaf has been asked to hold back its new events.
     pub(super) is_held: bool,
     /// The time of the last event or response from that leaf.

@@ -163,3 +163,73 @@ fn a_leaf_that_depends_on_the_real_filters_gets_them() {
         assert_eq!(filters_at_leaf(&mut world, hub), 200);
     }
 }
+
+/// Starts a leaf that advertises `x < 0` and publishes one such event.
+fn sensor(world: &mut World, name: &str, hub: BrokerId) -> BrokerId {
+    let leaf = join(world, name, hub);
+    world.await_command(leaf, 9, Command::Advertise { name: "readings".into(), filter: parse("x < 0") });
+    publish(world, leaf, [-1]);
+    leaf
+}
+
+#[test]
+fn a_restart_keeps_the_scope_of_the_stored_events() {
+    let (mut world, hub) = hub();
+    let leaf = sensor(&mut world, "leaf", hub);
+    for scope in ["x < 0", "anything"] {
+        world.kill(leaf);
+        join(&mut world, "leaf", hub);
+        assert_eq!(world.status(hub).leaves[0].scope, scope);
+        publish(&mut world, leaf, [1]);
+    }
+}
+
+#[test]
+fn a_replay_that_starts_now_costs_other_leaves_nothing() {
+    let (mut world, hub) = hub();
+    let [reader, standby, source] = ["reader", "standby", "source"].map(|name| join(&mut world, name, hub));
+    publish(&mut world, source, [1]);
+    world.advance(HOUR / 60);
+    for broker in [hub, reader] {
+        world.command(broker, 3, replay_command(0 * SECOND, vec![]));
+    }
+    assert_eq!([standby, source].map(|leaf| frames(&mut world, leaf)), [0, 0]);
+    publish(&mut world, source, [2]);
+    publish(&mut world, standby, [3]);
+    assert_eq!([hub, reader].map(|broker| world.consumed(broker, 3)), [[2, 3], [2, 3]]);
+}
+
+#[test]
+fn a_feed_ignores_unrelated_sources_until_their_scopes_widen() {
+    let costs = [1, 8].map(|sensors| {
+        let (mut world, hub) = hub();
+        let sensors: Vec<_> = (0..sensors).map(|n| sensor(&mut world, &format!("sensor{n}"), hub)).collect();
+        let leaf = join(&mut world, "leaf", hub);
+        world.crossings.clear();
+        world.subscribe_durably(leaf, 2);
+        let cost = frames(&mut world, leaf);
+        assert_eq!(frames(&mut world, sensors[0]), 0);
+        world.cut(leaf, hub);
+        world.disconnect(sensors[0], 9);
+        publish(&mut world, sensors[0], [1]);
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+        assert_eq!((world.consumed(leaf, 2), world.gaps(leaf, 2)), (vec![1], &[][..]));
+        cost
+    });
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[test]
+fn a_silent_leaf_delays_only_the_first_replay() {
+    for start in [join, sensor] {
+        let (mut world, hub) = hub();
+        let leaf = start(&mut world, "leaf", hub);
+        world.mute(leaf, hub);
+        for (client, wait) in [(3, 2 * SETTLE_TIME), (4, 4 * SECOND)] {
+            world.command(hub, client, replay_command(HOUR, vec![]));
+            world.advance(wait);
+            assert_eq!(world.inboxes[&(hub, ClientId(client))].gaps_when_caught_up, [1]);
+        }
+    }
+}

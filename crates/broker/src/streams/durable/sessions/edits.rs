@@ -81,7 +81,7 @@ impl Durables {
         if journal.is_logging() {
             let names = self.add_to_backlog(&event, journal, &net.cx);
             let action = OnCommit::DeadLetter(event.clone(), names);
-            self.append_published(&LogRecord::Session(record), &event, action, journal, &mut net.cx);
+            self.append_published(&LogRecord::Session(record), &event, action, journal, net);
             None
         } else {
             self.retained.retain_local(&event, journal, &mut net.cx);
