@@ -3,7 +3,7 @@
 //! If their union is too large, the attributes with the most distinct tests are widened first: strings to shorter and
 //! shorter prefixes, and numbers to their range. Tests that many conjunctions share, such as that of a site, remain.
 
-use enroute_filter::{Class, Conjunction, Constraint, Filter, Limits, Test, ValueSet};
+use enroute_filter::{Class, Conjunction, Constraint, Filter, Limit, Limits, Test, ValueSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -17,18 +17,20 @@ const MAX_PREFIX_BYTES: usize = 128;
 
 /// Returns a filter of at most `max_bytes` that matches every event of these conjunctions.
 pub(crate) fn cover<'a>(conjunctions: impl IntoIterator<Item = &'a Conjunction>, max_bytes: usize) -> Filter {
-    let join = |all: &BTreeSet<Conjunction>| {
-        let union = (all.len() <= MAX_JOINED).then(|| Filter::any_of(all.iter().cloned(), &Limits::default()));
+    let join = |all: &BTreeSet<Conjunction>, most: usize| {
+        let union = (all.len() <= most).then(|| Filter::any_of(all.iter().cloned(), &Limits::default()));
         union?.ok().filter(|filter| filter.to_bytes().len() <= max_bytes)
     };
     let mut all: BTreeSet<Conjunction> = conjunctions.into_iter().cloned().collect();
+    let mut joined = MAX_JOINED;
     for most in TESTS_PER_ROUND {
-        if let Some(filter) = join(&all) {
+        if let Some(filter) = join(&all, joined) {
             return filter;
         }
-        all = widen(&all, most);
+        // Widening merges similar conjunctions, so joining cannot reduce their number much further.
+        (all, joined) = (widen(&all, most), Limit::Conjunctions.default_maximum());
     }
-    join(&all).or_else(|| join(&[common_part(&all)].into())).unwrap_or_else(Filter::always)
+    join(&all, joined).or_else(|| join(&[common_part(&all)].into(), 1)).unwrap_or_else(Filter::always)
 }
 
 /// Drops the expressions, and widens the attributes that have more than `most` values or intervals.

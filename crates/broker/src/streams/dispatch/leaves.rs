@@ -19,7 +19,7 @@ impl Streams {
     /// Offers the streams and requests the feed and the relays on a new path to the core.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.sources.forget_path(&mut self.pacer, &net.cx);
-        self.leaf_streams.drop_feed_requests();
+        self.leaf_streams.drop_feed_requests(net);
         self.journal.announce_lost_scope(net);
         state_capabilities(net);
         self.sources.send_streams_upstream(outlets!(self), net);

@@ -39,6 +39,8 @@ const CONJUNCTIONS_PER_INTERVAL: usize = 10_000;
 const MAX_NARROW_CONJUNCTIONS: usize = 256;
 /// The delay before a wide feed is adapted to changes that it already covers.
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
+/// A path that has stated no capabilities after this long, or three round trips, is taken to have none.
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A start reaches back at least this much further, because the proxy measures from the arrival of the request.
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 
@@ -61,8 +63,8 @@ pub(super) struct Feed {
     requested_at: Time,
     /// The time at which its starts were sent and their margin, until its first message arrives.
     margin: Option<(Time, Duration)>,
-    /// Whether its starts were left out, because the path was not known to support them.
-    lacks_starts: bool,
+    /// Whether its request waits until the path is known to support starts.
+    awaits_statement: bool,
     /// The earliest time of the next request for changed subscriptions.
     next_request: Time,
 }
@@ -129,6 +131,10 @@ impl LeafStreams {
             return;
         }
         let (filter, starts) = wanted.split(self.settled_at, net.cx.now);
+        if !starts.is_empty() && net.cx.now < self.statement_due {
+            self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, ..Feed::default() };
+            return net.cx.timers.set(Timer::RequestFeed, Some(self.statement_due));
+        }
         let filters = starts.iter().map(|start| &start.filter).chain([&filter]);
         let is_wide = wanted.0.len() > MAX_NARROW_CONJUNCTIONS || filters.clone().any(|it| *it == Filter::always());
         self.feed = Feed {
@@ -181,7 +187,6 @@ impl LeafStreams {
     /// Adds the margin to the starts of this leaf's request, or removes them if the path does not support them.
     fn prepare_starts(&mut self, request: &mut FeedRequest, net: &Network) {
         if !net.supports(core_of(net), Capability::FeedStarts) {
-            self.feed.lacks_starts = true;
             return drop_starts(request);
         }
         let margin = self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
@@ -191,9 +196,10 @@ impl LeafStreams {
         }
     }
 
-    /// Repeats a request that has left without its starts, if the path turns out to support them.
-    pub(crate) fn on_path_statement(&self, net: &mut Network) {
-        if self.feed.lacks_starts && net.supports(core_of(net), Capability::FeedStarts) {
+    /// Resumes a request that has waited for the capabilities of the path.
+    pub(crate) fn on_path_statement(&mut self, net: &mut Network) {
+        self.statement_due = Time::default();
+        if self.feed.awaits_statement {
             net.cx.timers.set(Timer::RequestFeed, Some(net.cx.now));
         }
     }
@@ -204,7 +210,10 @@ impl LeafStreams {
     }
 
     /// Discards the held requests on a new path. Lower leaves learn of that path too, and repeat them.
-    pub(crate) fn drop_feed_requests(&mut self) {
+    pub(crate) fn drop_feed_requests(&mut self, net: &Network) {
+        if net.cx.capabilities().supports(Capability::FeedStarts) {
+            self.statement_due = net.cx.now + net.retry_delay(core_of(net), STATEMENT_TIMEOUT);
+        }
         self.held_feed_requests.clear();
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct LeafStreams {
     settled_at: Time,
     /// Twice the time that the last late feed took to begin, until a feed catches up.
     measured_margin: Duration,
+    /// The time until which the capabilities of a new path are awaited.
+    statement_due: Time,
     /// The feed requests that have not been sent upstream yet, by the leaf that made them.
     held_feed_requests: BTreeMap<BrokerId, HeldRequest>,
     audits: Audits,
