@@ -139,6 +139,7 @@ impl Broker {
         self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
         status.problems.extend(self.retained.problem(&self.net.cx));
+        status.problems.extend(self.sessions.problems(self.net.cx.now));
         self.streams.durables.retained.add_retained_status(&mut status, &self.streams.journal, &self.net.cx);
         status
     }

@@ -47,7 +47,7 @@ impl Broker {
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
             Input::Recovered(recovered) => {
                 self.streams.on_recovered(recovered, &mut self.net);
-                self.sessions.on_recovered(&self.streams, &self.net);
+                self.sessions.on_recovered(&mut self.streams, &mut self.net);
                 if self.net.cx.config_ext.retained.is_kept_from_start {
                     self.retained.activate(&mut self.streams, &mut self.local, &mut self.net);
                 }
@@ -507,6 +507,9 @@ impl Broker {
 
     fn on_routes_changed(&mut self, change: &RouteChange) {
         self.sessions.on_network_changed();
+        if !change.vanished.is_empty() || !change.moved.is_empty() {
+            self.sessions.on_rerouted(self.net.cx.now);
+        }
         for &broker in change.vanished.iter().chain(&change.appeared) {
             self.on_peer_changed(broker);
         }

@@ -23,6 +23,20 @@ pub struct ConfigExt {
     pub keep_alive: Duration,
     /// The circumstances of this start. Without them, the log records no lineage, and the broker states no capabilities.
     pub run: Option<RunConfig>,
+    /// The brokers with which a leaf broker shares its MQTT client ids.
+    pub client_ids: ClientIds,
+}
+
+/// The brokers among which an MQTT client id has one session and one connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ClientIds {
+    /// All brokers. A client can resume its session anywhere.
+    #[default]
+    Network,
+    /// This leaf broker and the leaves below it. Connecting never uses the uplink.
+    Site,
 }
 
 /// The facts about a start that only the driver knows.

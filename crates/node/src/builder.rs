@@ -22,7 +22,7 @@ use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::storage::{self};
 use crate::tasks::Tasks;
-use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, revocation_client};
+use crate::{AccessRules, ClientIds, Node, NodeConfig, NodeError, Settings, revocation_client};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
 use enroute_transport::{Handover, check_port_is_free, lacks_interface};
@@ -239,6 +239,10 @@ impl NodeBuilder {
         }
         if settings.retained == crate::RetainedMessages::Wanted && !core.leaf {
             let reason = "retained = \"wanted\" applies only to a leaf broker: set `leaf`, or remove it";
+            return Err(NodeError::Config(reason.into()));
+        }
+        if settings.client_ids == ClientIds::Site && !core.leaf {
+            let reason = "client_ids = \"site\" applies only to a leaf broker: set `leaf`, or remove it";
             return Err(NodeError::Config(reason.into()));
         }
         core.merging = config.merging();

@@ -84,7 +84,7 @@ pub use config::settings::{RetainedMessages, Settings};
 pub use config::{FullLink, LinkProfile, NodeConfig};
 pub use enroute_broker::RevocationInfo;
 pub use enroute_broker::{
-    BrokerId, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
+    BrokerId, ClientIds, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
     RetentionPolicy, Right, StatusExt,
 };
 pub use enroute_filter::{

@@ -19,6 +19,8 @@ mod message;
 #[doc(hidden)]
 pub mod rights;
 #[doc(hidden)]
+pub mod session_name;
+#[doc(hidden)]
 pub mod software;
 mod status;
 mod trace;

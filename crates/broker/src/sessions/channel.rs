@@ -143,6 +143,11 @@ impl Channel {
         (self.owes_probe, self.probes) = (true, self.probes.saturating_add(1));
     }
 
+    /// Probes without counting that against the other end.
+    pub(super) fn repeat_probe(&mut self) {
+        self.owes_probe = true;
+    }
+
     /// Whether received bytes are unacknowledged. The next packet acknowledges them.
     pub(super) fn owes_ack(&self) -> bool {
         self.received > self.reported

@@ -4,6 +4,7 @@
 //! the circuit towards the other, so both ends learn of a failure anywhere in between. A circuit within one broker
 //! works in the same way, through the inbox.
 
+use super::site::stays_at_site;
 use super::{Layers, PeerKind, Sessions};
 use crate::envelope::session::{CircuitId, Request, Response, SessionMessage, Target};
 use crate::interest::Network;
@@ -46,11 +47,15 @@ impl Sessions {
 
     pub(super) fn on_open(&mut self, from: BrokerId, id: CircuitId, target: Target, lower: &mut Layers) {
         let own = lower.net.cx.identity.id;
-        let towards = |home| if home == own { Some(own) } else { self.next_hop(home).filter(|next| *next != from) };
+        let towards = |home, name: &str| {
+            let next = if home == own { Some(own) } else { self.next_hop(home).filter(|next| *next != from) };
+            next.filter(|next| ![from, *next].iter().any(|peer| self.crosses_site_border(name, *peer, lower.net)))
+        };
         let next = match &target {
+            Target::Lock(name) if stays_at_site(name, &lower.net.cx) => Some(own),
             Target::Lock(_) => self.peers.responsive(PeerKind::Parent).next().or(Some(own)),
-            Target::Session(opening) => towards(opening.home),
-            Target::Merge(offer) => towards(offer.home),
+            Target::Session(opening) => towards(opening.home, &opening.name),
+            Target::Merge(offer) => towards(offer.home, &offer.name),
         };
         // A circuit that is known here has run in a circle, while routes were changing.
         let Some(next) = next.filter(|_| !self.circuits.contains_key(&id) && self.circuits.len() < MAX_CIRCUITS) else {

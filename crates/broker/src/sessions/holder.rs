@@ -275,6 +275,9 @@ impl Sessions {
     pub(super) fn on_claim_step_due(&mut self, handle: Handle, lower: &mut Layers) {
         let Some((name, claim)) = self.claim(handle) else { return };
         let Some(lock) = claim.lock.take() else { return self.request_lock(handle, lower.net) };
+        if !is_housekeeping(claim.mode) {
+            self.symptoms.note_delay(&name, &lower.net.cx);
+        }
         // The uplink has probably failed silently. A site's own sessions and clean starts must keep working then.
         self.hang_up(lock, lower.net);
         self.decide(handle, Findings { places: self.find_places(&name, &[], lower), is_complete: false }, lower);
@@ -282,7 +285,11 @@ impl Sessions {
 
     pub(super) fn on_claim_deadline(&mut self, handle: Handle, net: &mut Network) {
         let Some((name, claim)) = self.claim(handle) else { return };
-        let message = match claim.missing_home.or(claim.opening) {
+        let home = claim.missing_home.or(claim.opening);
+        if home.is_none() && !is_housekeeping(claim.mode) {
+            self.symptoms.note_delay(&name, &net.cx);
+        }
+        let message = match home {
             Some(home) if home == net.cx.identity.id => format!("the session '{name}' could not be stored in time"),
             Some(home) => format!("the session '{name}' is stored at broker {home}, which is unreachable"),
             None => format!("other brokers have not answered the claim on the session '{name}' in time"),

@@ -150,6 +150,7 @@ impl Sessions {
                 if !std::mem::replace(&mut occupied.is_handing_over, true) {
                     let is_clean = !matches!(access, Access::Resume { .. });
                     for holder in occupied.holders.iter().map(|holder| holder.circuit).collect::<Vec<_>>() {
+                        self.symptoms.note_eviction(name, [holder.opener, circuit.opener], lower.net.cx.now);
                         self.respond(holder, Response::TakenOver { is_clean }, lower.net);
                     }
                     let timeout = HANDOVER_TIMEOUT + 2 * lower.net.longest_round_trip();

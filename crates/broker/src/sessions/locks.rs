@@ -11,6 +11,7 @@
 //! behind a fence, and its own lock waits for a fence as for one more answer.
 
 use super::circuits::home_unreachable;
+use super::site::stays_at_site;
 use super::{Layers, PeerKind, SessionTimer, Sessions};
 use crate::envelope::session::{CircuitId, Findings, Place, Response, SessionMessage};
 use crate::interest::Network;
@@ -92,8 +93,13 @@ impl Sessions {
     }
 
     fn begin_turn(&mut self, circuit: CircuitId, name: Arc<str>, net: &Network) {
-        self.locks.waiting.insert(name);
-        self.timers.set(SessionTimer::Lock(circuit), Some(net.cx.now + lock_timeout(net)));
+        let mut due = net.cx.now;
+        // A site has nobody to ask about its own names.
+        if !stays_at_site(&name, &net.cx) {
+            self.locks.waiting.insert(name);
+            due = due + lock_timeout(net);
+        }
+        self.timers.set(SessionTimer::Lock(circuit), Some(due));
         self.is_touched = true;
     }
 
@@ -242,7 +248,8 @@ impl Sessions {
         let reported = std::mem::take(&mut lock.reported);
         self.timers.set(SessionTimer::Lock(circuit), None);
         let places = self.find_places(name, &reported, lower);
-        let is_complete = has_all_answers && self.peers.are_all_heard() && !self.awaits_failover(lower);
+        let is_complete = stays_at_site(name, &lower.net.cx)
+            || has_all_answers && self.peers.are_all_heard() && !self.awaits_failover(lower);
         self.respond(circuit, Response::Granted(Findings { places, is_complete }), lower.net);
     }
 

@@ -19,6 +19,7 @@
 //! 6. After a restart, no session is reported as due until the former peers have announced their sessions.
 //! 7. A replicated broker answers a query, grants a lock and opens a session only behind a fence in its log. During its
 //!    failover, it and its peers count each other as silent, so that neither creates a second session.
+//! 8. The client ids of a [site] are neither announced nor locked beyond it.
 //!
 //! A broker sends nothing until a client or a leaf uses sessions. Restricted brokers and old releases take no part.
 
@@ -30,6 +31,7 @@ mod intake;
 mod locks;
 mod peers;
 mod places;
+mod site;
 mod transfer;
 
 pub(crate) use peers::PeerKind;
@@ -39,7 +41,7 @@ use crate::envelope::session::{CircuitId, SessionMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
-use crate::{BrokerId, ClientId, CommandExt, Refusal, Reply, ReplyExt, RequestId, Role, SessionNotice, Time};
+use crate::{BrokerId, ClientId, CommandExt, Problem, Refusal, Reply, ReplyExt, RequestId, Role, SessionNotice, Time};
 use circuits::Circuit;
 use holder::{Handle, Holders};
 use home::Home;
@@ -47,6 +49,7 @@ use intake::Intakes;
 use locks::Locks;
 use peers::Peers;
 use places::Absences;
+use site::Symptoms;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use transfer::Transfers;
@@ -71,6 +74,8 @@ pub(crate) struct Layers<'a> {
 enum SessionTimer {
     /// A peer has not answered.
     Probe(BrokerId),
+    /// Routes changed this long ago.
+    Rerouted(Duration),
     /// An acknowledgement has found no message to travel with.
     Ack(BrokerId),
     /// A claim is tried again, or stops waiting for its lock.
@@ -111,6 +116,7 @@ pub(crate) struct Sessions {
     home: Home,
     transfers: Transfers,
     intakes: Intakes,
+    symptoms: Symptoms,
     /// The clients that wait for sessions to be due.
     watchers: BTreeSet<ClientId>,
     /// After a restart, the peers that have not announced their sessions again, each with the end of the wait.
@@ -160,7 +166,14 @@ impl Sessions {
         }
     }
 
-    pub(crate) fn on_recovered(&mut self, streams: &Streams, net: &Network) {
+    pub(crate) fn problems(&self, now: Time) -> impl Iterator<Item = Problem> {
+        self.symptoms.problems(now)
+    }
+
+    pub(crate) fn on_recovered(&mut self, streams: &mut Streams, net: &mut Network) {
+        if site::is_site(&net.cx) {
+            site::forget_other_homes(&mut streams.journal, &mut net.cx);
+        }
         if streams.journal.has_session_state() {
             for (peer, role) in streams.journal.session_peers() {
                 self.await_former_peer(*peer, *role, net);
@@ -171,6 +184,9 @@ impl Sessions {
     }
 
     fn await_former_peer(&mut self, peer: BrokerId, role: Role, net: &Network) {
+        if role != Role::Leaf && site::is_site(&net.cx) {
+            return;
+        }
         let wait = if role == Role::Leaf { FORMER_LEAF_WAIT } else { FORMER_PEER_WAIT };
         self.former_peers.insert(peer, net.cx.started_at + wait);
     }
@@ -232,6 +248,7 @@ impl Sessions {
     fn on_timer(&mut self, timer: SessionTimer, lower: &mut Layers) {
         match timer {
             SessionTimer::Probe(peer) => self.peers.probe(peer),
+            SessionTimer::Rerouted(_) => self.peers.repeat_probes(),
             SessionTimer::Ack(peer) => self.peers.acknowledge(peer),
             SessionTimer::ClaimStep(handle) => self.on_claim_step_due(handle, lower),
             SessionTimer::ClaimDeadline(handle) => self.on_claim_deadline(handle, lower.net),
@@ -251,6 +268,7 @@ impl Sessions {
             SessionMessage::SyncedWith(capabilities) => self.on_synced(from, capabilities, lower),
             SessionMessage::Announce { home, name, standing } => self.on_announce(from, home, &name, standing, lower),
             SessionMessage::HomeGone { home } => self.on_home_gone(from, home),
+            SessionMessage::Supersede { name, .. } if self.crosses_site_border(&name, from, lower.net) => {}
             SessionMessage::Supersede { home, name, floor } => self.supersede(home, &name, floor, lower),
             SessionMessage::Query { name, ticket } => self.on_query_received(from, name, ticket, lower),
             SessionMessage::Answer { name, ticket, places } => self.on_answer(from, &name, ticket, places, lower),

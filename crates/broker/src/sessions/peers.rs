@@ -1,6 +1,7 @@
 //! The brokers with which this one shares sessions, and the channels to them.
 
 use super::channel::{Agreement, Channel};
+use super::site::stays_at_site;
 use super::{Layers, SessionTimer, Sessions};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
@@ -19,6 +20,8 @@ const MAX_PROBE_DOUBLINGS: u32 = 6;
 const PROBES_UNTIL_SILENT: u32 = 3;
 /// A broker that has not answered the first contact by this probe is taken for an older release.
 const PROBES_UNTIL_ABSENT: u32 = 6;
+/// The delays of the extra probes after a route change. The later ones allow for brokers that learn of it later.
+const REROUTE_PROBE_DELAYS: [Duration; 3] = [Duration::from_millis(50), PROBE_DELAY, Duration::from_millis(1_600)];
 /// An acknowledgement waits this long for a message to travel with.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
@@ -85,6 +88,16 @@ impl Peers {
     pub(super) fn probe(&mut self, peer: BrokerId) {
         if let Some(channel) = self.channel(peer) {
             channel.probe();
+        }
+    }
+
+    /// Probes the core peers that owe an answer, whatever their backoff is.
+    pub(super) fn repeat_probes(&mut self) {
+        for (id, peer) in self.all.iter_mut().filter(|(_, peer)| peer.kind == PeerKind::Core) {
+            if let Some(channel) = peer.channel.as_mut().filter(|channel| channel.is_waiting()) {
+                channel.repeat_probe();
+                self.unflushed.insert(*id);
+            }
         }
     }
 
@@ -202,6 +215,20 @@ impl Sessions {
     /// Routes, the uplink, a leaf or the start phase have changed.
     pub(crate) fn on_network_changed(&mut self) {
         (self.peers.is_stale, self.is_touched) = (true, true);
+    }
+
+    /// A path across the core has changed, so packets on the old one may be lost.
+    pub(crate) fn on_rerouted(&mut self, now: Time) {
+        if self.is_active {
+            for delay in REROUTE_PROBE_DELAYS {
+                self.timers.set(SessionTimer::Rerouted(delay), Some(now + delay));
+            }
+        }
+    }
+
+    /// Whether a name stays at this site, and a peer is outside it.
+    pub(super) fn crosses_site_border(&self, name: &str, peer: BrokerId, net: &Network) -> bool {
+        stays_at_site(name, &net.cx) && peer != net.cx.identity.id && !self.peers.is_leaf(peer)
     }
 
     pub(crate) fn on_link_up(&mut self, neighbour: &Neighbour, net: &Network) {

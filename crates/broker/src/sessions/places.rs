@@ -4,7 +4,9 @@
 //! mark stays until that home has deleted the session, so an old session ends even if its successor has ended first.
 //! A home that stays unreachable is forgotten in the end, which frees the names of its sessions.
 
+use super::site::stays_at_site;
 use super::{Layers, PeerKind, Sessions};
+use crate::context::Context;
 use crate::envelope::session::{Place, SessionMessage, Standing};
 use crate::output::Output;
 use crate::{BrokerId, Time};
@@ -30,6 +32,12 @@ impl Absences {
     }
 }
 
+/// The listing of a home for the parent or the other core brokers.
+fn listing(home: BrokerId, mut sessions: Vec<(Arc<str>, Standing)>, cx: &Context) -> SessionMessage {
+    sessions.retain(|(name, _)| !stays_at_site(name, cx));
+    SessionMessage::Listing { home, sessions }
+}
+
 impl Sessions {
     /// The peer through which a home at or below a peer is reachable.
     pub(super) fn route_to(&self, home: BrokerId) -> Option<BrokerId> {
@@ -44,12 +52,12 @@ impl Sessions {
     /// Announces the sessions of this broker and of the leaves below it to a new peer.
     pub(super) fn send_listings(&mut self, peer: BrokerId, lower: &Layers) {
         let (journal, own) = (&lower.streams.journal, lower.net.cx.identity.id);
-        self.peers.send(peer, &SessionMessage::Listing { home: own, sessions: journal.session_standings() });
+        self.peers.send(peer, &listing(own, journal.session_standings(), &lower.net.cx));
         for (&home, peers) in &self.routes {
             if peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
                 let standing = |name: &Arc<str>| Some((name.clone(), journal.directory().place(name, home)?.standing));
                 let sessions = journal.directory().names_at(home).filter_map(standing).collect();
-                self.peers.send(peer, &SessionMessage::Listing { home, sessions });
+                self.peers.send(peer, &listing(home, sessions, &lower.net.cx));
             }
         }
     }
@@ -73,7 +81,7 @@ impl Sessions {
         peers.retain(|peer| *peer != from);
         peers.push(from);
         if self.peers.is_leaf(from) {
-            self.peers.send_upwards(&SessionMessage::Listing { home, sessions: sessions.clone() });
+            self.peers.send_upwards(&listing(home, sessions.clone(), &lower.net.cx));
         }
         let (journal, listed) = (&mut lower.streams.journal, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
         let gone: Vec<_> = journal.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
@@ -96,7 +104,7 @@ impl Sessions {
         if !self.routes.get(&home).is_some_and(|peers| peers.contains(&from)) {
             return;
         }
-        if self.peers.is_leaf(from) {
+        if self.peers.is_leaf(from) && !stays_at_site(name, &lower.net.cx) {
             self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
         }
         match standing {
@@ -156,7 +164,9 @@ impl Sessions {
     pub(super) fn announce(&mut self, name: &Arc<str>, lower: &mut Layers) {
         let standing = lower.streams.journal.session(name).map(|session| session.standing);
         let home = lower.net.cx.identity.id;
-        self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
+        if !stays_at_site(name, &lower.net.cx) {
+            self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
+        }
         self.resolve_conflict(name, lower);
     }
 

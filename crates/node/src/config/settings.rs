@@ -3,7 +3,7 @@
 use crate::config::links::{Compression, Signatures};
 use crate::config::{LinkProfile, parse, units};
 use crate::invitation::{Invitation, read_invitation};
-use crate::{NodeConfig, NodeError, RetentionPolicy};
+use crate::{ClientIds, NodeConfig, NodeError, RetentionPolicy};
 use bytes::Bytes;
 use enroute_broker::RetainedConfig;
 use enroute_transport::{TransportOptions, parse_peer_id};
@@ -50,6 +50,8 @@ pub struct Settings {
     pub keep_unwanted_local: bool,
     /// The retained MQTT messages that a leaf broker copies. Default: `all`.
     pub retained: RetainedMessages,
+    /// The brokers with which a leaf broker shares its MQTT client ids and their sessions. Default: `network`.
+    pub client_ids: ClientIds,
     /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
     pub ca_file: Option<PathBuf>,
     /// The most topics with a retained MQTT message or a tombstone. Default: 1,000,000.
@@ -112,6 +114,7 @@ impl Default for Settings {
             retention_policy: RetentionPolicy::Evict,
             keep_unwanted_local: false,
             retained: RetainedMessages::All,
+            client_ids: ClientIds::Network,
             ca_file: None,
             max_retained_messages: RetainedConfig::default().max_messages,
             max_retained_size: RetainedConfig::default().max_bytes,
@@ -141,6 +144,7 @@ const NAMES: &[&str] = &[
     "retention_policy",
     "keep_unwanted_local",
     "retained",
+    "client_ids",
     "ca_file",
     "max_retained_messages",
     "max_retained_size",

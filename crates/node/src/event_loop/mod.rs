@@ -125,6 +125,7 @@ impl EventLoop {
         let mut config = ConfigExt::default();
         config.retention = context.local.settings.retention_policy;
         config.keep_unwanted_local = context.local.settings.keep_unwanted_local;
+        config.client_ids = context.local.settings.client_ids;
         config.keep_alive = context.local.config.keep_alive();
         config.retained.max_messages = context.local.settings.max_retained_messages;
         config.retained.max_bytes = context.local.settings.max_retained_size;

@@ -16,16 +16,14 @@ mod quoting;
 #[cfg(test)]
 mod tests;
 
+use enroute_protocol::session_name::{SCHEME, is_digest, is_of_client};
 use quoting::{Quoted, unquote};
 use sha2::{Digest, Sha256};
 
-/// The first word of the names of clients' sessions.
-const SCHEME: &str = "mqtt";
 /// A longer name is replaced by its digest.
 const MAX_BYTES: usize = 256;
 /// The most bytes of a group's name that are repeated in the name of its queue.
 const MAX_GROUP_BYTES: usize = 224;
-const DIGEST_DIGITS: usize = 64;
 const QUEUE_DIGEST_DIGITS: usize = 16;
 
 /// The identity of an MQTT client's session.
@@ -64,12 +62,12 @@ impl SessionName<'_> {
 
     /// Whether a name is reserved for the sessions of any user.
     pub fn is_reserved(name: &str) -> bool {
-        after_scheme(name).is_some_and(|rest| rest.starts_with('"')) || SessionName::is_digest(name)
+        is_of_client(name)
     }
 
     /// Whether a name is a digest. It covers the user's name, and gateway users cannot choose names of this form.
     pub fn is_digest(name: &str) -> bool {
-        after_scheme(name).is_some_and(|hex| hex.len() == DIGEST_DIGITS && hex.bytes().all(|it| it.is_ascii_hexdigit()))
+        is_digest(name)
     }
 
     fn in_full(&self) -> String {
@@ -89,10 +87,6 @@ pub fn shared_queue_name(group: &str, own: Option<&str>, permitted: Option<&str>
     let digest = hex_digest(&format!("({}, {own}, {permitted}, [{}])", Quoted(group), denials.join(", ")));
     let (start, _) = group.split_at(group.floor_char_boundary(MAX_GROUP_BYTES));
     format!("{start} $share {digest:.QUEUE_DIGEST_DIGITS$}")
-}
-
-fn after_scheme(name: &str) -> Option<&str> {
-    name.strip_prefix(SCHEME)?.strip_prefix(' ')
 }
 
 fn shorten(name: String) -> String {

@@ -3,6 +3,7 @@
 mod failover;
 mod network;
 mod queues;
+mod site;
 mod transfers;
 
 use crate::support::{SECOND, World, decode, int, parse};

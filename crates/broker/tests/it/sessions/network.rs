@@ -226,3 +226,20 @@ fn a_home_that_stays_away_for_a_month_is_forgotten() {
     assert_eq!(rejection(blocked.reply(&world, blocked.opening)), Some(RejectionKind::HomeUnreachable));
     assert!(!Holder::resume(&mut world, b, "s").is_present(&world));
 }
+
+#[test]
+fn a_claim_continues_as_soon_as_routes_avoid_a_paused_broker() {
+    let mut world = new_world();
+    let [a, paused, b] = cores(&mut world);
+    world.cut(a, b);
+    world.link_with_cost(a, b, 1_000_000);
+    world.advance(5 * SECOND);
+    world.mute(a, paused);
+    world.mute(b, paused);
+    let claim = Holder::claim(&mut world, a, "s", OpenMode::Resume, persistent());
+    world.advance(7 * SECOND);
+    assert_eq!(claim.state(&world), None);
+    world.kill(paused);
+    world.advance(2 * SECOND);
+    assert!(!claim.is_present(&world));
+}

@@ -4,6 +4,7 @@ use crate::commands::config::{Configuration, socket_address};
 use crate::failure::{Context, Failure};
 use crate::output::{print, tell};
 use crate::runtime::{Interrupts, current_thread};
+use enroute_broker::ClientIds;
 use enroute_client::ReplicaSetStatus;
 use enroute_node::{Invitation, NodeConfig, Settings, read_invitation};
 use enroute_replicas::SetFile;
@@ -126,8 +127,8 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     if node.data_dir.is_none() {
         return refuse("a replica needs a data directory".into(), "pass --data-dir DIR or set `data_dir`");
     }
-    if !node.leaf.is_empty() || settings.keep_unwanted_local {
-        let hint = "remove `leaf` and `keep_unwanted_local`, and join the network with `peers`";
+    if !node.leaf.is_empty() || settings.keep_unwanted_local || settings.client_ids == ClientIds::Site {
+        let hint = "remove `leaf`, `keep_unwanted_local` and `client_ids`, and join the network with `peers`";
         return refuse("a replicated broker cannot be a leaf".into(), hint);
     }
     let mut addresses: Vec<_> = gateway.listen_addresses().collect();

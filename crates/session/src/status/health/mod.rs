@@ -43,6 +43,8 @@ impl Health {
     pub const KINDS: &[&str] = &[
         "broker_unreachable",
         "certificate_expiring",
+        "client_id_conflict",
+        "connects_delayed",
         "consumer_stalled",
         "disk_full",
         "events_evicted",
