@@ -24,6 +24,8 @@ pub struct Listener {
     pub certificate: Option<PathBuf>,
     /// A PEM file with the certificate's private key.
     pub key: Option<PathBuf>,
+    /// A PEM file, or a directory of them, with authorities that complete the chain in `certificate`. Default: none.
+    pub issuers: Option<PathBuf>,
     /// Whether to refuse TLS 1.2. Default: false.
     #[serde(default)]
     pub require_tls13: bool,
@@ -74,6 +76,7 @@ impl Listener {
             origins: None,
             certificate: None,
             key: None,
+            issuers: None,
             require_tls13: false,
             client_ca: None,
             client_certificate_optional: false,
@@ -108,6 +111,7 @@ impl Listener {
         let (has_tls, has_ca) = (self.certificate.is_some(), self.client_ca.is_some());
         let dependencies = [
             ("origins", self.origins.is_some(), "websocket", self.websocket),
+            ("issuers", self.issuers.is_some(), "certificate", has_tls),
             ("require_tls13", self.require_tls13, "certificate", has_tls),
             ("client_ca", has_ca, "certificate", has_tls),
             ("client_certificate_optional", self.client_certificate_optional, "client_ca", has_ca),

@@ -109,8 +109,8 @@ impl GatewayConfig {
     /// Returns the paths of all files that the configuration names.
     pub fn paths_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let of_listeners = self.listeners.iter_mut().flat_map(|listener| {
-            let Listener { certificate, key, client_ca, client_crl, password_file, acl_file, .. } = listener;
-            [certificate, key, client_ca, client_crl, password_file, acl_file]
+            let Listener { certificate, key, issuers, client_ca, client_crl, password_file, acl_file, .. } = listener;
+            [certificate, key, issuers, client_ca, client_crl, password_file, acl_file]
         });
         let own = [&mut self.certificate, &mut self.key, &mut self.password_file, &mut self.acl_file];
         own.into_iter().chain(of_listeners).flatten()

@@ -236,7 +236,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Cer
 }
 
 /// Reads a file, or those files of a directory that OpenSSL would trust: the `HASH.N` links of `openssl rehash`.
-fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, GatewayError> {
+pub(super) fn read_authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, GatewayError> {
     if !path.is_dir() {
         return read_pem(path);
     }

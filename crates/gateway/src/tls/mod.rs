@@ -1,5 +1,6 @@
 //! Optional TLS for HTTP and MQTT connections.
 
+mod chain;
 mod clients;
 mod x509;
 
@@ -54,7 +55,14 @@ impl Tls {
             }
         };
         let provider = Arc::new(enroute_crypto::provider());
-        let certified = read_certified_key(file, key, &provider)?;
+        let mut certified = read_certified_key(file, key, &provider)?;
+        if let Some(path) = &listener.issuers {
+            let authorities = clients::read_authorities(path)?;
+            if authorities.is_empty() {
+                return Err(certificate_error(path, "the file contains no PEM certificate"));
+            }
+            chain::complete(&mut certified.cert, &authorities, &provider);
+        }
         let certificate = certified.cert[0].clone();
         let clients = listener.client_ca.as_deref().map(|path| ClientVerifier::load(path, listener, &provider));
         let clients = clients.transpose()?.map(Arc::new);

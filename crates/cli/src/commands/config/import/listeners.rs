@@ -40,6 +40,13 @@ impl Import<'_> {
         for (option, setting) in [("certfile", "certificate"), ("keyfile", "key")] {
             self.copy_path(options.get(option), setting, &mut socket)?;
         }
+        if options.get("certfile").is_some() {
+            // Mosquitto completes its own chain from the authorities for clients.
+            self.copy_path(options.authorities(), "issuers", &mut socket)?;
+            if let Some(directory) = options.get("cafile").and(options.get("capath")) {
+                self.skip(directory, "only cafile is used; append these certificates to it");
+            }
+        }
         if options.get("certfile").is_some() && options.get("tls_version").is_some_and(|it| it.word() == "tlsv1.3") {
             socket.set("require_tls13", true);
         }
@@ -104,8 +111,7 @@ impl Import<'_> {
     ) -> Result<Vec<(&'o Directive, &'static str)>, Failure> {
         let restrictions = RESTRICTIONS.iter().filter_map(|(name, reason)| Some((options.get(name)?, *reason)));
         let mut obstacles: Vec<_> = restrictions.collect();
-        let (has_tls, authorities) =
-            (options.get("certfile").is_some(), options.get("cafile").or(options.get("capath")));
+        let (has_tls, authorities) = (options.get("certfile").is_some(), options.authorities());
         let required = options.if_true("require_certificate")?;
         let user = match (options.if_true("use_identity_as_username")?, options.if_true("use_subject_as_username")?) {
             (Some(option), _) => Some((option, "common_name")),
@@ -121,12 +127,10 @@ impl Import<'_> {
                 if let Some((_, part)) = user {
                     settings.set("user_from_certificate", part);
                 }
-                if let Some(directory) = options.get("cafile").and(options.get("capath")) {
-                    self.skip(directory, "only cafile is used; append these certificates to it");
-                }
             }
             (None, Some((option, _))) if has_tls => obstacles.push((option, "it needs require_certificate true")),
-            (None, _) => {}
+            (None, Some((option, _))) => self.skip(option, "it has no effect without certfile"),
+            (None, None) => {}
         }
         let is_named_by_certificate = required.and(user).is_some();
         let is_anonymous = options.admits_anonymous()? && !is_named_by_certificate;
@@ -153,6 +157,10 @@ impl Import<'_> {
 }
 
 impl Options {
+    fn authorities(&self) -> Option<&Directive> {
+        self.get("cafile").or(self.get("capath"))
+    }
+
     /// Follows Mosquitto 2, which admits anonymous clients by default only if it has no listener configured.
     fn admits_anonymous(&self) -> Result<bool, Failure> {
         match self.get("listener_allow_anonymous").or(self.get("allow_anonymous")) {

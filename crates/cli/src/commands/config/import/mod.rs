@@ -73,7 +73,11 @@ struct Settings(Vec<(&'static str, toml::Value)>);
 /// Prints the configuration to standard output, and everything that it lacks to standard error.
 pub(super) fn run(file: &Path) -> Result<(), Failure> {
     let mut import = Import { file, skipped: Vec::new(), notes: Vec::new(), seen: HashSet::new() };
-    let body = import.convert(source::read(file)?)?;
+    let directives = source::read(file)?;
+    let body = import.convert(directives.clone())?;
+    for unused in directives.iter().filter(|directive| !directive.is_handled.get()) {
+        import.skip(unused, "another line overrides it, or it has no effect with the other options");
+    }
     import.check_files(&body)?;
     let skipped = import.skipped.iter().map(|line| format!("not converted: {line}"));
     let lines = skipped.chain(import.notes.iter().map(|line| format!("note: {line}")));
@@ -87,6 +91,7 @@ pub(super) fn run(file: &Path) -> Result<(), Failure> {
 
 impl Import<'_> {
     fn skip(&mut self, directive: &Directive, reason: &str) {
+        directive.is_handled.set(true);
         let line = format!("{directive}: {reason}");
         self.skipped.extend(self.seen.insert(line.clone()).then_some(line));
     }

@@ -2,6 +2,7 @@
 
 use crate::failure::{Context, Failure};
 use crate::input::Source;
+use std::cell::Cell;
 use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ pub(super) struct Directive {
     pub(super) file_number: usize,
     file: Rc<Path>,
     line: usize,
+    /// Whether the conversion has read its value or reported it. All copies share this.
+    pub(super) is_handled: Rc<Cell<bool>>,
 }
 
 /// Returns the directives in the order in which Mosquitto applies them.
@@ -50,7 +53,14 @@ fn read_file(file: &Path, file_number: usize) -> Result<Vec<Directive>, Failure>
                 .hint("each line of mosquitto.conf is a name and a value, such as `listener 1883`"));
         }
         let (name, value) = (name.to_owned(), value.trim().to_owned());
-        directives.push(Directive { name, value, file_number, file: Rc::clone(&file), line });
+        directives.push(Directive {
+            name,
+            value,
+            file_number,
+            file: Rc::clone(&file),
+            line,
+            is_handled: Rc::default(),
+        });
     }
     Ok(directives)
 }
@@ -75,6 +85,7 @@ impl Directive {
 
     /// Returns the first word of the value. Mosquitto ignores the rest after a number or a boolean.
     pub(super) fn word(&self) -> &str {
+        self.is_handled.set(true);
         self.value.split_whitespace().next().unwrap_or_default()
     }
 
@@ -91,6 +102,7 @@ impl Directive {
     }
 
     pub(super) fn text(&self) -> Result<&str, Failure> {
+        self.is_handled.set(true);
         match self.value.as_str() {
             "" => Err(self.invalid("the value is missing")),
             text if text.contains(char::REPLACEMENT_CHARACTER) => Err(self.invalid("the value is not UTF-8")),
