@@ -3,7 +3,7 @@
 use crate::problem::Problem;
 use bytes::Bytes;
 use enroute_filter::{Event, EventBuilder, JsonEvent, JsonEvents, JsonReader, Limits, PayloadFields, Value};
-use enroute_protocol::attribute::MQTT_PREFIX;
+use enroute_protocol::attribute::{MQTT_PREFIX, TTL};
 use std::cell::RefCell;
 
 /// Maximum length of a text payload that becomes the attribute `value`.
@@ -44,7 +44,7 @@ pub(crate) fn extend(base: &Event, payload: &[u8]) -> Option<Event> {
         _ => Event::builder().attribute("value", value(text)).build().ok()?,
     };
     let is_taken = |name: &str| {
-        is_reserved(name) || name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|it| base.get(it).is_some())
+        is_reserved_field(name) || name.strip_suffix(Event::ARRAY_SUFFIX).is_some_and(|it| base.get(it).is_some())
     };
     if fields.attributes().any(|(name, _)| is_taken(name)) {
         return None;
@@ -75,7 +75,7 @@ fn read_repeated(text: &str) -> Option<JsonEvent> {
 /// The general path of [`event`], which renames and drops fields as necessary.
 pub(crate) fn fit(attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, Problem> {
     let has_topic = attributes.iter().any(|(name, _)| name == "topic.l1");
-    let is_reserved = |name: &str| has_topic && is_reserved(name);
+    let is_reserved = |name: &str| has_topic && is_reserved_field(name);
     let (event, warning) = fields(&payload).into_event(&attributes, &is_reserved, &payload, &Limits::default())?;
     Ok(Converted { event, warning })
 }
@@ -99,6 +99,11 @@ pub(crate) fn or_document(event: &Event) -> Bytes {
 /// Returns whether a name is reserved for topic levels and MQTT metadata.
 pub(crate) fn is_reserved(name: &str) -> bool {
     name.starts_with("topic.l") || name.starts_with(MQTT_PREFIX)
+}
+
+/// Returns whether a field of a topic's payload has to be renamed. A payload cannot make its message expire.
+fn is_reserved_field(name: &str) -> bool {
+    is_reserved(name) || name == TTL
 }
 
 /// Returns whether a payload may yield attributes. This is much cheaper than extracting them.
@@ -159,6 +164,14 @@ mod tests {
             assert_eq!(read(payload), attributes, "{payload}");
         }
         assert_eq!(read(&"x".repeat(MAX_VALUE_BYTES + 1)), r#"{"topic":"a"}"#);
+    }
+
+    #[test]
+    fn a_payload_cannot_set_the_time_to_live() {
+        for payload in [r#"{"enroute":{"ttl":0}}"#, r#"{"enroute.ttl":0}"#] {
+            let event = event(topics::attributes("a").unwrap(), payload.into()).unwrap().event;
+            assert!(event.get(TTL).is_none() && event.get("payload.enroute.ttl").is_some(), "{payload}");
+        }
     }
 
     #[test]
