@@ -307,7 +307,7 @@ fn of_mqtt(mqtt: &MqttStatus) -> Vec<Family> {
 }
 
 fn refused_messages(mqtt: &Mqtt) -> Family {
-    let help = "MQTT messages not published because they were denied or invalid.";
+    let help = "MQTT messages not published because they were denied, invalid or over a limit.";
     Family::new("refused_messages", help, true, [(String::new(), mqtt.refused_messages() as f64)])
 }
 

@@ -189,14 +189,19 @@ impl Connection {
             let Some(arrival) = self.has_room().then(|| self.feed.try_next()).flatten() else { break };
             self.deliver(arrival?);
         }
-        self.outgoing.flush();
+        self.outgoing.flush(&self.session);
         self.device.set_in_flight(self.outgoing.in_flight());
         Ok(())
     }
 
     async fn process_packets(&mut self) -> Result<(), CloseReason> {
         while self.can_read() {
-            let Some(packet) = self.wire.take()? else { break };
+            let is_publish = self.wire.is_at_publish();
+            let packet = self.wire.take();
+            if is_publish && let Err(malformed) = &packet {
+                self.service.refusals.add(&self.software, "", &malformed.detail);
+            }
+            let Some(packet) = packet? else { break };
             self.on_packet(packet).await?;
         }
         Ok(())

@@ -8,6 +8,7 @@ use super::packet::{MAX_PAYLOAD_BYTES, Malformed, Packet, Publish, PublishAckRea
 use super::service::Service;
 use super::session::Session;
 use super::stored;
+use super::unconfirmed::Unconfirmed;
 use crate::access::Caller;
 use crate::config::MqttLimits;
 use crate::payload::Converted;
@@ -15,10 +16,11 @@ use crate::topics;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Publication, SessionChange};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, poll_fn};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -35,9 +37,9 @@ pub(super) struct Incoming {
     aliases: HashMap<u16, String>,
     /// Requests in order of arrival, which is also the order of their acknowledgements.
     open: VecDeque<Pending>,
-    /// The latest QoS 0 message, which a will must not overtake.
-    last_unacknowledged: Option<Publication>,
-    /// Whether that message was retained.
+    /// The QoS 0 messages in progress, which a will must not overtake.
+    unconfirmed: Unconfirmed,
+    /// Whether the latest QoS 0 message was retained.
     was_retained: bool,
 }
 
@@ -75,8 +77,8 @@ enum State {
 impl Incoming {
     /// `received` carries the unreleased QoS 2 ids over from the previous connection.
     pub(super) fn new(sender: Sender, limits: MqttLimits, received: BTreeSet<NonZeroU16>) -> Incoming {
-        let (converter, aliases, open) = Default::default();
-        Incoming { converter, sender, limits, received, aliases, open, last_unacknowledged: None, was_retained: false }
+        let (converter, aliases, open, unconfirmed) = Default::default();
+        Incoming { converter, sender, limits, received, aliases, open, unconfirmed, was_retained: false }
     }
 
     /// Returns whether the receive maximum is reached.
@@ -86,11 +88,15 @@ impl Incoming {
 
     /// Authorises and publishes a message.
     pub(super) async fn publish(&mut self, mut publish: Publish) -> Result<(), Malformed> {
-        self.resolve_alias(&mut publish)?;
-        check(&publish)?;
+        let result = self.try_publish(&mut publish).await;
+        result.inspect_err(|malformed| self.sender.log_refusal(&publish.topic, &malformed.detail))
+    }
+
+    async fn try_publish(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
+        self.resolve_alias(publish)?;
+        check(publish)?;
         if publish.payload.len() > MAX_PAYLOAD_BYTES {
             let detail = format!("a payload of {} bytes, at most {MAX_PAYLOAD_BYTES} allowed", publish.payload.len());
-            self.sender.log_refusal(&publish.topic, &detail);
             return Err(Malformed::new(Reason::PacketTooLarge, detail));
         }
         let exactly_once = publish.packet_id.filter(|_| publish.qos == QoS::ExactlyOnce);
@@ -100,8 +106,8 @@ impl Incoming {
             Some(_) if self.sender.has_reason_codes && self.received.len() >= self.limits.receive_maximum.into() => {
                 return Err(Malformed::new(Reason::ReceiveMaximumExceeded, "too many unacknowledged messages"));
             }
-            _ => match self.event(&publish) {
-                Ok(Converted { event, warning }) => (self.submit(&publish, event, exactly_once).await?, warning),
+            _ => match self.event(publish) {
+                Ok(Converted { event, warning }) => (self.submit(publish, event, exactly_once).await?, warning),
                 Err((reason, detail)) => (State::Refused(reason, detail), None),
             },
         };
@@ -113,9 +119,14 @@ impl Incoming {
                 let message = Some((publish.qos, publish.topic.to_string()));
                 self.open.push_back(Pending { id, message, state, warning });
             }
-            (None, State::Publishing(publication)) => self.last_unacknowledged = Some(publication),
+            (None, State::Publishing(publication)) => self.unconfirmed.push(publication, &publish.topic),
             (None, State::Refused(_, detail)) => self.sender.log_refusal(&publish.topic, &detail),
-            (None, State::Storing(_) | State::Done) => {}
+            (None, State::Storing(stored)) => {
+                if let Err(error) = stored.await {
+                    self.sender.log_refusal(&publish.topic, &error.to_string());
+                }
+            }
+            (None, State::Done) => {}
         }
         Ok(())
     }
@@ -137,9 +148,8 @@ impl Incoming {
         if publish.qos == QoS::AtMostOnce
             && std::mem::replace(&mut self.was_retained, publish.retain)
             && !publish.retain
-            && let Some(previous) = self.last_unacknowledged.take()
         {
-            let _ = timeout(ORDERING_TIMEOUT, previous).await;
+            let _ = timeout(ORDERING_TIMEOUT, poll_fn(|context| self.poll_unconfirmed(context))).await;
         }
         self.received.extend(once);
         if let Some((id, session)) = once.zip(self.sender.session.as_ref()) {
@@ -197,7 +207,12 @@ impl Incoming {
     /// # Errors
     /// A transient error must close the connection, because MQTT clients retransmit only after reconnecting.
     pub(super) async fn acknowledgement(&mut self) -> Result<Packet, Malformed> {
-        let Some(oldest) = self.open.front_mut() else { return std::future::pending().await };
+        poll_fn(|context| {
+            let _ = self.poll_unconfirmed(context);
+            if self.open.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+        let oldest = self.open.front_mut().expect("a request is open");
         let result = match &mut oldest.state {
             State::Publishing(publication) => publication.await.map(drop),
             State::Storing(stored) => stored.await,
@@ -206,7 +221,12 @@ impl Incoming {
         let Pending { id, message, state, warning } = self.open.pop_front().expect("the oldest request exists");
         let refused = match (result, state) {
             (Err(error), _) => {
-                let reason = refusal(&error).ok_or_else(|| Malformed::new(Reason::ServerBusy, &error))?;
+                let Some(reason) = refusal(&error) else {
+                    if let Some((_, topic)) = &message {
+                        self.sender.log_refusal(topic, &error.to_string());
+                    }
+                    return Err(Malformed::new(Reason::ServerBusy, error));
+                };
                 Some((reason, error.to_string()))
             }
             (Ok(()), State::Refused(reason, detail)) => Some((reason, detail)),
@@ -234,8 +254,12 @@ impl Incoming {
         if !self.open.is_empty() {
             return self.acknowledgement().await.ok();
         }
-        let _ = self.last_unacknowledged.take()?.await;
+        poll_fn(|context| self.poll_unconfirmed(context)).await;
         None
+    }
+
+    fn poll_unconfirmed(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        self.unconfirmed.poll(context, |topic, error| self.sender.log_refusal(topic, &error.to_string()))
     }
 }
 

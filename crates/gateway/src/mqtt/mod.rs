@@ -18,6 +18,8 @@
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
 //! | `retained.rs`, `overtaken.rs`, `system.rs` | retained messages and their order; the `$SYS` topics |
 //! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
+//! | `retained.rs`, `system.rs` | retained messages; the `$SYS` topics |
+//! | `refusals.rs`, `unconfirmed.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
 mod compat;
@@ -43,6 +45,7 @@ mod subscribe;
 mod subscription;
 mod system;
 mod teardown;
+mod unconfirmed;
 mod websocket;
 mod will;
 mod wire;

@@ -11,6 +11,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 
+/// The packet type of PUBLISH, in the upper half of the first byte.
+const PUBLISH_TYPE: u8 = 3;
 /// Size of one read.
 const READ_BUFFER_BYTES: usize = 32 << 10;
 /// No more messages are queued once this many bytes are waiting to be written.
@@ -47,6 +49,11 @@ impl Wire {
             is_unflushed: false,
             _permit: permit,
         }
+    }
+
+    /// Returns whether the next packet, which may be incomplete or invalid, is a PUBLISH.
+    pub(super) fn is_at_publish(&self) -> bool {
+        self.input.first().is_some_and(|header| header >> 4 == PUBLISH_TYPE)
     }
 
     /// Returns the next packet, if it has been received completely.

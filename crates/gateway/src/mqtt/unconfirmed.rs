@@ -1,0 +1,36 @@
+//! QoS 0 messages that the broker has not answered yet. The client learns of no refusal, so only the log can report it.
+
+use enroute_session::{ClientError, Publication};
+use futures::FutureExt;
+use std::collections::VecDeque;
+use std::task::{Context, Poll, ready};
+
+/// Maximum messages that are watched. More accumulate only behind one that waits for the disk.
+const MAX_MESSAGES: usize = 16_384;
+/// The capacity that an idle connection keeps.
+const IDLE_CAPACITY: usize = 4;
+
+/// The publications in order, each with its topic.
+#[derive(Default)]
+pub(super) struct Unconfirmed(VecDeque<(Publication, String)>);
+
+impl Unconfirmed {
+    pub(super) fn push(&mut self, publication: Publication, topic: &str) {
+        if self.0.len() >= MAX_MESSAGES {
+            self.0.pop_front();
+        }
+        self.0.push_back((publication, topic.to_owned()));
+    }
+
+    /// Removes the messages that have their answers, and reports each refusal. It is ready when none is left.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, refused: impl Fn(&str, ClientError)) -> Poll<()> {
+        while let Some((publication, topic)) = self.0.front_mut() {
+            if let Err(error) = ready!(publication.poll_unpin(context)) {
+                refused(topic, error);
+            }
+            self.0.pop_front();
+        }
+        self.0.shrink_to(IDLE_CAPACITY);
+        Poll::Ready(())
+    }
+}
