@@ -301,6 +301,10 @@ impl Sessions {
         if self.peers.all.get(&id).is_some_and(Peer::is_up) {
             self.drop_routes_through(id);
             self.drop_circuits_through(id, lower);
+            // The locks that are granted now must not count an unreachable peer as a silent one.
+            if self.peers.all.get(&id).is_some_and(|peer| !is_connected(id, peer.kind, lower.net)) {
+                self.peers.all.remove(&id);
+            }
             self.stop_asking(id, lower);
         }
         match lower.streams.journal.session_peers().get(&id) {

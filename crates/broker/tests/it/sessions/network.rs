@@ -243,3 +243,16 @@ fn a_claim_continues_as_soon_as_routes_avoid_a_paused_broker() {
     world.advance(2 * SECOND);
     assert!(!claim.is_present(&world));
 }
+
+#[test]
+fn a_claim_needs_no_second_attempt_when_the_silent_broker_becomes_unreachable() {
+    let mut world = new_world();
+    let [a, paused] = cores(&mut world);
+    world.mute(a, paused);
+    let claim = Holder::claim(&mut world, a, "s", OpenMode::Resume, persistent());
+    world.advance(7 * SECOND / 2);
+    assert_eq!(claim.state(&world), None);
+    world.kill(paused);
+    world.advance(Duration::from_millis(24));
+    assert!(!claim.is_present(&world));
+}
