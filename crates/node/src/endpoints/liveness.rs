@@ -222,6 +222,8 @@ impl Link {
                 Err(error) => tracing::debug!(%error, "cannot open a stream for pings"),
             }
             let answered_at = Instant::now();
+            // After a failure, the next round opens the stream.
+            let _ = pinger.renew().await;
             loop {
                 tokio::time::sleep(RATE_INTERVAL).await; // sleep: the pause between pings
                 let is_busy = self.bytes().iter().zip(bytes).any(|(now, before)| now - before >= PING_AFTER_BYTES);

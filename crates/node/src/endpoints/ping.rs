@@ -36,6 +36,13 @@ impl Pinger {
         Ok(())
     }
 
+    /// Replaces the stream. After a response, libp2p reads the same stream again only when something else wakes the
+    /// peer's connection task, so a second ping on it can go unanswered on a healthy link.
+    pub(crate) async fn renew(&mut self) -> io::Result<()> {
+        self.stream = None;
+        self.open().await
+    }
+
     /// Sends a ping and waits for the response, without a timeout.
     pub(crate) async fn ping(&mut self) -> io::Result<()> {
         self.open().await?;
