@@ -17,8 +17,6 @@
 //! | `compat/` | the substitute for a broker that stores no sessions; the conversion from release 0.1.1 |
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
 //! | `retained.rs`, `overtaken.rs`, `system.rs` | retained messages and their order; the `$SYS` topics |
-//! | `refusals.rs`, `losses.rs` | logs of rejected and missed messages |
-//! | `retained.rs`, `system.rs` | retained messages; the `$SYS` topics |
 //! | `refusals.rs`, `unconfirmed.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
