@@ -75,7 +75,7 @@ fn a_session_keeps_its_queue_while_the_setting_is_switched_on_and_off() {
 
     world.kill(edge);
     leaf(&mut world, "edge", hub);
-    world.advance(60 * SECOND);
+    world.advance(HOUR);
     assert_eq!([hub, edge].map(|broker| world.broker(broker).status_ext().sessions), [1, 0]);
     let merged = Holder::resume(&mut world, edge, ID);
     world.advance(SECOND);
