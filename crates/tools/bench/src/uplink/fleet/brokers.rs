@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The configuration that the manual recommends for a site.
-const SITE: &str = "link_profile = 'metered'\nkeep_unwanted_local = true\nretained = 'wanted'";
+const SITE: &str = "link_profile = 'metered'\nkeep_unwanted_local = true\nretained = 'wanted'\nclient_ids = 'site'";
 
 #[derive(Default)]
 pub(super) struct Fleet {
