@@ -347,3 +347,19 @@ impl Router {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_acknowledgement_leaves_later_messages_in_flight() {
+        let mut channel = Channel::default();
+        for version in 1..=3 {
+            channel.push(Payload::Resync { version });
+        }
+        channel.next_messages();
+        assert!(channel.acknowledge(1));
+        assert_eq!((channel.acknowledged(), channel.in_flight()), (1, 2));
+    }
+}

@@ -357,4 +357,10 @@ mod tests {
         }
         assert!(cut_off > 500 && moved > 2_000, "the changes are to matter: {cut_off} {moved}");
     }
+
+    #[test]
+    fn a_link_has_the_same_distance_in_both_directions() {
+        let (a, b) = (BrokerId(1), BrokerId(2));
+        assert_eq!(Distance::of_link(1, a, b), Distance::of_link(1, b, a));
+    }
 }

@@ -462,6 +462,18 @@ mod tests {
     }
 
     #[test]
+    fn only_the_records_of_reachable_brokers_are_offered() {
+        let mut topology = Topology::new(ME, 10);
+        let link = |neighbour| LinkEnd { neighbour, cost: 1, nonce: 1 };
+        for (origin, neighbour) in [(ME, OTHER), (OTHER, ME), (STRANGER, OTHER)] {
+            topology.accept_link_state(Arc::new(link_state_with(origin, vec![link(neighbour)])));
+        }
+        topology.update_routes(Time(0));
+        let is_offered = |broker| topology.offer().iter().any(|record| record.origin == broker);
+        assert_eq!([OTHER, STRANGER].map(is_offered), [true, false]);
+    }
+
+    #[test]
     fn an_outsider_is_not_awaited() {
         let mut topology = Topology::new(ME, 10);
         let link = |neighbour| LinkEnd { neighbour, cost: 1, nonce: 1 };

@@ -1,6 +1,6 @@
 //! The protocol's guarantees on small networks. The simulator checks them on large and random ones.
 
-use crate::support::peers::{join_mute, link_mute, link_state, mute_link_state, neighbour};
+use crate::support::peers::{data, join_mute, link_mute, link_state, mute_link_state, neighbour};
 use crate::support::{DELAY, SECOND, World, event, identity, parse};
 use enroute_broker::*;
 use std::collections::BTreeSet;
@@ -235,9 +235,28 @@ fn an_old_incarnation_never_overwrites_a_new_one() {
     let closed = world.outputs_of(middle, Input::LinkUp { link, neighbour });
     assert!(closed.contains("incarnation older"), "{closed}");
     let known = world.status(middle);
-    world.input(middle, Input::Message { link: LinkId(2), message: Message::LinkState(old) });
+    assert!(!known.links.is_empty());
+    for link in known.links.iter().map(|it| LinkId(it.link)) {
+        world.input(middle, Input::Message { link, message: Message::LinkState(old.clone()) });
+    }
     let after = world.status(middle);
     assert_eq!(known.brokers, after.brokers);
+}
+
+#[test]
+fn control_messages_of_earlier_incarnations_are_ignored() {
+    let is_acknowledged = |(source, destination)| {
+        let mut world = World::new();
+        let broker = world.line(1)[0];
+        let (mute, link) = join_mute(&mut world, broker);
+        let mut routed = data(mute, broker, 1, 1, Payload::Resync { version: 1 });
+        (routed.source.incarnation, routed.destination.incarnation) = (source, destination);
+        world.start_recording();
+        world.input(broker, Input::Message { link, message: Message::Routed(ControlBatch(vec![routed])) });
+        world.advance(SECOND);
+        world.take_recording().contains("got 1:1")
+    };
+    assert_eq!([(1, 1), (0, 1), (1, 0)].map(is_acknowledged), [true, false, false]);
 }
 
 #[test]
@@ -348,6 +367,24 @@ fn parked_events_find_the_new_path_and_are_lost_without_one() {
     let status = world.status(line[0]);
     assert_eq!((status.counters.lost_no_path, status.parked_events), (1, 0));
     assert_eq!(received(&world, line[2], 1).len(), 1);
+}
+
+#[test]
+fn a_parked_copy_has_only_the_destinations_without_a_path() {
+    let mut world = World::new();
+    let line = world.line(3);
+    world.await_publish(line[1], 1, event("warm", 0));
+    for end in [line[0], line[2]] {
+        world.await_subscribe(end, 1, "s", "x > 0");
+    }
+    world.cut(line[1], line[2]);
+    world.crossings.clear();
+    world.publish(line[1], 1, event("x", 1));
+    assert_eq!(world.status(line[1]).parked_events, 1);
+    world.link(line[1], line[2]);
+    world.run();
+    let copies = |end| world.crossings.iter().filter(|(_, to, _)| *to == end).count();
+    assert_eq!([line[0], line[2]].map(copies), [1, 1]);
 }
 
 #[test]

@@ -210,6 +210,14 @@ mod tests {
     }
 
     #[test]
+    fn one_removal_undoes_repeated_additions() {
+        let (mut set, mut last_id, filter) = (FilterSet::default(), 0, &filters(&["a"])[0]);
+        let id = set.add(filter, &mut last_id);
+        assert_eq!(set.add(filter, &mut last_id), None);
+        assert_eq!((set.remove(filter), set.len()), (id, 0));
+    }
+
+    #[test]
     fn no_filter_is_missing_during_a_full_sync() {
         let (mut received, mut filters, mut last_id) = (InterestReceiver::default(), FilterSet::default(), 0);
         let mut take = |part: InterestPart| {

@@ -48,6 +48,35 @@ fn the_loss_of_the_last_event_is_detected() {
 }
 
 #[test]
+fn a_fetch_does_not_overtake_a_new_filter() {
+    let (mut world, line) = line_with_subscriber();
+    world.cut(line[1], line[2]);
+    world.await_subscribe(line[2], 2, "negative", "x < 0");
+    world.advance(Duration::from_secs(1));
+    publish(&mut world, line[0], -1);
+    world.control_delay = Duration::from_millis(300);
+    world.link(line[0], line[2]);
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.values(line[2], 2), [-1]);
+}
+
+#[test]
+fn an_event_in_a_widened_scope_reaches_a_reader_that_has_not_answered_yet() {
+    let mut world = World::new();
+    let line = world.line(2);
+    world.advertise(line[0], "x > 0");
+    world.await_subscribe(line[1], 1, "positive", "x = 1");
+    world.await_subscribe(line[1], 1, "negative", "x = -1");
+    world.publish_as(line[0], 1, Purpose::Event(Mode::Reliable), event("x", 1));
+    world.advance(SETTLE_TIME);
+    world.control_delay = Duration::from_secs(4);
+    world.advertise(line[0], "x < 0");
+    world.publish_as(line[0], 1, Purpose::Event(Mode::Reliable), event("x", -1));
+    world.advance(3 * SETTLE_TIME);
+    assert_eq!(world.values(line[1], 1), [1, -1]);
+}
+
+#[test]
 fn a_subscription_gets_nothing_that_is_older() {
     let (mut world, line) = line_with_subscriber();
     world.cut(line[1], line[2]);
