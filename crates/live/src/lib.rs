@@ -23,8 +23,8 @@
 //! 14. `sweep`: Rows that a snapshot does not confirm leave at its end.
 //! 15. `pace`: The reader waits for [`Query::every`] between rounds.
 //!
-//! `tests/it/schedules.rs` checks the guarantee under random faults, and `mutations/run` shows that it fails without
-//! any one of the rules.
+//! `tests/it/schedules.rs` checks the guarantee under random faults, and `crates/tools/mutations` shows that it fails
+//! without any one of the rules.
 
 #![warn(missing_debug_implementations)]
 

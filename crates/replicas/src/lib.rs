@@ -31,7 +31,7 @@
 //!
 //! # Rules
 //!
-//! `mutations/run` breaks each rule in turn, and shows that a test fails.
+//! `crates/tools/mutations` breaks each rule in turn, and shows that a test fails.
 //!
 //! 1. `sync`: A replica syncs votes and entries before it confirms them.
 //! 2. `sequence`: A batch takes effect only if it has the next number. Raft refuses proposals while the leader's lease
@@ -61,7 +61,7 @@
 //! 21. `longest-log`: A replica that has just started helps to elect only the replica with the longest log.
 //! 22. `diverged`: A replica whose log diverges from those of the other two is replaced, once the leader has stored a gap.
 //!
-//! The core has rules of its own for a deposed leader and for failovers, which `netsim/mutations` breaks.
+//! The core has rules of its own for a deposed leader and for failovers, which its `failover` tests check.
 
 mod compat;
 mod error;

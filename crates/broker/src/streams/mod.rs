@@ -8,7 +8,7 @@
 //! Each event names the previous one for the same reader, so the reader detects a missing event immediately. The source
 //! repeats the last position, without its event, until the reader acknowledges it.
 //!
-//! These rules provide the guarantee. The planted faults in `netsim/mutations` show why most of them are needed:
+//! These rules provide the guarantee. The faults in `crates/tools/mutations` show why most of them are needed:
 //!
 //! 1. The source sends a **prompt** to every broker that has answered its scope, until that broker fetches. It sends a
 //!    new one when either side has a new incarnation or has forgotten the other.
