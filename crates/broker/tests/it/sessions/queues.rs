@@ -281,3 +281,14 @@ fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
         assert_eq!(holder.take(&mut world), expected);
     }
 }
+
+#[test]
+fn a_change_is_confirmed_only_when_it_is_stored() {
+    let mut world = new_world();
+    let [broker] = cores(&mut world);
+    let holder = Holder::resume(&mut world, broker, "device");
+    holder.update(&mut world, change(|it| it.put.push(("first".into(), SessionEntry::value("1")))));
+    world.disks.get_mut(&broker).expect("a log").is_full = true;
+    let second = change(|it| it.put.push(("second".into(), SessionEntry::value("2"))));
+    assert_eq!(holder.call(&mut world, SessionCommand::Update(second)), None);
+}
