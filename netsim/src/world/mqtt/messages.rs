@@ -119,7 +119,7 @@ impl World {
 
 /// Retained messages.
 impl World {
-    /// Publishes a retained message, or deletes that of a topic.
+    /// Publishes a retained message with QoS 1, or deletes that of a topic.
     pub(crate) fn retain(&mut self, client: usize, topic: &str, is_deletion: bool) {
         if self.clients[client].session.is_none() {
             return;
@@ -128,6 +128,7 @@ impl World {
         self.mqtt.last_retained_us = self.now.0.max(self.mqtt.last_retained_us + 1);
         let time = self.wall_clock(host) + Time(self.mqtt.last_retained_us).since(self.now);
         let content = Event::builder().attribute("mqtt.retain", true).attribute("mqtt.at", time.as_micros() as i64);
+        let content = content.attribute("mqtt.qos", 1_i64);
         let content = if is_deletion { content.attribute(DELETION, number as i64) } else { content };
         self.oracle.retained.publish(number, topic, is_deletion, self.mqtt.has_gateway(host));
         self.publish_as(client, &message(content, topic).expect("the script has checked the topic"), Mode::Durable);
