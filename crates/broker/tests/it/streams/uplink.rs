@@ -191,7 +191,7 @@ fn a_replay_that_starts_now_costs_other_leaves_nothing() {
     publish(&mut world, source, [1]);
     world.advance(HOUR / 60);
     for broker in [hub, reader] {
-        world.command(broker, 3, replay_command(0 * SECOND, vec![]));
+        world.command(broker, 3, replay_command(std::time::Duration::ZERO, vec![]));
     }
     assert_eq!([standby, source].map(|leaf| frames(&mut world, leaf)), [0, 0]);
     publish(&mut world, source, [2]);
