@@ -189,7 +189,7 @@ impl Connection {
             let Some(arrival) = self.has_room().then(|| self.feed.try_next()).flatten() else { break };
             self.deliver(arrival?);
         }
-        self.outgoing.flush(&self.session);
+        self.outgoing.flush();
         self.device.set_in_flight(self.outgoing.in_flight());
         Ok(())
     }

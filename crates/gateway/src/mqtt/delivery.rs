@@ -78,11 +78,6 @@ impl Connection {
         !current.is_ok_and(|current| (&current.filter, &current.denials) == (&selection.filter, &selection.denials))
     }
 
-    /// Returns whether the session's queue delivers an event too. That copy serves the plain subscriptions as well.
-    fn is_also_queued(&self, event: &Event) -> bool {
-        self.feed.has_queue() && self.subscriptions.matching(event).iter().any(|it| !it.is_plain && !it.is_pending)
-    }
-
     /// Sends the queued messages that may go now.
     pub(super) fn send_queued(&mut self) {
         while !self.wire.is_full()
@@ -117,7 +112,6 @@ impl Connection {
             {
                 Vec::new()
             }
-            Cause::Live(_) if self.is_also_queued(event) => Vec::new(),
             Cause::Live(names) => names.iter().filter_map(|name| self.subscriptions.named(name)).collect(),
             Cause::Queued { .. } => self.subscriptions.matching(event),
             Cause::Retained(number) | Cause::Shared(number, _) => self.subscriptions.get(*number).into_iter().collect(),

@@ -1,9 +1,7 @@
 //! The sources of the events for one client.
 //!
 //! A persistent session reads one ordered queue. A clean session has plain subscriptions instead, which need no writes
-//! to the log. At a leaf, it uses the queue for all subscriptions from its first one with QoS 1 or 2 on.
-//!
-//! Retained messages come first, so that none follows a newer message of its topic.
+//! to the log. Retained messages come first, so that none follows a newer message of its topic.
 
 use super::connection::CloseReason;
 use super::overtaken::Overtaken;
@@ -26,10 +24,6 @@ pub(super) struct Feed {
     pub(super) client: Option<Client>,
     /// The stored session, if it holds the subscriptions.
     queue: Option<Arc<Session>>,
-    /// Whether there may be plain subscriptions.
-    has_plain: bool,
-    /// Whether they are asked before the queue next time.
-    is_plain_turn: bool,
     retained: VecDeque<RetainedFor>,
     pub(super) overtaken: Overtaken,
     /// The shared subscriptions, by number. They take turns.
@@ -67,16 +61,7 @@ pub(super) enum Cause {
 
 impl Feed {
     pub(super) fn new(client: Option<Client>, queue: Option<Arc<Session>>) -> Feed {
-        Feed { client, has_plain: queue.is_none(), queue, ..Feed::default() }
-    }
-
-    /// Reads a session's queue from now on, besides any plain subscriptions.
-    pub(super) fn add_queue(&mut self, queue: Arc<Session>) {
-        self.queue = Some(queue);
-    }
-
-    pub(super) fn has_queue(&self) -> bool {
-        self.queue.is_some()
+        Feed { client, queue, ..Feed::default() }
     }
 
     pub(super) fn add_retained(&mut self, number: u32, lookup: Lookup) {
@@ -112,10 +97,10 @@ impl Feed {
         {
             return Some(Ok(arrival));
         }
-        self.is_plain_turn = !self.is_plain_turn;
-        let plain = || self.client.as_ref().filter(|_| self.has_plain)?.try_next().map(live);
-        let queued = || self.queue.as_ref()?.try_next();
-        if self.is_plain_turn { plain().or_else(queued) } else { queued().or_else(plain) }
+        match &self.queue {
+            Some(queue) => queue.try_next(),
+            None => self.client.as_ref()?.try_next().map(live),
+        }
     }
 
     /// Waits for the next event. Cancel safe.
@@ -134,20 +119,18 @@ impl Feed {
                 }
             }
         }
-        let Feed { queue, client, shares, has_plain, .. } = self;
-        let queued = async {
-            let Some(queue) = queue else { return pending().await };
-            queue.next().await
-        };
-        let plain = async {
-            let Some(client) = client.as_ref().filter(|_| *has_plain) else { return pending().await };
-            client.next().await.map_or(Err(CloseReason::Stopping), live)
+        let Feed { queue, client, shares, .. } = self;
+        let own = async {
+            match (queue, client) {
+                (Some(queue), _) => queue.next().await,
+                (None, Some(client)) => client.next().await.map_or(Err(CloseReason::Stopping), live),
+                (None, None) => pending().await,
+            }
         };
         tokio::select! {
             biased;
             arrival = poll_fn(|context| poll_shares(shares, context)) => Ok(arrival),
-            arrival = queued => arrival,
-            arrival = plain => arrival,
+            arrival = own => arrival,
         }
     }
 }

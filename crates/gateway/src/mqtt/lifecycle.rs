@@ -183,9 +183,8 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     let Applicant { connect, device, owner, software, will, limits } = applicant;
     let publisher = service.app.sessions(device.caller()).await?.publisher.clone();
     // A session that has no queue needs no broker client of its own.
-    let may_persist = owner.expiry > 0 || !connect.clean_start;
-    let needs_client = may_persist || service.queues_clean_sessions;
-    let client = if needs_client { Some(service.client(device.caller(), software).await?) } else { None };
+    let may_have_queue = owner.expiry > 0 || !connect.clean_start;
+    let client = if may_have_queue { Some(service.client(device.caller(), software).await?) } else { None };
 
     let mut options = OpenSession::default();
     options.mode = if connect.clean_start { OpenMode::Clean } else { OpenMode::Resume };
@@ -205,7 +204,7 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     let opener = client.as_ref().unwrap_or(&publisher);
     let mut session = match service.sessions.open(opener, owner, options.clone()).await {
         // A failed disk should not lock out a clean session only because it has a will.
-        Err(ClientError::Refused(Refusal::StorageFailed { .. })) if !may_persist => {
+        Err(ClientError::Refused(Refusal::StorageFailed { .. })) if !may_have_queue => {
             service.sessions.open(opener, owner, unstored).await?
         }
         result => result?,

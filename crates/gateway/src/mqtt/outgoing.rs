@@ -229,8 +229,10 @@ impl Outgoing {
     }
 
     /// Passes the acknowledgements to the broker. If they are lost, the messages are repeated.
-    pub(super) fn flush(&mut self, session: &Session) {
-        if !(self.change.ack.is_empty() && self.change.remove.is_empty()) {
+    pub(super) fn flush(&mut self) {
+        if let Some(session) = &self.session
+            && !(self.change.ack.is_empty() && self.change.remove.is_empty())
+        {
             drop(session.update(std::mem::take(&mut self.change)));
         }
     }

@@ -32,8 +32,6 @@ pub(super) struct Service {
     pub(super) refusals: Refusals,
     /// Whether the broker accepts durable events.
     has_log: bool,
-    /// Whether clean sessions use their queues for QoS 1 and 2. At a leaf, only a queue catches up after an outage.
-    pub(super) queues_clean_sessions: bool,
     pub(super) unconverted: Unconverted,
 }
 
@@ -54,20 +52,8 @@ impl Service {
             }
             Err(error) => return Err(error),
         };
-        let queues_clean_sessions = has_log
-            && sessions.are_stored()
-            && app.own().status().await.is_ok_and(|status| status.broker.uplink.is_some());
         let (stopping, refusals) = (app.stopping(), Refusals::default());
-        let service = Arc::new(Service {
-            app,
-            policy,
-            sessions,
-            retained,
-            refusals,
-            has_log,
-            queues_clean_sessions,
-            unconverted,
-        });
+        let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, unconverted });
         spawn_until(stopping.clone(), expiry::apply_limit(Arc::clone(&service)));
         spawn_until(stopping, expiry::run(Arc::clone(&service)));
         Ok(service)

@@ -59,10 +59,6 @@ impl Connection {
         };
         self.await_earlier(subscribe.topic_filters.iter().map(|(pattern, _)| &**pattern).collect()).await?;
         let (conditions, policy) = (filters(&subscribe.user_properties), self.service.policy.get());
-        let mut requested = subscribe.topic_filters.iter().filter(|(pattern, _)| !pattern.starts_with(SHARED));
-        if self.service.queues_clean_sessions && requested.any(|(_, options)| options.qos > QoS::AtMostOnce) {
-            self.feed.add_queue(Arc::clone(&self.session));
-        }
         let mut attempts = Vec::new();
         for (pattern, options) in subscribe.topic_filters {
             if options.no_local && pattern.starts_with(SHARED) {
@@ -77,22 +73,13 @@ impl Connection {
                     conditions: conditions.clone(),
                     digest: String::new(),
                 };
-                let mut subscription = Subscription::new(pattern.to_string(), entry, selection);
-                subscription.is_plain =
-                    !self.is_stored && (!self.feed.has_queue() || subscription.selection.group.is_some());
+                let subscription = Subscription::new(pattern.to_string(), entry, selection);
                 let (number, previous) = self.add(Subscription { is_pending: true, ..subscription.clone() });
                 // The queue would repeat the messages in flight for the new subscriptions, perhaps with another QoS.
                 if previous.as_ref().is_none_or(|previous| previous.options != subscription.options) {
                     self.outgoing.pin_queued();
                 }
-                let leaves_plain = !subscription.is_plain && previous.as_ref().is_some_and(|it| it.is_plain);
-                let mut placing = self.place(&client, number, subscription);
-                if leaves_plain {
-                    let client = client.clone();
-                    placing =
-                        Box::pin(placing.and_then(move |placed| unsubscribe_live(client, number).map(|()| Ok(placed))));
-                }
-                (number, previous, placing)
+                (number, previous, self.place(&client, number, subscription))
             });
             attempts.push(async move {
                 let (number, previous, placing) = attempt?;
@@ -229,7 +216,7 @@ impl Connection {
     /// Creates a subscription at the broker.
     fn place(&self, client: &Client, number: u32, subscription: Subscription) -> BoxFuture<'static, Placement> {
         let (client, mut change) = (client.clone(), SessionChange::default());
-        let session = (!subscription.is_plain).then(|| Arc::clone(&self.session));
+        let session = self.is_stored.then(|| Arc::clone(&self.session));
         change.put.extend(session.as_ref().map(|_| subscription.entry()));
         let Some(group) = subscription.selection.group.clone() else {
             let Some(session) = session else {
@@ -238,8 +225,7 @@ impl Connection {
                     async move { subscribe_live(&client, &number.to_string(), filter).await.map(|()| None) },
                 );
             };
-            let unconverted = self.is_stored.then(|| self.service.unconverted.take(&self.owner, &subscription.pattern));
-            match unconverted.flatten() {
+            match self.service.unconverted.take(&self.owner, &subscription.pattern) {
                 Some(name) if self.is_clean_start || subscription.qos() == QoS::AtMostOnce => {
                     spawn(async move { _ = client.delete_durable(&name).await });
                 }
@@ -267,7 +253,7 @@ impl Connection {
 
     /// Removes a subscription here and at the broker.
     fn withdraw(&mut self, number: u32, pattern: &str) -> BoxFuture<'static, Result<(), ClientError>> {
-        let is_plain = self.subscriptions.remove(number).is_some_and(|subscription| subscription.is_plain);
+        self.subscriptions.remove(number);
         self.feed.remove_retained(number);
         self.feed.remove_share(number);
         self.system.unsubscribe(pattern);
@@ -275,7 +261,7 @@ impl Connection {
         if let Some(queue) = self.shares.remove(pattern) {
             shared::leave(&self.service, queue, &self.owner.session_name());
         }
-        if !is_plain {
+        if self.is_stored {
             let mut change = SessionChange::default();
             change.remove = vec![stored::key(stored::SUBSCRIPTION, pattern), stored::key(stored::SHARE, pattern)];
             return Box::pin(self.session.update(change));
@@ -283,7 +269,8 @@ impl Connection {
         let client = self.feed.client.clone();
         Box::pin(async move {
             if let Some(client) = client {
-                unsubscribe_live(client, number).await;
+                // The subscription is gone locally, whatever the broker answers.
+                let _ = client.unsubscribe(&number.to_string()).await;
             }
             Ok(())
         })
@@ -374,11 +361,6 @@ async fn subscribe_live(client: &Client, name: &str, filter: Filter) -> Result<(
     // has this name, and the answer itself does not matter.
     let _ = client.unsubscribe("barrier").await;
     subscribing.now_or_never().transpose().map(drop)
-}
-
-/// Ends a plain subscription. It is gone locally, whatever the broker answers.
-async fn unsubscribe_live(client: Client, number: u32) {
-    let _ = client.unsubscribe(&number.to_string()).await;
 }
 
 fn refused(error: &ClientError) -> Refused {

@@ -25,8 +25,6 @@ pub(super) struct Subscription {
     pub(super) selection: Selection,
     /// Whether the broker has yet to answer the request for it.
     pub(super) is_pending: bool,
-    /// Whether it is a plain subscription at the broker, and not an entry of the session.
-    pub(super) is_plain: bool,
 }
 
 /// The events that a subscription selects.
@@ -82,7 +80,7 @@ impl Refused {
 impl Subscription {
     pub(super) fn new(pattern: String, mut options: SubscriptionEntry, selection: Selection) -> Subscription {
         options.digest = format!("{:x}", stored::digest(&selection.filter.to_string()));
-        Subscription { pattern, options, selection, is_pending: false, is_plain: false }
+        Subscription { pattern, options, selection, is_pending: false }
     }
 
     pub(super) fn qos(&self) -> QoS {

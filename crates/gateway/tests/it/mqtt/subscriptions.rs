@@ -159,22 +159,6 @@ async fn the_copies_of_a_message_are_limited() {
 }
 
 #[tokio::test]
-async fn a_clean_session_at_a_leaf_gets_one_copy_from_its_plain_and_queued_subscriptions() {
-    let (hub, directory) = (Site::mqtt("").await, enroute_testkit::TempDir::new("leaf"));
-    let node = enroute_node::Node::builder().leaf([hub.node.addresses()[0].clone()]).data_dir(directory.join("data"));
-    let leaf = Site::of(node, "mqtt = '127.0.0.1:0'").await;
-    let (mut valve, mut sender) = (Client::new(&leaf, "valve").await, Client::new(&leaf, "sender").await);
-    for (pattern, qos) in [("a/#", QoS::AtMostOnce), ("a/b", QoS::AtMostOnce), ("a/b", QoS::AtLeastOnce)] {
-        assert_eq!(valve.subscribe(pattern, with_qos(qos)).await, [qos.value()]);
-    }
-    for (topic, qos) in [("a/b", QoS::AtLeastOnce), ("a/c", QoS::AtMostOnce), ("a/b", QoS::AtLeastOnce)] {
-        sender.publish(message(topic, "x", QoS::AtLeastOnce)).await;
-        let received = valve.take().await;
-        assert_eq!((&*received.topic, received.qos), (topic, qos));
-    }
-}
-
-#[tokio::test]
 async fn messages_that_end_their_connection_are_counted_as_refused() {
     let site = Site::mqtt("").await;
     // These are the header of a PUBLISH of 2 MiB, and a PUBLISH to a wildcard.
