@@ -2,7 +2,6 @@
 
 use super::standby::answer_timeout;
 use super::{Barrier, Key, Progress, Replay, Replays, Target};
-use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
@@ -201,10 +200,6 @@ impl Replays {
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         let is_relay = matches!(replay.target, Target::Relay(..));
         let keeps_up = replay.window.has_room() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
-        // A leaf gets no first position in a stream that has nothing for it, or its requests would grow with the fleet.
-        let is_unrelated = part.previous == Position::default()
-            && matches!(replay.target, Target::Feed(leaf, _) if net.supports(leaf, Capability::FeedStarts))
-            && base.sources.cannot_match((source, Stream::Durable), &replay.filter, net);
         let has_margin = !replay.target.is_feed() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
@@ -253,9 +248,7 @@ impl Replays {
                 self.note_backfill_gap(key.0, id, part.lost.map(|_| gap), part.age, &net.cx);
                 self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
-                if !is_unrelated {
-                    self.send_mark(&key, id, Duration::ZERO);
-                }
+                self.send_mark(&key, id, Duration::ZERO);
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(
                     base.readers.proxy_or_source((source, Stream::Durable)),

@@ -200,24 +200,19 @@ fn a_replay_that_starts_now_costs_other_leaves_nothing() {
 }
 
 #[test]
-fn a_feed_ignores_unrelated_sources_until_their_scopes_widen() {
-    let costs = [1, 8].map(|sensors| {
-        let (mut world, hub) = hub();
-        let sensors: Vec<_> = (0..sensors).map(|n| sensor(&mut world, &format!("sensor{n}"), hub)).collect();
-        let leaf = join(&mut world, "leaf", hub);
-        world.crossings.clear();
-        world.subscribe_durably(leaf, 2);
-        let cost = frames(&mut world, leaf);
-        assert_eq!(frames(&mut world, sensors[0]), 0);
-        world.cut(leaf, hub);
-        world.disconnect(sensors[0], 9);
-        publish(&mut world, sensors[0], [1]);
-        world.attach(leaf, hub);
-        world.advance(SETTLE_TIME);
-        assert_eq!((world.consumed(leaf, 2), world.gaps(leaf, 2)), (vec![1], &[][..]));
-        cost
-    });
-    assert_eq!(costs[0], costs[1]);
+fn a_feed_asks_no_unrelated_source_until_its_scope_widens() {
+    let (mut world, hub) = hub();
+    let sensor = sensor(&mut world, "sensor", hub);
+    let leaf = join(&mut world, "leaf", hub);
+    world.crossings.clear();
+    world.subscribe_durably(leaf, 2);
+    assert_eq!(frames(&mut world, sensor), 0);
+    world.cut(leaf, hub);
+    world.disconnect(sensor, 9);
+    publish(&mut world, sensor, [1]);
+    world.attach(leaf, hub);
+    world.advance(SETTLE_TIME);
+    assert_eq!((world.consumed(leaf, 2), world.gaps(leaf, 2)), (vec![1], &[][..]));
 }
 
 #[test]
