@@ -47,6 +47,8 @@ pub(super) async fn bytes_per_round(
 
 struct Clients {
     office: Client,
+    /// It sends the commands, because a new bridge may repeat a retained message to the office at any time.
+    operator: Client,
     devices: Vec<Client>,
 }
 
@@ -59,8 +61,13 @@ impl Clients {
             Ok(client)
         };
         let office = open(fleet.hub_port, "office", "up/#")?;
+        let operator = open(fleet.hub_port, "operator", "none")?;
         let device = |(site, port): (usize, &u16)| open(*port, &format!("device-{site}"), &format!("down/{site}/#"));
-        Ok(Clients { office, devices: fleet.site_ports.iter().enumerate().map(device).collect::<Result<_, _>>()? })
+        Ok(Clients {
+            office,
+            operator,
+            devices: fleet.site_ports.iter().enumerate().map(device).collect::<Result<_, _>>()?,
+        })
     }
 
     fn play(&mut self, round: usize, readings: &[String], snapshot: &str) -> Result<(), Failure> {
@@ -77,7 +84,7 @@ impl Clients {
         if round.is_multiple_of(COMMAND_ROUNDS) {
             let command = format!(r#"{{"setpoint":{round}}}"#);
             for (site, device) in self.devices.iter_mut().enumerate() {
-                receive(device, [publish(&mut self.office, format!("down/{site}/valve"), &command, false)?].into())?;
+                receive(device, [publish(&mut self.operator, format!("down/{site}/valve"), &command, false)?].into())?;
             }
         }
         Ok(())
