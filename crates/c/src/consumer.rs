@@ -17,6 +17,9 @@ pub struct enroute_consumer {
     source: tokio::sync::Mutex<Source>,
 }
 
+// The type was released with this trait.
+impl std::panic::UnwindSafe for enroute_consumer {}
+
 #[derive(Debug)]
 pub(crate) enum Source {
     Events(Consumer),
