@@ -34,6 +34,8 @@ pub(crate) enum Capability {
     // Bit 7 is stated for each hop on the channels of stored sessions; see `envelope::session`.
     /// The broker indexes the expression tests of its peers, so it can be sent any number of them.
     IndexedTests = 8,
+    /// The roster, and the goodbye at a clean stop.
+    Roster = 9,
     /// Feed requests in which new filters have their own starts.
     FeedStarts = 11,
 }

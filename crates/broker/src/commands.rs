@@ -127,7 +127,7 @@ impl Broker {
         }
     }
 
-    /// The extension of [`Broker::status`]. It takes time in proportion to the number of durable subscriptions.
+    /// The extension of [`Broker::status`]. It takes time in proportion to the durable subscriptions and brokers.
     /// Ages are those at the last input, so pass [`Input::Timer`](crate::Input::Timer) first.
     pub fn status_ext(&self) -> StatusExt {
         let mut status = StatusExt::default();
@@ -140,6 +140,7 @@ impl Broker {
         status.problems.extend(self.streams.backlog_problem(&self.net));
         status.problems.extend(self.retained.problem(&self.net.cx));
         status.problems.extend(self.sessions.problems(self.net.cx.now));
+        self.streams.add_fleet_status(&mut status, &self.net);
         self.streams.durables.retained.add_retained_status(&mut status, &self.streams.journal, &self.net.cx);
         status
     }

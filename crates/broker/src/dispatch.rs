@@ -11,6 +11,7 @@ use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
 use crate::retained::Find;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::sessions::{Layers, PeerKind, Sessions};
+use crate::streams::check_key;
 use crate::{
     BrokerId, CloseReason, CommandExt, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH,
     Message, Neighbour, Payload, Purpose, Role, ScopeRecord,
@@ -160,6 +161,7 @@ impl Broker {
             | Timer::RequestFeed
             | Timer::DropReadAhead(..)
             | Timer::RecordContacts
+            | Timer::SendRoster(..)
             | Timer::StoreOffsets
             | Timer::LookupDeadline
             | Timer::Redelivery => streams.on_timer(timer, local, net),
@@ -345,7 +347,7 @@ impl Broker {
         if net.router.leave_start_phase(&mut net.cx) {
             net.interest.view_changed();
             streams.durables.lookups.send_pending_lookups(&mut streams.journal, net);
-            streams.watch_stored_sources(net);
+            streams.on_started(net);
         }
     }
 
@@ -359,6 +361,7 @@ impl Broker {
             Role::Core => {
                 if router.on_core_up(link, neighbour, cx) {
                     interest.note_newcomer(broker, router, cx);
+                    self.streams.on_core_link_up(broker, &mut self.net);
                 }
             }
             Role::Leaf => interest.leaves.on_leaf_up(link, neighbour, cx),
@@ -517,6 +520,7 @@ impl Broker {
             self.streams.on_route_changed(broker, &mut self.net);
             self.streams.state_if_needed(broker, &mut self.net);
         }
+        self.streams.journal.note_vanished_hubs(&change.vanished, &self.net.cx);
         for &broker in &change.vanished {
             self.net.interest.pause_deadlines(broker, &self.net.cx);
             self.streams.resync_streams(broker, &mut self.net);
@@ -565,12 +569,14 @@ impl Broker {
         interest.leaves.check_leaf_message(link, &message)?;
         match message {
             LeafMessage::Attach(attach) => {
+                check_key(link, &mut self.net);
                 if let Some(earlier) = self.net.interest.check_attach(link, &attach, &self.net.cx)? {
                     self.close_moved(earlier);
                 }
                 if let Some(detach) = self.net.interest.attach_leaf(link, attach, &mut self.net.cx) {
                     self.on_detach(detach, true);
                 }
+                self.streams.on_leaf_attached(link, &mut self.net);
             }
             LeafMessage::Interest(part) => {
                 let Some(update) = interest.on_leaf_interest(link, part, router, cx) else { return Ok(()) };
@@ -667,6 +673,7 @@ impl Broker {
         self.retained.on_leaf_gone(leaf.id, link);
         self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);
         self.streams.end_leaf_streams(link, &mut self.net);
+        self.streams.on_leaf_detached(leaf.id, &mut self.net);
         self.streams.resync_streams(leaf.id, &mut self.net);
         self.collect_garbage();
         self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);

@@ -25,6 +25,8 @@ pub struct ConfigExt {
     pub run: Option<RunConfig>,
     /// The brokers with which a leaf broker shares its MQTT client ids.
     pub client_ids: ClientIds,
+    /// The broker's name in the roster.
+    pub name: String,
 }
 
 /// The brokers among which an MQTT client id has one session and one connection.
@@ -144,7 +146,7 @@ pub enum InputExt {
     /// driver reports the format after [`Input::Recovered`](crate::Input::Recovered), and again when it has raised it.
     LogFormat(u32),
     /// The driver is about to close the links, and sends no further input. The broker outputs the reliable events that
-    /// it has held back for slow links, and warns of those that it cannot send.
+    /// it has held back for slow links, warns of those that it cannot send, and says goodbye.
     Stopping,
     /// The room that the disk has for further events, above the driver's reserve. The broker refuses durable events that
     /// do not fit. The driver sends this before the [`Input::Stored`](crate::Input::Stored) whose entries it accounts

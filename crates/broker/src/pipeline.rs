@@ -14,7 +14,7 @@
 
 use crate::broker::Broker;
 use crate::context::{Timer, stretch};
-use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_statement};
+use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_housekeeping};
 use crate::interest::{Network, Uplink, answer_deadline};
 use crate::output::Output;
 use crate::recipients::Recipients;
@@ -252,7 +252,7 @@ impl Broker {
     }
 
     fn on_event_from_core(&mut self, link: LinkId, mut frame: EventFrame) {
-        let from = self.net.router.count_event_received(link);
+        let from = self.net.router.count_event_received(link, !is_housekeeping(&frame.event));
         if let Ok(index) = frame.destinations.binary_search(&self.net.cx.identity.id) {
             frame.destinations.remove(index);
             let Broker { net, local, streams, .. } = self;
@@ -317,7 +317,7 @@ impl Broker {
     /// duplicate without delivering it, whereas a core broker drops it.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
         let Broker { net, local, streams, .. } = self;
-        if !is_statement(&frame.event) {
+        if !is_housekeeping(&frame.event) {
             net.interest.leaves.count_event_received(link);
         }
         match Envelope::read(&frame, &net.cx.config.limits) {
@@ -372,7 +372,7 @@ impl Broker {
     /// duplicate.
     fn on_event_from_parent(&mut self, link: LinkId, frame: EventFrame) {
         let Broker { net, local, streams, .. } = self;
-        if let Some(uplink) = net.interest.uplink.as_mut().filter(|_| !is_statement(&frame.event)) {
+        if let Some(uplink) = net.interest.uplink.as_mut().filter(|_| !is_housekeeping(&frame.event)) {
             uplink.count_event_received();
         }
         match Envelope::read(&frame, &net.cx.config.limits) {

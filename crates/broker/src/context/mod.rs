@@ -102,7 +102,10 @@ impl Context {
     pub(crate) fn capabilities(&self) -> Capabilities {
         let own = Capabilities::of_start(self.identity.start_nonce);
         if self.config_ext.run.is_some() {
-            own.with(Capability::Lineage).with(Capability::IndexedTests).with(Capability::FeedStarts)
+            own.with(Capability::Lineage)
+                .with(Capability::IndexedTests)
+                .with(Capability::FeedStarts)
+                .with(Capability::Roster)
         } else {
             own
         }

@@ -79,6 +79,8 @@ pub(crate) enum Timer {
     DropReadAhead(BrokerId),
     /// The log records which sources and homes are still in contact.
     RecordContacts,
+    /// A neighbour gets the changes of the roster.
+    SendRoster(BrokerId),
     /// The offsets in other brokers' durable streams are stored.
     StoreOffsets,
     /// A nacked event is due for redelivery, or a consumer's ack timeout expires.

@@ -11,6 +11,7 @@ mod marker;
 mod reply;
 pub(crate) mod reserved;
 mod retained;
+mod roster;
 pub(crate) mod session;
 mod signal;
 mod stream;
@@ -31,12 +32,13 @@ pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
+pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
 pub(crate) use signal::{Missed, Request, Signal};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, Stream, StreamEnvelope,
-    StreamMessage, encode_copy_for_leaf, is_durable_copy, is_packed, is_statement, max_event_bytes,
+    StreamMessage, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,
 };
-pub use stream::{invites_to, invites_to_durable, is_control};
+pub use stream::{invites_to, invites_to_durable, is_control, is_housekeeping};
 pub use test_marks::restore_tests;
 pub(crate) use test_marks::{
     and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, may_have_marks, plain_part,

@@ -96,6 +96,7 @@ pub(super) mod signal_kind {
     pub(crate) const WITNESS: u64 = 12;
     pub(crate) const VERDICT: u64 = 13;
     pub(crate) const CONTINUE_AUDIT: u64 = 14;
+    pub(crate) const ROSTER: u64 = 15;
     /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
     pub(crate) const NO_PROBE: u64 = 0;
 }

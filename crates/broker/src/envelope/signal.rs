@@ -15,10 +15,11 @@
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
+//! | roster | none; a [`RosterMessage`] follows |
 
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, Numbers, micros};
-use super::{Verdict, Witness};
+use super::{RosterMessage, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, Position};
 use smallvec::{SmallVec, smallvec};
@@ -83,6 +84,7 @@ pub(crate) enum Signal {
     },
     Witness(Witness),
     Verdict(Verdict),
+    Roster(Box<RosterMessage>),
 }
 
 impl Request {
@@ -113,6 +115,7 @@ impl Signal {
             Signal::Capabilities { hop, capabilities } => (ECHO, smallvec![NO_PROBE, hop.0, capabilities.bits()]),
             Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
             Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
+            Signal::Roster(_) => (ROSTER, SmallVec::new()),
             Signal::Standby(number) => (STANDBY, smallvec![*number]),
             Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
             Signal::Ended(request) => (ENDED, request.numbers().into_iter().collect()),
@@ -142,6 +145,7 @@ impl Signal {
             },
             WITNESS => Signal::Witness(Witness::read(&mut numbers)?),
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
+            ROSTER => Signal::Roster(Box::new(RosterMessage::read(&numbers.rest)?)),
             STANDBY => Signal::Standby(numbers.number()?),
             QUERY => Signal::Query(Request::read(&mut numbers)?),
             ENDED => Signal::Ended(Request::read(&mut numbers)?),

@@ -85,11 +85,16 @@ pub(crate) fn is_packed(body: &[u8]) -> bool {
     matches!(body, [_, PACKED_RELIABLE | PACKED_DURABLE, ..])
 }
 
-/// Whether a body is a leaf path's statement of capabilities. Every attachment has one, so it is not counted as an event.
-pub(crate) fn is_statement(body: &Bytes) -> bool {
-    matches!(body[..], [CONTROL_MARKER, kind, ..] if kind & !NAMED_FLAG == PROMPT | DURABLE_FLAG)
-        && StreamMessage::read(body)
-            .is_some_and(|it| matches!(it.message, StreamMessage::Signal(Signal::Capabilities { .. })))
+/// Whether a body is a statement of capabilities or a message of the roster. A network without events has those too, so
+/// they are not counted as events.
+#[doc(hidden)]
+#[inline]
+pub fn is_housekeeping(body: &Bytes) -> bool {
+    matches!(body[..], [CONTROL_MARKER, PACKED_DURABLE, kind, ..] | [CONTROL_MARKER, kind, ..]
+        if kind & !NAMED_FLAG == PROMPT | DURABLE_FLAG)
+        && StreamMessage::read(body).is_some_and(|it| {
+            matches!(it.message, StreamMessage::Signal(Signal::Capabilities { .. } | Signal::Roster(_)))
+        })
 }
 
 /// If a frame is a source's prompt to fetch from a reliable stream, returns that source and its incarnation.
@@ -428,11 +433,12 @@ impl StreamMessage {
             }
             StreamMessage::Signal(signal) => {
                 let (kind, numbers) = signal.numbers();
-                let filter = match signal {
+                let rest = match signal {
+                    Signal::Roster(message) => message.to_vec(),
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };
-                head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &filter)
+                head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &rest)
             }
         }
     }
@@ -505,7 +511,7 @@ impl StreamMessage {
 
 /// Reads the numbers of a message.
 pub(super) struct Numbers {
-    rest: Bytes,
+    pub(super) rest: Bytes,
     is_packed: bool,
 }
 

@@ -47,6 +47,10 @@ impl Interests {
         }
     }
 
+    pub(crate) fn is_restricted(&self, broker: BrokerId) -> bool {
+        self.bounds.of(broker).is_some()
+    }
+
     /// Whether the broker that is responsible for an event may publish it. Counts the event if not.
     pub(crate) fn is_authorized(&self, from: BrokerId, event: &Event, cx: &mut Context) -> bool {
         let is_permitted = self.bounds.of(from).is_none_or(|bound| bound.may_publish(event));

@@ -5,6 +5,7 @@
 
 use super::Router;
 use crate::context::{Context, Timer, stretch};
+use crate::envelope::is_housekeeping;
 use crate::output::{Output, put};
 use crate::{BrokerId, EventFrame, EventId, LinkId, Time};
 use bytes::Bytes;
@@ -115,12 +116,18 @@ impl Router {
 
     #[inline]
     fn send_copy(&mut self, link: LinkId, frame: EventFrame, cx: &mut Context) {
-        self.count_event_sent(link);
-        cx.counters.forwarded += 1;
+        if !is_housekeeping(&frame.event) {
+            self.count_event_sent(link);
+            cx.counters.forwarded += 1;
+        }
         put(&mut cx.out, || Output::Forward { link, frame });
     }
 
     fn park(&mut self, mut frame: EventFrame, cx: &mut Context) {
+        // Its sender repeats it if necessary, and it must not count as a lost event.
+        if is_housekeeping(&frame.event) {
+            return;
+        }
         let size = parked_size(&frame);
         if self.parked.bytes + size > cx.config.waiting_bytes {
             cx.counters.lost_overflow += frame.destinations.len() as u64;

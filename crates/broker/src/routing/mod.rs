@@ -130,10 +130,10 @@ impl Router {
         self.links.get_mut(link).map(|link| link.counts.control_received += 1).is_some()
     }
 
-    /// Counts a received event, and returns the neighbour that sent it.
-    pub(crate) fn count_event_received(&mut self, link: LinkId) -> Option<BrokerId> {
+    /// Counts a received frame if it is an event, and returns the neighbour that sent it.
+    pub(crate) fn count_event_received(&mut self, link: LinkId, is_event: bool) -> Option<BrokerId> {
         let link = self.links.get_mut(link)?;
-        link.counts.events_received += 1;
+        link.counts.events_received += u64::from(is_event);
         Some(link.neighbour.broker)
     }
 

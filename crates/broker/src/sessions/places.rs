@@ -141,14 +141,11 @@ impl Sessions {
                 self.absences.since.insert(home, since);
                 continue;
             }
-            let names: Vec<_> = journal.directory().names_at(home).cloned().collect();
-            for name in &names {
-                journal.set_place(name, home, None, cx);
-            }
+            let sessions = journal.forget_places_at(home, cx);
             cx.out.push(Output::Warning(format!(
                 "broker {home} has been unreachable for {MAX_ABSENCE_DAYS} days; the clients of its {} sessions now \
                  get new ones",
-                names.len()
+                sessions
             )));
         }
     }

@@ -24,7 +24,8 @@
 //! 7. The source validates each reader's position, and reports a gap for one that its log never had or has
 //!    lost. The reader continues where the source says, even at a lower position.
 //!    The log's lineage makes that position exact, and makes the loss a gap for all other readers too.
-//! 8. A source that stays unreachable is reported as a gap without an end. The reader keeps its position.
+//! 8. A source that stays unreachable is reported as a gap without an end, unless the [roster] explains its absence.
+//!    The reader keeps its position.
 //! 9. No wall clock decides what a durable subscription gets. After a restart, a reader fetches everything from a
 //!    source that it has never read, and a source's downtime counts only towards an event's age.
 //! 10. A source that restarts reports its unconfirmed reliable events, even to readers that never heard of them.
@@ -42,6 +43,7 @@
 //! | [`Pacer`](pacing::Pacer) | the outboxes and their windows |
 //! | [`Sources`](sources::Sources) | the streams that this broker serves, and the responses from them |
 //! | [`Readers`](readers::Readers) | the cursors in the streams of other brokers |
+//! | [`Roster`](roster::Roster) | the connected leaves, and the exchange of the roster between core brokers |
 //! | [`Replays`](replay::Replays) | the replays of clients, and the feeds and relays for leaves |
 //! | [`Auditor`](auditor::Auditor) | the audits that a core broker runs for its leaves |
 //! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feed, its outages and the events that it has seen |
@@ -61,6 +63,7 @@ mod leaf;
 mod pacing;
 mod readers;
 mod replay;
+mod roster;
 mod shared;
 mod signals;
 mod sources;
@@ -71,3 +74,4 @@ pub(crate) use durable::Urgency;
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{Journal, RetainedMap, RetainedRecord, Session, SourcePositions, Step, retained_filter};
 pub(crate) use replay::Selection;
+pub(crate) use roster::check_key;

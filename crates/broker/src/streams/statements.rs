@@ -48,7 +48,7 @@ pub(super) fn on_statement_from_peer(from: BrokerId, stated: Capabilities, pacer
     }
 }
 
-fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+pub(super) fn state_to_peer(to: BrokerId, pacer: &mut Pacer, net: &mut Network) {
     let own = net.cx.stated_capabilities();
     if own != Capabilities::NONE && to != net.cx.identity.id && net.supports(to, Capability::Signals) {
         pacer.send_message(to, net.cx.own_stream(Stream::Durable), &statement(own, net), net);

@@ -132,6 +132,7 @@ impl EventLoop {
         config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
         config.retained.is_wanted_only = context.local.settings.retained == crate::RetainedMessages::Wanted;
         config.run = Some(run);
+        config.name = context.local.settings.display_name();
         broker.configure(config);
         let mut event_loop = EventLoop {
             signer,

@@ -32,7 +32,7 @@ use crate::security::signatures::{RecordCheck, RecordVerifier};
 use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
 use bytes::BytesMut;
-use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of};
+use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of, is_housekeeping};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
 use libp2p_stream::Control;
@@ -442,7 +442,7 @@ async fn read_events<R: AsyncRead + Unpin>(
                 }
             }
         }
-        add(&link.counts.events_received, batch.len() as u64);
+        add(&link.counts.events_received, batch.iter().filter(|it| !is_housekeeping(&it.event)).count() as u64);
         add(&link.counts.event_bytes_received, bytes);
         if let Some(authorizer) = &link.authorizer {
             batch.retain_mut(|frame| authorizer.filter_inbound(frame, link.id.0));

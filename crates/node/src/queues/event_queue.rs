@@ -7,7 +7,7 @@ use crate::config::FullLink;
 use crate::queues::backlog::{Backlog, Queued};
 use crate::queues::frame_queue::Chunk;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{EventFrame, Lane};
+use enroute_broker::{EventFrame, Lane, is_housekeeping};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
     DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, can_encode, encode_event_frame, event_frame_size,
@@ -36,6 +36,8 @@ struct State {
     writing: Bytes,
     /// The offset in `writing` of the first event of which no byte has been written.
     sent_offset: usize,
+    /// Whether a queued frame may be housekeeping. Otherwise no frame has to be decoded to count the events.
+    has_housekeeping: bool,
 }
 
 /// Whether a queue has events, and whether more can come.
@@ -56,15 +58,19 @@ struct Lanes {
     next: usize,
 }
 
+/// Decodes one frame that the queue has encoded.
+fn decode(frame: &Bytes) -> Option<EventFrame> {
+    match DataFrame::decode(Frame { kind: Kind::Event, content: frame.slice(FRAME_PREFIX_BYTES..) }) {
+        Ok(DataFrame::Event(event)) => Some(event),
+        _ => None,
+    }
+}
+
 impl Lanes {
     fn sort(&mut self, mut frames: Bytes) {
         while !frames.is_empty() {
             let frame = frames.split_to(first_frame_size(&frames));
-            let lane = match DataFrame::decode(Frame { kind: Kind::Event, content: frame.slice(FRAME_PREFIX_BYTES..) })
-            {
-                Ok(DataFrame::Event(event)) => Lane::of(&event),
-                _ => Lane::Live,
-            };
+            let lane = decode(&frame).map_or(Lane::Live, |event| Lane::of(&event));
             self.frames[lane as usize].push_back(frame);
         }
     }
@@ -94,7 +100,13 @@ impl EventQueue {
             FullLink::PushBack => SlowSubscriber::PushBack,
         };
         let waiting = Backlog::new(policy, max_events, max_bytes);
-        let state = Mutex::new(State { waiting, lanes: Lanes::default(), writing: Bytes::new(), sent_offset: 0 });
+        let state = Mutex::new(State {
+            waiting,
+            lanes: Lanes::default(),
+            writing: Bytes::new(),
+            sent_offset: 0,
+            has_housekeeping: false,
+        });
         EventQueue { state, filled: Notify::new(), version }
     }
 
@@ -104,6 +116,7 @@ impl EventQueue {
         if !can_encode(self.version, &frame.event) {
             return state.waiting.drop_new();
         }
+        state.has_housekeeping |= is_housekeeping(&frame.event);
         state.waiting.put(event_frame_size(frame), |out| encode_event_frame(frame, out))
     }
 
@@ -132,6 +145,7 @@ impl EventQueue {
     pub(crate) fn fill(&self) -> Fill {
         let mut state = self.state.lock();
         state.writing = Bytes::new();
+        state.has_housekeeping &= state.waiting.queued().0 > 0;
         match (state.waiting.queued().0 > 0, state.waiting.finished) {
             (false, false) => Fill::Empty,
             (true, false) => Fill::Waiting,
@@ -166,8 +180,10 @@ impl EventQueue {
         let mut state = self.state.lock();
         let mut events = 0;
         while state.sent_offset < bytes.min(state.writing.len()) {
-            state.sent_offset += first_frame_size(&state.writing[state.sent_offset..]);
-            events += 1;
+            let start = state.sent_offset;
+            state.sent_offset += first_frame_size(&state.writing[start..]);
+            let frame = state.has_housekeeping.then(|| decode(&state.writing.slice(start..state.sent_offset)));
+            events += u64::from(!frame.flatten().is_some_and(|it| is_housekeeping(&it.event)));
         }
         events
     }

@@ -17,6 +17,7 @@
 //! be omitted while it has its default value.
 
 mod durable;
+mod fleet;
 mod keyed;
 mod mqtt;
 mod producer;
@@ -29,6 +30,7 @@ mod status;
 pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
+pub use fleet::{FleetBroker, FleetStatus, Presence};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use producer::{ProducerInfo, chain_digest};
@@ -116,6 +118,16 @@ pub enum CommandExt {
         /// The last peer id of the previous page, or `None` for the first page.
         after: Option<Arc<str>>,
     },
+    /// Lists the roster of a core broker, a page at a time. The reply is [`ReplyExt::Fleet`].
+    ListFleet {
+        /// The last broker id of the previous page, or `None` for the first page.
+        after: Option<Arc<str>>,
+    },
+    /// Declares that an absent broker will not return. The reply is [`ReplyExt::Fleet`], with that broker.
+    RetireBroker {
+        /// Its name, broker id or peer id.
+        broker: Arc<str>,
+    },
 }
 
 impl CommandExt {
@@ -133,7 +145,10 @@ impl CommandExt {
                 SessionCommand::Open { name, .. } => name,
                 _ => "",
             },
-            CommandExt::ListSessions { after } => after.as_deref().unwrap_or_default(),
+            CommandExt::RetireBroker { broker } => broker,
+            CommandExt::ListSessions { after } | CommandExt::ListFleet { after } => {
+                after.as_deref().unwrap_or_default()
+            }
             CommandExt::LocateDurable { name } => name,
             CommandExt::WatchSessions | CommandExt::PublishOnce(_) => "",
             CommandExt::AllowSequenceGaps | CommandExt::KeepRetained | CommandExt::FindRetained(_) => "",
@@ -172,4 +187,6 @@ pub enum ReplyExt {
     Retained(RetainedPage),
     /// One page of revocations. The page after the last one is empty.
     Revocations(Vec<RevocationInfo>),
+    /// One page of the roster. The page after the last one is empty.
+    Fleet(Vec<FleetBroker>),
 }

@@ -1,6 +1,6 @@
 //! Status that [`Status`](crate::Status) and [`Counters`](crate::Counters) have no field for.
 
-use super::{DurableInfo, RetainedStatus};
+use super::{DurableInfo, FleetStatus, RetainedStatus};
 use serde::{Deserialize, Serialize};
 
 /// The extension of [`Status`](crate::Status).
@@ -30,6 +30,8 @@ pub struct StatusExt {
     pub widened_filters: u64,
     /// The map of retained messages. It is all zeros if this broker keeps none.
     pub retained: RetainedStatus,
+    /// The brokers of the network, and whether they are online.
+    pub fleet: FleetStatus,
     /// The conditions that make the broker degraded.
     pub problems: Vec<Problem>,
 }

@@ -61,6 +61,16 @@ impl Leaves {
         Ok(())
     }
 
+    /// The id and the incarnation of the leaf on a link.
+    pub(crate) fn incarnation_on(&self, link: LinkId) -> Option<(BrokerId, u64)> {
+        self.by_link.get(&link).map(|leaf| (leaf.id, leaf.incarnation))
+    }
+
+    /// The capabilities that the leaf on a link has stated.
+    pub(crate) fn stated(&self, link: LinkId) -> Capabilities {
+        self.by_link.get(&link).map_or(Capabilities::NONE, |leaf| leaf.stated)
+    }
+
     /// Whether the attachment on a link is older than the given one.
     fn is_earlier(&self, link: LinkId, incarnation: u64, epoch: u64) -> bool {
         let attachment = |leaf: &Leaf| Some((leaf.incarnation, leaf.epoch?));

@@ -3,7 +3,7 @@
 use super::Uplink;
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::{MAX_UPSTREAM_HOPS, is_statement};
+use crate::envelope::{MAX_UPSTREAM_HOPS, is_housekeeping};
 use crate::interest::Interests;
 use crate::output::Output;
 use crate::routing::SentCopies;
@@ -78,7 +78,7 @@ impl Interests {
         else {
             return;
         };
-        parent.counts.events_sent += u64::from(!is_statement(&frame.event));
+        parent.counts.events_sent += u64::from(!is_housekeeping(&frame.event));
         let frame = EventFrame { destinations: smallvec![parent.id], ..frame };
         cx.out.push(Output::Forward { link: parent.link, frame });
     }

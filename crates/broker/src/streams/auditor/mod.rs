@@ -2,6 +2,7 @@
 //! first matching event.
 //!
 //! 1. An unreachable source is asked when it returns, if this broker has read from it since the outage began.
+//!    If it will not serve those events again, they are a gap unless the leaf has them.
 //! 2. If the outage began before this broker's start, each source that it meets later is asked too.
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 
@@ -202,12 +203,25 @@ impl Auditor {
     /// if this broker has had one itself, or if the source takes too long.
     fn check_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) -> Option<AuditFetch> {
         let fetch = self.fetches.get_mut(&number)?;
+        let cursor = base.readers.cursors().get(&fetch.origin);
+        if let Some(next) = cursor.and_then(|it| it.after_ended_run(fetch.scanned, fetch.audit.start())) {
+            (fetch.after, fetch.scanned) = (next, next);
+        }
         let (delay, fetch) = (fetch.retry.advance().max(RESPONSE_SILENCE), fetch.clone());
         let is_reachable =
             fetch.origin.0 == net.cx.identity.id || base.readers.is_source_reachable(fetch.origin, base.sources, net);
         if loss_during(&fetch, base.readers).is_some() || is_reachable && net.cx.now >= fetch.deadline {
             self.report_missed(number, None, base, net);
             return None;
+        }
+        if let Some(cursor) = cursor.filter(|it| !is_reachable && (it.is_awaited() || it.is_final())) {
+            if fetch.scanned >= cursor.offset() {
+                self.close_audit_fetch(number, base.pacer, net);
+                return None;
+            } else if cursor.is_final() {
+                self.report_missed(number, None, base, net);
+                return None;
+            }
         }
         if !is_reachable {
             // This broker has a gap itself when it gives the source up.

@@ -9,8 +9,8 @@ use crate::streams::journal::Step;
 use crate::streams::replay::{Key, Selection};
 use crate::streams::statements::state_if_needed;
 use crate::{
-    BrokerId, ClientId, CommandExt, EventId, Portion, Position, Problem, Refusal, ReliableStatus, Reply, RequestId,
-    Time,
+    BrokerId, ClientId, CommandExt, EventId, Portion, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt,
+    RequestId, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,10 +52,6 @@ impl Streams {
         self.sources.note_purge();
     }
 
-    pub(crate) fn on_stopping(&mut self, net: &mut Network) {
-        self.sources.on_stopping(outlets!(self), net);
-    }
-
     pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {
         self.sources.backlog_problem(&self.pacer, net)
     }
@@ -94,10 +90,6 @@ impl Streams {
 
     pub(crate) fn queued_publications(&self) -> usize {
         self.sources.queued_publications()
-    }
-
-    pub(crate) fn watch_stored_sources(&self, net: &mut Network) {
-        self.readers.watch_stored_sources(net);
     }
 
     pub(crate) fn expect_prompt(&self, source: BrokerId, net: &mut Network) {
@@ -156,7 +148,15 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.durables.on_command_ext(caller, command, readable, lower!(self), local, net)
+        match command {
+            CommandExt::ListFleet { after } => {
+                let page = ReplyExt::Fleet(self.listing(net).page(after.as_deref())?);
+                self.journal.reply_ext_fenced(caller.0, caller.1, page, &mut net.cx);
+                Ok(())
+            }
+            CommandExt::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
+            _ => self.durables.on_command_ext(caller, command, readable, lower!(self), local, net),
+        }
     }
 
     pub(crate) fn take_backfill_outputs(&mut self, net: &mut Network) -> bool {

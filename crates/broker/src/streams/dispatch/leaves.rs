@@ -161,7 +161,12 @@ impl Streams {
                 self.stop_proxy(leaf, net)
             }
             (StreamMessage::ProxyEnded { .. }, _) => return,
-            _ => _ = net.interest.leaves.sources.insert(leaf, link),
+            _ => {
+                let earlier = net.interest.leaves.sources.insert(leaf, link);
+                if earlier != Some(link) {
+                    self.roster.on_leaf_path((leaf, frame.id.incarnation), earlier, &mut self.journal, net);
+                }
+            }
         }
         if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities }) = message {
             return on_statement_from_leaf(link, &frame, hop, capabilities, net);
@@ -251,6 +256,7 @@ impl Streams {
 
     fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
         net.interest.leaves.sources.remove(&leaf);
+        self.roster.on_leaf_gone(leaf, &mut self.journal, net);
         self.leaf_streams.forget_leaf(leaf);
         self.replays.end_standby(leaf);
         net.cx.statements.set(leaf, Capabilities::NONE);

@@ -43,6 +43,7 @@ impl Streams {
         self.leaf_streams.acknowledge_feed(&self.journal, net);
         self.durables.acknowledge_backfills(lower!(self), net);
         self.journal.record_sources(&mut net.cx);
+        self.journal.record_roster(&mut net.cx);
         self.journal.expire_keys(&net.cx);
         if is_full {
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);

@@ -1,6 +1,7 @@
 //! The dispatcher: it passes each input to its owner, and the results to the higher owners.
 
 mod calls;
+mod fleet;
 mod leaves;
 mod log;
 mod publish;
@@ -16,6 +17,7 @@ use super::leaf::LeafStreams;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::replay::Replays;
+use super::roster::{Roster, say_hello};
 use super::signals::send_verdict;
 use super::sources::{Response, Sources};
 use super::statements::{on_statement_from_core, on_statement_from_peer};
@@ -32,6 +34,7 @@ pub(crate) struct Streams {
     pacer: Pacer,
     sources: Sources,
     readers: Readers,
+    roster: Roster,
     replays: Replays,
     auditor: Auditor,
     leaf_streams: LeafStreams,
@@ -102,6 +105,7 @@ impl Streams {
             Timer::RetryReplay(fetch) => self.replays.on_replay_due(fetch, base!(self), net),
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
             Timer::SourceUnreachable(origin) => self.on_give_up_due(origin, local, net),
+            Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::RequestFeed => self.durables.restart_feed(lower!(self), net),
             Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
             Timer::RecordContacts => self.durables.record_contacts(lower!(self), net),
@@ -174,6 +178,7 @@ impl Streams {
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt, net) {
+                    self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);
                 }
             }
@@ -246,9 +251,20 @@ impl Streams {
             Signal::Capabilities { capabilities, .. } if is_leaf => {
                 on_statement_from_core(from, capabilities, net);
                 self.leaf_streams.on_path_statement(net);
+                say_hello(&mut self.pacer, &self.journal, net);
             }
             Signal::Capabilities { capabilities, .. } => {
-                on_statement_from_peer(from, capabilities, &mut self.pacer, net)
+                on_statement_from_peer(from, capabilities, &mut self.pacer, net);
+                self.roster.exchange.on_statement(from, capabilities, &mut self.pacer, net);
+            }
+            Signal::Roster(message) if is_leaf => {
+                self.roster.on_message_from_above(*message, &mut self.pacer, &mut self.journal, net)
+            }
+            Signal::Roster(message) if is_from_leaf => {
+                self.roster.on_message_from_leaf(from, *message, &mut self.journal, net)
+            }
+            Signal::Roster(message) => {
+                self.roster.on_message_from_core(from, *message, &mut self.pacer, &mut self.journal, net)
             }
             Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, net),
             Signal::Verdict(verdict) if is_from_leaf => {
@@ -288,7 +304,10 @@ impl Streams {
     /// Whether this broker has messages to itself, or to its leaves, waiting for the end of the current input.
     #[inline]
     pub(crate) fn has_loopback(&self) -> bool {
-        self.pacer.has_own_messages() || self.replays.has_unsent() || self.auditor.has_gaps()
+        self.pacer.has_own_messages()
+            || self.replays.has_unsent()
+            || self.auditor.has_gaps()
+            || self.roster.has_changes()
     }
 
     /// Handles or sends those messages. Returns whether there were any.
@@ -303,6 +322,7 @@ impl Streams {
                 self.on_message(id, message, local, net);
             }
         }
+        self.apply_roster_changes(local, net);
         true
     }
 }

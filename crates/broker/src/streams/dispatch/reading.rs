@@ -39,6 +39,7 @@ impl Streams {
             Prompted::Newly { known, read } => (known, read),
         };
         if proxy != origin.0 {
+            self.roster.on_proxy_changed((origin.0, proxy), Some(prompt.incarnation), &mut self.journal, net);
             self.replays.fetch_for_replays(origin.0, base!(self), net);
         }
         if origin.1 == Stream::Durable && known.incarnation != prompt.incarnation {
@@ -63,6 +64,7 @@ impl Streams {
         local: &Recipients,
         cx: &mut Context,
     ) {
+        self.readers.end_at_goodbye(source, &self.journal);
         if let Some(skipped) = self.readers.end_reliable(source, incarnation, cx.now) {
             self.report_gap((source, Stream::Reliable), skipped, local, cx);
         }
@@ -82,7 +84,9 @@ impl Streams {
     pub(crate) fn fetch_pending_streams(&mut self, proxy: BrokerId, net: &mut Network) {
         for origin in self.readers.streams_served_by(proxy) {
             self.readers.fetch(origin, &mut self.pacer, &self.journal, net);
-            if origin.1 == Stream::Durable {
+            if self.readers.reinstate(origin, &self.sources, net) && origin.1 == Stream::Durable {
+                self.replays.add_replay_source(origin.0, base!(self), net);
+            } else if origin.1 == Stream::Durable {
                 self.replays.fetch_for_replays(origin.0, base!(self), net);
             }
         }
@@ -178,10 +182,21 @@ impl Streams {
     }
 
     pub(super) fn on_give_up_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
-        let Some(GivenUp { offset, is_from_log }) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
-        else {
-            return;
-        };
+        if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
+            && self.report_given_up(origin, given_up, local, net)
+        {
+            self.readers.count_outage(origin, &mut net.cx);
+        }
+    }
+
+    /// Reports a gap without an end. Returns whether any subscription is concerned.
+    pub(super) fn report_given_up(
+        &mut self,
+        origin: Origin,
+        GivenUp { offset, is_from_log }: GivenUp,
+        local: &Recipients,
+        net: &mut Network,
+    ) -> bool {
         let gap = Gap::unreachable(event_id(origin.0, offset));
         let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
         if !is_from_log {
@@ -196,9 +211,7 @@ impl Streams {
         if !(is_from_log && self.journal.log_history().was_unreachable(gap.after)) {
             is_reported |= self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, &mut net.cx);
         }
-        if is_reported {
-            self.readers.count_outage(origin, &mut net.cx);
-        }
+        is_reported
     }
 
     /// Delivers an event to the local subscriptions that existed when it was published. An event from before this

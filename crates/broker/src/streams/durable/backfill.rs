@@ -297,6 +297,7 @@ fn awaited_sources(backfill: &Backfill, readers: &Readers, journal: &Journal) ->
         let covered = backfill.position_at_request(*source).max(subscription.details.backfilled.get(source));
         *stream == Stream::Durable
             && backfill.unreachable.contains(source)
+            && !journal.is_retired(*source)
             && *read > covered.copied().unwrap_or_default()
     };
     readers.offsets().filter(is_awaited).map(|((source, _), _)| source).collect()

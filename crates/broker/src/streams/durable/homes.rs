@@ -127,9 +127,15 @@ impl Durables {
         journal.ledger().subscriptions.keys().filter_map(rival).collect()
     }
 
+    /// Frees the names of a retired broker's subscriptions.
+    pub(crate) fn forget_home(&mut self, broker: BrokerId) {
+        self.lookups.homes.known.retain(|(_, home)| *home != broker);
+    }
+
     /// Records the sources and homes that are in contact now.
     pub(crate) fn record_contacts(&mut self, lower: &mut Lower, net: &mut Network) {
         net.cx.timers.set(Timer::RecordContacts, Some(net.cx.now + CONTACT_INTERVAL));
+        lower.journal.refresh_roster(net);
         let Ledger { sources, homes, .. } = lower.journal.ledger();
         let is_source =
             |source: &BrokerId| lower.readers.is_source_reachable((*source, Stream::Durable), lower.sources, net);

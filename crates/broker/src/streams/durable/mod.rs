@@ -219,7 +219,7 @@ impl Durables {
     }
 
     /// Runs an action when all appended entries are stored. That may be immediately, unless the broker needs a fence.
-    fn when_stored(&mut self, action: OnCommit, lower: &mut Lower, net: &mut Network) {
+    pub(super) fn when_stored(&mut self, action: OnCommit, lower: &mut Lower, net: &mut Network) {
         match lower.journal.queue_until_stored(action, &mut net.cx) {
             Deferral::Queued => {}
             Deferral::Ready(action) => self.run_on_commit(lower.journal.last_stored(), action, lower, net),

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A broker counts as retired after this running time without contact, and then causes no further gaps or errors.
-const RETIREMENT_TIME: Duration = Duration::from_secs(7 * 86_400);
+pub(super) const RETIREMENT_TIME: Duration = Duration::from_secs(7 * 86_400);
 /// The interval at which the log records that a broker is still in contact.
 pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(86_400);
 
@@ -31,7 +31,8 @@ fn needs_record(last_contact: Option<&Time>, cx: &Context) -> bool {
 impl Journal {
     /// The sources that the log has recorded.
     pub(crate) fn remembered_sources(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
-        self.ledger.sources.iter().filter(|(_, seen)| !is_retired(**seen, cx)).map(|(source, _)| *source)
+        let recent = self.ledger.sources.iter().filter(|(_, seen)| !is_retired(**seen, cx));
+        recent.map(|(source, _)| *source).filter(|source| !self.is_retired(*source))
     }
 
     /// The brokers that have had durable subscriptions, and are unreachable but not retired.

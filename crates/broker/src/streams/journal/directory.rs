@@ -90,6 +90,15 @@ impl Journal {
         }
     }
 
+    /// Forgets the sessions of another broker, and returns their number.
+    pub(crate) fn forget_places_at(&mut self, home: BrokerId, cx: &mut Context) -> usize {
+        let names: Vec<_> = self.directory().names_at(home).cloned().collect();
+        for name in &names {
+            self.set_place(name, home, None, cx);
+        }
+        names.len()
+    }
+
     /// The brokers with which this one has shared sessions.
     pub(crate) fn session_peers(&self) -> &BTreeMap<BrokerId, Role> {
         &self.ledger.sessions.peers

@@ -103,6 +103,8 @@ pub(crate) enum LogRecord {
     ReliableEvents { are_confirmed: bool },
     /// Later durable events of this leaf broker may match this filter.
     Advertised(Filter),
+    /// A broker's entry in the roster has changed.
+    Roster(Box<super::roster::RosterRecord>),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

@@ -9,6 +9,7 @@ use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
 use super::retained::RetainedMap;
+use super::roster::RosterRecord;
 use super::scope::StoredScope;
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
@@ -25,8 +26,9 @@ const RETAINED_SECTION: u8 = 1;
 const SESSIONS_SECTION: u8 = 2;
 const KEYS_SECTION: u8 = 3;
 const HOMES_SECTION: u8 = 4;
-/// Only a log of format 2 has this section.
+/// Only a log of format 2 has this section and the following ones.
 const LINEAGE_SECTION: u8 = 5;
+const ROSTER_SECTION: u8 = 6;
 const SCOPE_SECTION: u8 = 7;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
@@ -225,6 +227,8 @@ pub(crate) struct Ledger {
     #[serde(skip)]
     pub(crate) homes: BTreeMap<BrokerId, Time>,
     #[serde(skip)]
+    pub(crate) roster: BTreeMap<BrokerId, RosterRecord>,
+    #[serde(skip)]
     pub(crate) retained: RetainedMap,
     #[serde(skip)]
     pub(super) keys: KeyTable,
@@ -264,6 +268,7 @@ impl Ledger {
                     (ledger.scope.filters, rest) = decode(section)?;
                     ledger.scope.is_unknown = false;
                 }
+                ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
                 _ => return None,
             }
         }
@@ -294,6 +299,9 @@ impl Ledger {
         }
         if !self.scope.filters.is_empty() {
             encode(&(SCOPE_SECTION, &self.scope.filters), &mut bytes);
+        }
+        if !self.roster.is_empty() {
+            encode(&(ROSTER_SECTION, &self.roster), &mut bytes);
         }
         bytes.into()
     }
@@ -399,6 +407,7 @@ impl Ledger {
             LogRecord::ReliableEvents { are_confirmed } => {
                 self.lineage.unconfirmed_reliable = (!are_confirmed).then_some(at.incarnation);
             }
+            LogRecord::Roster(record) => self.apply_roster(record),
             LogRecord::HomeSeen { home, at } => _ = self.homes.insert(*home, *at),
             LogRecord::SourceSeen { source, at } => _ = self.sources.insert(*source, *at),
             LogRecord::Retained(record) => self.retained.apply(record, event),

@@ -20,6 +20,7 @@ mod ledger;
 mod lineage;
 mod read_filter;
 mod retained;
+mod roster;
 mod runs;
 mod scope;
 mod sessions;
@@ -93,6 +94,8 @@ pub(crate) struct Journal {
     has_old_subscriptions: bool,
     /// Sources that are recorded when the log has begun.
     unrecorded_sources: BTreeSet<BrokerId>,
+    /// The brokers whose entries in the roster are not in the log yet.
+    unrecorded_roster: BTreeSet<BrokerId>,
     space: Space,
     /// Whether a loss has been appended since the scope was last announced.
     has_new_loss: bool,
@@ -197,7 +200,10 @@ impl Journal {
     pub(super) fn write_checkpoint(&mut self, offsets: BTreeMap<Origin, Position>, cx: &mut Context) {
         self.drop_retired(&offsets, cx);
         self.ledger.offsets.extend(offsets);
+        // A checkpoint of format 1 must not have the roster.
+        let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
         cx.out.push(Output::Checkpoint(self.ledger.to_checkpoint()));
+        self.ledger.roster.extend(withheld.into_iter().flatten());
     }
 
     pub(super) fn ledger(&self) -> &Ledger {

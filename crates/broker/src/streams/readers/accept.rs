@@ -106,6 +106,7 @@ impl Readers {
         let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
         let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
         cursor.given_up_at = net.cx.uptime();
+        (cursor.is_awaited, cursor.is_dismissed) = (false, false);
         let before = cursor.prompted_in;
         cursor.prompted_in = before.max(prompt.incarnation);
         // A restored source may repeat its incarnation. A former proxy may repeat its prompt, which means nothing.

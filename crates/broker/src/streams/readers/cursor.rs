@@ -55,6 +55,21 @@ pub(crate) struct Cursor {
     pub(super) given_up_at: Time,
     /// Whether that outage has been counted as a gap.
     pub(super) is_outage_counted: bool,
+    /// Whether the source's [absence](super::absence) has outlasted its timeout without being a gap.
+    pub(super) is_awaited: bool,
+    /// Whether the source is no longer expected to return.
+    pub(super) is_dismissed: bool,
+    pub(super) ending: Option<Ending>,
+}
+
+/// The last run of a reliable stream that was read up to its goodbye.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ending {
+    pub(super) last: Position,
+    /// When the cursor last moved in that run.
+    pub(super) active_at: Option<Time>,
+    /// The position at which the cursor has continued.
+    pub(super) next: Position,
 }
 
 impl Cursor {
@@ -84,6 +99,26 @@ impl Cursor {
 
     pub(crate) fn is_given_up(&self) -> bool {
         self.is_given_up
+    }
+
+    /// Whether the last known run of a reliable stream is over, and its end has been accounted for.
+    pub(super) fn has_ended(&self) -> bool {
+        self.prompt.number == 0 && (self.prompt != Position::default() || self.offset.number == 0)
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
+    /// Whether an unreachable source is not expected to serve the events up to the cursor again.
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_dismissed || self.ending.is_some_and(|it| it.next == self.offset)
+    }
+
+    /// The position after a run that has ended with a goodbye, if a leaf at `at` has missed none of it since `start`.
+    pub(crate) fn after_ended_run(&self, at: Position, start: Time) -> Option<Position> {
+        let has_all = |it: &Ending| at >= it.last || it.active_at < Some(start);
+        self.ending.filter(|it| at != Position::default() && at < it.next && has_all(it)).map(|it| it.next)
     }
 
     pub(super) fn proxy(&self) -> Option<BrokerId> {

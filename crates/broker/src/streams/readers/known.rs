@@ -38,12 +38,15 @@ impl Readers {
     }
 
     /// Whether replays no longer expect a source. Its cursor stays, so that its return causes no duplicates.
-    pub(super) fn is_source_retired(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
-        let Some(cursor) = self.cursors.get(&(source, Stream::Durable)) else { return false };
+    pub(crate) fn is_source_retired(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+        let Some(cursor) = self.cursors.get(&(source, Stream::Durable)) else {
+            let last_contact = || journal.ledger().sources.get(&source).is_some_and(|at| is_retired(*at, cx));
+            return journal.roster_record(source).map_or_else(last_contact, |it| it.expected_for(cx).is_zero());
+        };
         let given_up_at = cursor.is_given_up.then_some(cursor.given_up_at);
         let is_absent = cursor.is_given_up || cursor.prompt() == Position::default();
         let last_contact = journal.ledger().sources.get(&source).copied().or(given_up_at);
-        is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
+        cursor.is_dismissed || is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
     }
 
     pub(crate) fn is_reachable(&self, source: BrokerId, sources: &Sources, net: &Network) -> bool {
@@ -88,6 +91,7 @@ impl Readers {
                 || sources.expects_delayed_events(origin, net.cx.now)
         };
         let others = self.durable_sources(sources, journal, &net.cx).filter(|source| *source != net.cx.identity.id);
+        let others = others.filter(|source| !self.is_drained((*source, Stream::Durable), journal, &net.cx));
         (!net.interest.may_discover_sources(&net.router, &net.cx)).then(|| others.filter(is_unread).collect())
     }
 }

@@ -3,6 +3,7 @@
 //! [`Readers`] decides which messages are accepted. Its caller delivers their events and gaps, and then lets it
 //! [follow up](Readers::follow_up), so that nothing is acknowledged before it is delivered.
 
+mod absence;
 mod accept;
 mod cursor;
 mod known;
@@ -52,7 +53,10 @@ impl Readers {
 
     /// Sets the cursors to the positions that were recovered from the log.
     pub(super) fn restore_cursors(&mut self, journal: &Journal) {
-        self.cursors.extend(journal.ledger().offsets.iter().map(|(origin, offset)| (*origin, Cursor::after(*offset))));
+        for (origin, offset) in &journal.ledger().offsets {
+            self.cursors
+                .insert(*origin, Cursor { is_dismissed: journal.is_retired(origin.0), ..Cursor::after(*offset) });
+        }
     }
 
     /// Numbers a fetch of a replay or an audit.

@@ -45,7 +45,7 @@ impl Readers {
         }
     }
 
-    /// Gives a source up, unless it is reachable or has been reported already.
+    /// Gives a source up, unless it is reachable, is [excused](super::absence) or has been reported already.
     pub(crate) fn give_up(
         &mut self,
         origin: Origin,
@@ -53,7 +53,7 @@ impl Readers {
         journal: &mut Journal,
         net: &mut Network,
     ) -> Option<GivenUp> {
-        if self.is_source_reachable(origin, sources, net) {
+        if self.is_source_reachable(origin, sources, net) || self.excuse_absence(origin, journal, net) {
             return None;
         }
         let cursor = self.cursors.get_mut(&origin)?;
@@ -61,7 +61,7 @@ impl Readers {
         // Without a prompt, only the log knows the source: from before this broker's restart.
         let is_from_log = prompt == Position::default();
         // The end of a reliable stream has been reported already.
-        let has_ended = origin.1 == Stream::Reliable && prompt.number == 0 && (!is_from_log || offset.number == 0);
+        let has_ended = origin.1 == Stream::Reliable && cursor.has_ended();
         if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {
             return None;
         }

@@ -47,8 +47,14 @@ impl Replays {
             |source| base.readers.cursors().get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up());
         // So does a replay that starts now, which lacks no history.
         let starts_now = replay.since.is_zero() && !is_backfill;
-        let waits = |progress: &Progress| target.is_feed() || starts_now && progress.offset == Position::default();
-        let missing = replay.sources.iter().filter(|(source, it)| !it.is_live && (!waits(it) || is_given_up(**source)));
+        let waits = |progress: &Progress| starts_now && progress.offset == Position::default();
+        let lacks = |source: BrokerId, progress: &Progress| match base.journal.goodbye_of(source) {
+            Some(goodbye) if goodbye.is_reached(Stream::Durable, progress.offset) => false,
+            _ if target.is_feed() => is_given_up(source) || base.journal.is_retired(source),
+            _ if base.readers.is_source_retired(source, base.journal, &net.cx) => false,
+            _ => !waits(progress) || is_given_up(source),
+        };
+        let missing = replay.sources.iter().filter(|(source, it)| !it.is_live && lacks(**source, it));
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
         for source in missing {
             self.report_unreachable(key, source, net);

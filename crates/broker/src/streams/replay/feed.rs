@@ -3,12 +3,12 @@
 use super::{Replays, Selection, Starts, Target};
 use crate::capabilities::Capabilities;
 use crate::context::Context;
-use crate::envelope::{FeedRequest, Stream, StreamMessage, is_durable_copy};
+use crate::envelope::{FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::Base;
 use crate::streams::pacing::{Outgoing, Pacer};
-use crate::streams::shared::drop_starts;
+use crate::streams::shared::{drop_starts, event_id};
 use crate::{BrokerId, ClientId, EventId, LinkId, Position};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +75,23 @@ impl Replays {
                     }
                 }
                 (message, _) => pacer.send_in_order(Outgoing { message, ..outgoing }, net),
+            }
+        }
+    }
+
+    /// Handles the retirement of a source that this broker has read up to its goodbye. A feed that has kept up moves to
+    /// that position. Any other feed or unfinished replay before it may lack events that nobody serves any more.
+    pub(crate) fn retire_drained_source(&mut self, source: BrokerId, goodbye: &Goodbye, net: &mut Network) {
+        let head = goodbye.heads[Stream::Durable as usize];
+        let open = self.replays.iter().filter(|(_, replay)| replay.target.is_feed() || !replay.is_caught_up);
+        let open = open.filter_map(|(key, replay)| Some((key.clone(), replay.target, *replay.sources.get(&source)?)));
+        for (key, target, progress) in open.collect::<Vec<_>>() {
+            match progress.is_live {
+                true if target.is_feed() => self.send_mark(&key, event_id(source, head), Duration::ZERO),
+                false if !goodbye.is_reached(Stream::Durable, progress.offset) => {
+                    self.report_unreachable(&key, source, net);
+                }
+                _ => {}
             }
         }
     }

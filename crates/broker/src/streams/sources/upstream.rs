@@ -105,6 +105,11 @@ impl Sources {
         self.upstreams[Stream::Reliable as usize].held_until = None;
         self.flush_reliable(outlets, net);
         self.confirm_reliable_stream(outlets.journal, net);
+        // Readers that wanted none of the last events must still reach the positions of the goodbye.
+        self.report_skipped_events(self.head(net.cx.own_stream(Stream::Durable)), outlets.pacer, net);
+        for stream in Stream::ALL {
+            self.advance_idle_readers(net.cx.own_stream(stream), outlets.pacer, net);
+        }
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
         let unsent = source.events.len() - source.first_unsent();
         if net.interest.uplink.is_some() && unsent > 0 {

@@ -256,3 +256,24 @@ fn a_claim_needs_no_second_attempt_when_the_silent_broker_becomes_unreachable() 
     world.advance(Duration::from_millis(24));
     assert!(!claim.is_present(&world));
 }
+
+#[test]
+fn retiring_a_nested_leaf_frees_its_sessions_at_every_broker() {
+    let mut world = new_world();
+    world.config_ext.run = Some(RunConfig::default());
+    let [a, b] = cores(&mut world);
+    world.input_ext(b, InputExt::LogFormat(LOG_FORMAT));
+    let [depot, van] = ["depot", "van"].map(|name| world.start_leaf_with_log(name));
+    for (leaf, parent) in [(depot, a), (van, depot)] {
+        world.attach(leaf, parent);
+        world.advance(SECOND);
+    }
+    Holder::resume(&mut world, van, "s").release(&mut world);
+    world.kill(van);
+    let blocked = Holder::claim(&mut world, depot, "s", OpenMode::Resume, persistent());
+    world.advance(60 * SECOND);
+    assert_eq!(rejection(blocked.reply(&world, blocked.opening)), Some(RejectionKind::HomeUnreachable));
+    world.call(b, 1, CommandExt::RetireBroker { broker: "van".into() }).expect("it is absent");
+    world.advance(SECOND);
+    assert!(!Holder::resume(&mut world, depot, "s").is_present(&world));
+}

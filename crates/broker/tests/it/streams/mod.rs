@@ -2,6 +2,7 @@
 
 mod administration;
 pub(crate) mod durable;
+mod fleet;
 mod gaps;
 mod keys;
 mod leaf_outages;

@@ -88,6 +88,13 @@ impl ClientAuthorizer {
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
                 }
             }
+            CommandExt::RetireBroker { .. } => {
+                self.require(Right::Operate)?;
+                if !self.permit.is_unrestricted_admin() {
+                    let message = "a client whose invitation has filters may not retire brokers";
+                    return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
+                }
+            }
             CommandExt::FindRetained(_) => {
                 self.require(Right::Subscribe)?;
                 return Ok(Some(self.permit.guarded_or_readable()));

@@ -47,6 +47,7 @@ impl Health {
         "connects_delayed",
         "consumer_stalled",
         "disk_full",
+        "duplicate_key",
         "events_evicted",
         "events_lost",
         "gap",

@@ -1,0 +1,121 @@
+//! The entries of the roster, and the messages about them. A message is a [signal](super::Signal) whose content is in
+//! bincode. The log stores entries too, so their encoding never changes.
+
+use super::{Stream, is_same_run};
+use crate::{BrokerId, Position};
+use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The most memory that the decoder of a message may claim.
+const MAX_CLAIM: usize = 1 << 20;
+const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
+    bincode::config::standard().with_limit::<MAX_CLAIM>();
+
+/// A broker's last message before a clean stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Goodbye {
+    pub(crate) incarnation: u64,
+    /// The final position of each stream, or 0.0 if it has not begun.
+    pub(crate) heads: [Position; 2],
+    pub(crate) durable_subscriptions: u64,
+}
+
+impl Goodbye {
+    /// Whether a reader at this position has reached the end of a stream.
+    pub(crate) fn is_reached(&self, stream: Stream, at: Position) -> bool {
+        let head = self.heads[stream as usize];
+        is_same_run(at, head) && at >= head
+    }
+}
+
+/// The last thing that has happened to a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RosterState {
+    Connected,
+    /// A leaf's path has ended without a goodbye.
+    Disconnected,
+    Stopped,
+    Retired,
+}
+
+/// The order of the entries about one broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Revision {
+    /// The highest incarnation so far, which orders the entries of authors that have not heard from each other.
+    pub(crate) incarnation: u64,
+    pub(crate) number: u64,
+    pub(crate) author: u64,
+}
+
+/// What the core brokers know about one broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RosterEntry {
+    pub(crate) id: BrokerId,
+    pub(crate) revision: Revision,
+    pub(crate) state: RosterState,
+    pub(crate) incarnation: u64,
+    /// The core broker at the end of a leaf's last path. A core broker names itself.
+    pub(crate) hub: BrokerId,
+    pub(crate) name: String,
+    /// Whether it is known to have no log. Such a broker usually has a new key at each start.
+    pub(crate) is_transient: bool,
+    /// Its last goodbye, which may be from an earlier incarnation.
+    pub(crate) goodbye: Option<Goodbye>,
+    /// The time since the last contact, when the entry was sent or stored.
+    pub(crate) age: Duration,
+}
+
+impl RosterEntry {
+    pub(crate) fn new(id: BrokerId) -> RosterEntry {
+        RosterEntry {
+            id,
+            revision: Revision::default(),
+            state: RosterState::Connected,
+            incarnation: 0,
+            hub: id,
+            name: String::new(),
+            is_transient: false,
+            goodbye: None,
+            age: Duration::ZERO,
+        }
+    }
+
+    pub(crate) fn is_leaf(&self) -> bool {
+        self.hub != self.id
+    }
+
+    /// The goodbye, unless the broker has been connected since.
+    pub(crate) fn final_goodbye(&self) -> Option<Goodbye> {
+        self.goodbye.filter(|goodbye| goodbye.incarnation == self.incarnation)
+    }
+}
+
+/// See the [module documentation](self).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RosterMessage {
+    /// A leaf introduces itself on a new path.
+    Hello { name: String, has_log: bool },
+    /// A leaf stops.
+    Goodbye(Goodbye),
+    /// Another process has used a leaf's key. If this incarnation is still running, there are two.
+    KeyUsed { incarnation: u64 },
+    /// The answer of that incarnation.
+    DuplicateKey,
+    /// Entries for another core broker.
+    Entries { batch: u64, entries: Vec<RosterEntry> },
+    /// Acknowledges entries. Batch 0 only shows that the sender keeps a roster.
+    Ack { batch: u64 },
+    /// Asks a leaf to release the sessions of a retired broker, which may have been below it.
+    Release(BrokerId),
+}
+
+impl RosterMessage {
+    pub(super) fn to_vec(&self) -> Vec<u8> {
+        bincode::serde::encode_to_vec(self, CONFIGURATION).expect("writing to memory cannot fail")
+    }
+
+    pub(super) fn read(bytes: &[u8]) -> Option<RosterMessage> {
+        Some(bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()?.0)
+    }
+}

@@ -1,0 +1,114 @@
+//! The roster's inputs and commands, and the consequences of its changes.
+
+use super::{Streams, lower, outlets};
+use crate::envelope::{Goodbye, RosterState, Stream};
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::journal::OnCommit;
+use crate::streams::readers::GivenUp;
+use crate::streams::roster::{Listing, release_sessions};
+use crate::{BrokerId, ClientId, LinkId, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
+
+impl Streams {
+    pub(super) fn listing<'a>(&'a self, net: &'a Network) -> Listing<'a> {
+        let Streams { roster, readers, sources, journal, .. } = self;
+        Listing { roster, readers, sources, journal, net }
+    }
+
+    pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
+        status.fleet = self.listing(net).status();
+        status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
+    }
+
+    /// Handles the end of the start phase.
+    pub(crate) fn on_started(&mut self, net: &mut Network) {
+        self.readers.watch_stored_sources(net);
+        self.roster.on_started(&mut self.journal, net);
+    }
+
+    pub(crate) fn on_stopping(&mut self, net: &mut Network) {
+        self.sources.on_stopping(outlets!(self), net);
+        let goodbye = Goodbye {
+            incarnation: net.cx.identity.incarnation,
+            heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
+            durable_subscriptions: self.journal.ledger().subscriptions.len() as u64,
+        };
+        self.roster.say_goodbye(goodbye, &mut self.pacer, &self.journal, net);
+    }
+
+    pub(crate) fn on_core_link_up(&mut self, neighbour: BrokerId, net: &mut Network) {
+        self.roster.exchange.on_link_up(neighbour, &self.journal, &mut net.cx);
+    }
+
+    pub(crate) fn on_leaf_attached(&mut self, link: LinkId, net: &mut Network) {
+        if let Some(leaf) = net.interest.leaves.incarnation_on(link) {
+            self.roster.on_leaf_path(leaf, net.interest.leaves.link_to_source(leaf.0), &mut self.journal, net);
+        }
+    }
+
+    pub(crate) fn on_leaf_detached(&mut self, leaf: BrokerId, net: &mut Network) {
+        self.roster.on_leaf_gone(leaf, &mut self.journal, net);
+    }
+
+    /// Retires an absent broker, and replies when that is stored.
+    pub(super) fn retire_broker(
+        &mut self,
+        (client, request): (ClientId, RequestId),
+        broker: &str,
+        local: &Recipients,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let id = self.listing(net).find_absent(broker)?;
+        if net.interest.is_restricted(net.cx.identity.id) {
+            return Err(RejectionKind::NotOwner.refusal("a broker whose invitation has filters may not retire others"));
+        } else if let Some(refusal) = self.journal.log_failure() {
+            return Err(refusal);
+        } else if self.journal.has_log() && !self.journal.records_lineage(&net.cx) {
+            let message = "the log still has the format of an earlier release; upgrade all replicas first";
+            return Err(RejectionKind::Unsupported.refusal(message));
+        }
+        let age = self.listing(net).absence(id).unwrap_or_default();
+        self.roster.retire(id, age, &mut self.journal, net);
+        self.apply_roster_changes(local, net);
+        let reply = ReplyExt::Fleet(vec![self.listing(net).describe(id)]);
+        self.durables.when_stored(OnCommit::ReplyExt(client, request, reply), lower!(self), net);
+        Ok(())
+    }
+
+    pub(super) fn apply_roster_changes(&mut self, local: &Recipients, net: &mut Network) {
+        for (broker, before) in self.roster.take_changes() {
+            let Some(record) = self.journal.roster_record(broker) else { continue };
+            let (state, is_leaf) = (record.entry.state, record.entry.is_leaf());
+            self.readers.end_at_goodbye(broker, &self.journal);
+            match state {
+                RosterState::Connected if is_leaf || before == Some(RosterState::Stopped) => {
+                    self.readers.on_source_returned(broker, &self.sources, net);
+                }
+                RosterState::Stopped if self.durables.has_durable_subscriptions() => {
+                    self.readers.store_cursors_of(broker, &mut self.journal, &mut net.cx);
+                }
+                RosterState::Retired if before != Some(state) => self.on_retired(broker, before.is_some(), local, net),
+                _ => {}
+            }
+        }
+    }
+
+    /// Releases a retired broker's names, and reports what may be missing of its events.
+    fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
+        release_sessions(broker, &mut self.journal, net);
+        self.durables.forget_home(broker);
+        let origins = Stream::ALL.map(|stream| (broker, stream));
+        for origin in origins {
+            self.on_give_up_due(origin, local, net);
+        }
+        let is_reported = origins.iter().filter_map(|it| self.readers.cursors().get(it)).any(|it| it.is_given_up());
+        let is_drained = self.readers.has_drained(broker, &self.journal, &net.cx);
+        if let Some(goodbye) = self.journal.goodbye_of(broker).filter(|_| is_drained) {
+            self.replays.retire_drained_source(broker, &goodbye, net);
+        } else if was_listed && !is_reported {
+            // It may have begun a stream of which this broker has never heard.
+            let unknown = GivenUp { offset: Position::default(), is_from_log: false };
+            net.cx.counters.gaps += u64::from(self.report_given_up((broker, Stream::Durable), unknown, local, net));
+        }
+    }
+}

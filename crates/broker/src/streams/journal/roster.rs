@@ -1,0 +1,123 @@
+//! The stored entries of the [roster](crate::streams::roster). A broker without a log keeps them in memory.
+
+use super::Journal;
+use super::commit::OnCommit;
+use super::contacts::{CONTACT_INTERVAL, RETIREMENT_TIME};
+use super::entry::LogRecord;
+use super::ledger::Ledger;
+use crate::context::{Context, Timer};
+use crate::envelope::{Goodbye, RosterEntry, RosterState};
+use crate::interest::Network;
+use crate::{BrokerId, Position, Time};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// An entry, and the running time at which it had its age.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RosterRecord {
+    pub(crate) entry: RosterEntry,
+    at: Time,
+}
+
+impl RosterRecord {
+    /// The time since the last recorded contact.
+    pub(crate) fn age(&self, cx: &Context) -> Duration {
+        self.entry.age.saturating_add(cx.uptime().since(self.at))
+    }
+
+    pub(crate) fn is_online(&self, net: &Network) -> bool {
+        let RosterEntry { hub, state, .. } = self.entry;
+        let is_reachable = hub == net.cx.identity.id || net.router.topology().route(hub).is_some();
+        is_reachable && (state == RosterState::Connected || !self.entry.is_leaf())
+    }
+
+    /// The time for which an absent broker is still expected.
+    pub(crate) fn expected_for(&self, cx: &Context) -> Duration {
+        match self.entry.state {
+            RosterState::Retired => Duration::ZERO,
+            _ => RETIREMENT_TIME.saturating_sub(self.age(cx)),
+        }
+    }
+}
+
+impl Ledger {
+    pub(super) fn apply_roster(&mut self, record: &RosterRecord) {
+        let entry = &record.entry;
+        let is_retired = entry.state == RosterState::Retired;
+        if is_retired || entry.final_goodbye().is_some_and(|goodbye| goodbye.durable_subscriptions == 0) {
+            self.homes.remove(&entry.id);
+        }
+        if is_retired {
+            self.remote_homes.remove(&entry.id);
+        }
+        self.roster.insert(entry.id, record.clone());
+    }
+}
+
+impl Journal {
+    pub(crate) fn roster_record(&self, broker: BrokerId) -> Option<&RosterRecord> {
+        self.ledger.roster.get(&broker)
+    }
+
+    /// The goodbye of a broker that has not been connected since.
+    pub(crate) fn goodbye_of(&self, broker: BrokerId) -> Option<Goodbye> {
+        self.roster_record(broker)?.entry.final_goodbye()
+    }
+
+    /// Whether an operator has retired a broker.
+    pub(crate) fn is_retired(&self, broker: BrokerId) -> bool {
+        self.roster_record(broker).is_some_and(|record| record.entry.state == RosterState::Retired)
+    }
+
+    /// Stores an entry. A full roster drops the broker that has been absent for longest, or else returns false.
+    pub(crate) fn put_roster_entry(&mut self, entry: RosterEntry, cx: &mut Context) -> bool {
+        let roster = &mut self.ledger.roster;
+        if roster.len() >= cx.config.brokers && !roster.contains_key(&entry.id) {
+            let absent = roster.values().filter(|it| it.entry.state != RosterState::Connected);
+            let Some(oldest) = absent.max_by_key(|it| it.age(cx)).map(|it| it.entry.id) else { return false };
+            roster.remove(&oldest);
+            self.unrecorded_roster.remove(&oldest);
+        }
+        cx.timers.start(Timer::RecordContacts, cx.now + CONTACT_INTERVAL);
+        // An empty log takes no space, and core brokers that come and go are no reason to begin it.
+        let begins_log = entry.is_leaf() || entry.state == RosterState::Retired;
+        // Each start writes this broker's own entry again.
+        self.unrecorded_roster.extend(Some(entry.id).filter(|id| *id != cx.identity.id));
+        self.ledger.apply_roster(&RosterRecord { entry, at: cx.uptime() });
+        if begins_log || self.last_appended() != Position::default() {
+            self.record_roster(cx);
+        }
+        true
+    }
+
+    /// Appends the entries that the log lacks, if its format allows that.
+    pub(crate) fn record_roster(&mut self, cx: &mut Context) {
+        while self.records_lineage(cx)
+            && let Some(broker) = self.unrecorded_roster.pop_first()
+        {
+            if let Some(record) = self.ledger.roster.get(&broker) {
+                self.append(&LogRecord::Roster(Box::new(record.clone())), None, OnCommit::Nothing, cx);
+            }
+        }
+    }
+
+    /// Notes the last contact with the brokers whose hubs have just become unreachable.
+    pub(crate) fn note_vanished_hubs(&mut self, hubs: &[BrokerId], cx: &Context) {
+        for RosterRecord { entry, at } in self.ledger.roster.values_mut() {
+            if entry.state == RosterState::Connected && hubs.contains(&entry.hub) {
+                (entry.age, *at) = (Duration::ZERO, cx.uptime());
+            }
+        }
+    }
+
+    /// Records the contact with the brokers that are online, and forgets the transient ones that are long gone.
+    pub(crate) fn refresh_roster(&mut self, net: &mut Network) {
+        let roster = &mut self.ledger.roster;
+        roster.retain(|_, it| !it.entry.is_transient || it.is_online(net) || it.age(&net.cx) < RETIREMENT_TIME);
+        self.unrecorded_roster.retain(|broker| roster.contains_key(broker));
+        let online = roster.values().filter(|it| it.entry.state == RosterState::Connected && it.is_online(net));
+        for entry in online.map(|it| it.entry.clone()).collect::<Vec<_>>() {
+            self.put_roster_entry(RosterEntry { age: Duration::ZERO, ..entry }, &mut net.cx);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Decides from the [roster](crate::streams::roster) whether the absence of a source is a gap.
+//!
+//! 1. A stream that has been read up to its source's goodbye lacks nothing. If it is reliable, it has ended.
+//! 2. An absent leaf is awaited without a gap.
+//! 3. A source that is retired, or has been absent for seven days, is **dismissed**. It is then given up unless rule 1
+//!    applies, and replays no longer expect it. Its cursor stays, so that its return repeats nothing.
+
+use super::Readers;
+use super::cursor::Ending;
+use crate::context::{Context, Timer};
+use crate::envelope::{Origin, Stream};
+use crate::interest::Network;
+use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::sources::Sources;
+use crate::{BrokerId, Position};
+
+impl Readers {
+    /// Ends a reliable stream without a gap, if it has been read up to the goodbye of its incarnation.
+    pub(crate) fn end_at_goodbye(&mut self, source: BrokerId, journal: &Journal) {
+        let origin = (source, Stream::Reliable);
+        let goodbye = journal.roster_record(source).and_then(|it| it.entry.goodbye);
+        let Some((cursor, goodbye)) = self.cursors.get_mut(&origin).zip(goodbye) else { return };
+        let next = Position { incarnation: goodbye.incarnation.saturating_add(1), number: 0 };
+        if cursor.prompt < next && cursor.offset.number > 0 && goodbye.is_reached(Stream::Reliable, cursor.offset) {
+            cursor.ending = Some(Ending { last: cursor.offset, active_at: cursor.active_at, next });
+            (cursor.prompt, cursor.offset) = (next, next);
+            cursor.resync();
+            self.by_proxy.remove(&(cursor.proxy.take().unwrap_or(source), origin));
+        }
+    }
+
+    /// Whether a source has said goodbye, and this broker needs no more of one of its streams.
+    pub(super) fn is_drained(&self, (source, stream): Origin, journal: &Journal, cx: &Context) -> bool {
+        let Some((record, goodbye)) = journal.roster_record(source).zip(journal.goodbye_of(source)) else {
+            return false;
+        };
+        let head = goodbye.heads[stream as usize];
+        match self.cursors.get(&(source, stream)) {
+            Some(it) if stream == Stream::Reliable && it.has_ended() => it.offset > head,
+            Some(it) => it.prompt.incarnation <= goodbye.incarnation && goodbye.is_reached(stream, it.offset),
+            None => head == Position::default() || record.age(cx) >= journal.interested_since(cx),
+        }
+    }
+
+    /// The same for both streams.
+    pub(crate) fn has_drained(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+        Stream::ALL.into_iter().all(|stream| self.is_drained((source, stream), journal, cx))
+    }
+
+    /// Whether the absence of an unreachable source is no gap. Dismisses the source, or schedules that.
+    pub(super) fn excuse_absence(&mut self, origin: Origin, journal: &Journal, net: &mut Network) -> bool {
+        self.end_at_goodbye(origin.0, journal);
+        let is_drained = self.is_drained(origin, journal, &net.cx);
+        let Some((cursor, record)) = self.cursors.get_mut(&origin).zip(journal.roster_record(origin.0)) else {
+            return false;
+        };
+        let (is_absent, left) = (!record.is_online(net), record.expected_for(&net.cx));
+        // The reliable events of an earlier incarnation cannot arrive any more.
+        let may_arrive =
+            origin.1 == Stream::Durable || record.entry.incarnation <= cursor.prompt.max(cursor.offset).incarnation;
+        cursor.is_dismissed = is_absent && left.is_zero();
+        cursor.is_awaited = !left.is_zero() && (is_drained || is_absent && record.entry.is_leaf() && may_arrive);
+        if cursor.is_awaited {
+            net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + left));
+        }
+        is_drained || cursor.is_awaited
+    }
+
+    /// Gives a source that is connected again the usual time to offer its streams.
+    pub(crate) fn on_source_returned(&mut self, source: BrokerId, sources: &Sources, net: &mut Network) {
+        for origin in Stream::ALL.map(|stream| (source, stream)) {
+            let was_awaited = self.cursors.get_mut(&origin).is_some_and(|it| std::mem::take(&mut it.is_awaited));
+            if (was_awaited || origin.1 == Stream::Durable) && !self.is_source_reachable(origin, sources, net) {
+                self.watch_source(origin, net);
+            }
+        }
+    }
+
+    /// Expects a dismissed source again if it is reachable. Returns whether it does.
+    pub(crate) fn reinstate(&mut self, origin: Origin, sources: &Sources, net: &Network) -> bool {
+        self.is_source_reachable(origin, sources, net)
+            && self.cursors.get_mut(&origin).is_some_and(|it| std::mem::take(&mut it.is_dismissed))
+    }
+
+    /// Stores the positions in one source's streams, so that a restart does not make them look unread.
+    pub(crate) fn store_cursors_of(&self, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
+        let offset = |stream| Some(((source, stream), self.cursors.get(&(source, stream))?.offset));
+        let is_new = |(origin, at): &(Origin, Position)| journal.ledger().offsets.get(origin) != Some(at);
+        let offsets: Vec<_> = Stream::ALL.into_iter().filter_map(offset).filter(is_new).collect();
+        if !offsets.is_empty() && journal.is_logging() {
+            journal.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Sends the changes of the roster to the neighbouring core brokers, one acknowledged batch at a time.
+//!
+//! A new neighbour gets all entries. It first gets a statement of capabilities, which only a broker with a roster
+//! acknowledges. Nothing is sent while the roster is empty.
+
+use super::{is_kept, send};
+use crate::capabilities::{Capabilities, Capability};
+use crate::common::Backoff;
+use crate::context::{Context, Timer};
+use crate::envelope::{RosterEntry, RosterMessage};
+use crate::interest::Network;
+use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use crate::streams::statements::state_to_peer;
+use crate::{BrokerId, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The most entries in one message.
+const BATCH_SIZE: usize = 32;
+/// Changes are collected for this long.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// A neighbour that has answered none of this many statements counts as an earlier release, until it sends one itself.
+const MAX_STATEMENTS: u32 = 8;
+/// The number of a batch that is not repeated.
+pub(super) const UNNUMBERED: u64 = 0;
+
+#[derive(Debug, Default)]
+pub(crate) struct Exchange {
+    neighbours: BTreeMap<BrokerId, Neighbour>,
+    last_batch: u64,
+}
+
+#[derive(Debug, Default)]
+struct Neighbour {
+    has_roster: bool,
+    statements: u32,
+    /// The brokers whose entries it may lack, apart from those in flight.
+    unsent: BTreeSet<BrokerId>,
+    /// The number and the brokers of the unacknowledged batch.
+    in_flight: (u64, Vec<BrokerId>),
+    retry: Backoff,
+    retry_at: Time,
+}
+
+impl Neighbour {
+    fn has_work(&self) -> bool {
+        (self.has_roster || self.statements < MAX_STATEMENTS)
+            && !(self.unsent.is_empty() && self.in_flight.1.is_empty())
+    }
+
+    fn schedule(&self, id: BrokerId, cx: &mut Context) {
+        if self.has_work() {
+            cx.timers.start(Timer::SendRoster(id), self.retry_at.max(cx.now + BATCH_DELAY));
+        }
+    }
+}
+
+fn current_entries(brokers: &[BrokerId], journal: &Journal, net: &Network) -> Vec<RosterEntry> {
+    let records = brokers.iter().filter_map(|broker| journal.roster_record(*broker));
+    let aged = records.map(|it| (it, if it.is_online(net) { Duration::ZERO } else { it.age(&net.cx) }));
+    aged.map(|(record, age)| RosterEntry { age, ..record.entry.clone() }).collect()
+}
+
+impl Exchange {
+    /// Starts afresh with the broker at the other end of a new link.
+    pub(crate) fn on_link_up(&mut self, id: BrokerId, journal: &Journal, cx: &mut Context) {
+        let unsent: BTreeSet<BrokerId> = journal.ledger().roster.keys().copied().collect();
+        if is_kept(cx) && !unsent.is_empty() {
+            cx.timers.set(Timer::SendRoster(id), Some(cx.now + BATCH_DELAY));
+            self.neighbours.insert(id, Neighbour { unsent, ..Neighbour::default() });
+        }
+    }
+
+    pub(super) fn queue(&mut self, broker: BrokerId, except: Option<BrokerId>, net: &mut Network) {
+        let linked: BTreeSet<BrokerId> = net.router.neighbours().collect();
+        self.neighbours.retain(|id, _| linked.contains(id));
+        for id in linked.into_iter().filter(|id| Some(*id) != except) {
+            let neighbour = self.neighbours.entry(id).or_default();
+            neighbour.unsent.insert(broker);
+            neighbour.schedule(id, &mut net.cx);
+        }
+    }
+
+    /// Notes that a neighbour has a broker's current entry.
+    pub(super) fn note_known(&mut self, by: BrokerId, broker: BrokerId) {
+        if let Some(neighbour) = self.neighbours.get_mut(&by) {
+            neighbour.unsent.remove(&broker);
+        }
+    }
+
+    pub(crate) fn on_statement(&mut self, from: BrokerId, stated: Capabilities, pacer: &mut Pacer, net: &mut Network) {
+        if is_kept(&net.cx) && stated.supports(Capability::Roster) && net.router.neighbours().any(|it| it == from) {
+            send(from, RosterMessage::Ack { batch: UNNUMBERED }, pacer, net);
+            self.on_ack(from, UNNUMBERED, &mut net.cx);
+        }
+    }
+
+    pub(super) fn on_ack(&mut self, from: BrokerId, batch: u64, cx: &mut Context) {
+        let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.0 == batch) else { return };
+        *neighbour =
+            Neighbour { has_roster: true, unsent: std::mem::take(&mut neighbour.unsent), ..Default::default() };
+        cx.timers.set(Timer::SendRoster(from), None);
+        neighbour.schedule(from, cx);
+    }
+
+    /// Sends or repeats a statement or a batch.
+    pub(crate) fn on_send_due(&mut self, to: BrokerId, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        if !net.router.neighbours().any(|it| it == to) {
+            self.neighbours.remove(&to);
+        }
+        let Some(neighbour) = self.neighbours.get_mut(&to).filter(|it| it.has_work()) else { return };
+        if neighbour.has_roster {
+            if neighbour.in_flight.1.is_empty() {
+                self.last_batch += 1;
+                let next = std::iter::from_fn(|| neighbour.unsent.pop_first()).take(BATCH_SIZE);
+                neighbour.in_flight = (self.last_batch, next.collect());
+            }
+            let entries = current_entries(&neighbour.in_flight.1, journal, net);
+            send(to, RosterMessage::Entries { batch: neighbour.in_flight.0, entries }, pacer, net);
+        } else {
+            neighbour.statements += 1;
+            state_to_peer(to, pacer, net);
+        }
+        neighbour.retry_at = net.cx.now + net.retry_delay(to, neighbour.retry.advance());
+        neighbour.schedule(to, &mut net.cx);
+    }
+
+    /// Sends the unsent entries, and this broker's last one. The readers of its streams get that directly, because the
+    /// neighbours may have no roster.
+    pub(super) fn send_last(&self, own: RosterEntry, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        let has_roster = |it: &BrokerId| {
+            self.neighbours.get(it).is_some_and(|it| it.has_roster) || net.supports(*it, Capability::Roster)
+        };
+        for to in net.router.topology().reachable().filter(has_roster).collect::<Vec<_>>() {
+            let unsent: Vec<_> = self.neighbours.get(&to).into_iter().flat_map(|it| &it.unsent).copied().collect();
+            let mut entries = current_entries(&unsent, journal, net);
+            entries.push(own.clone());
+            for entries in entries.chunks(BATCH_SIZE) {
+                send(to, RosterMessage::Entries { batch: UNNUMBERED, entries: entries.to_vec() }, pacer, net);
+            }
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! The roster: the core brokers' shared list of all brokers, and of whether each is connected, stopped or retired.
+//!
+//! 1. A core broker writes the entries about itself and about the leaves whose **hub** it is. Any core broker may retire
+//!    an absent one. Of two entries, the one with the higher revision wins.
+//! 2. A core broker corrects an entry that contradicts its own links, so a broker that returns is online again.
+//! 3. Neighbouring core brokers [exchange] their changes. Leaves get none.
+//! 4. A clean stop sends a **goodbye** with the final positions. It is not acknowledged: without it, the broker is
+//!    merely overdue.
+//! 5. A leaf has a duplicate key if it still answers after another incarnation has used that key.
+//!
+//! The [readers](super::readers) decide from the entries whether an absence is a gap.
+
+mod exchange;
+mod listing;
+
+pub(crate) use listing::Listing;
+
+use super::journal::Journal;
+use super::pacing::Pacer;
+use super::shared::core_of;
+use crate::capabilities::Capability;
+use crate::context::Context;
+use crate::envelope::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream, StreamMessage};
+use crate::interest::Network;
+use crate::output::Output;
+use crate::{BrokerId, LinkId, Problem, Time};
+use exchange::Exchange;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The most characters of a name.
+const MAX_NAME_CHARS: usize = 256;
+/// A duplicate key is reported for this long after its last sign.
+const DUPLICATE_KEY_TIME: Duration = Duration::from_secs(600);
+
+/// See the [module documentation](self). The journal has the entries.
+#[derive(Debug, Default)]
+pub(crate) struct Roster {
+    /// The incarnation of each leaf whose hub this broker is.
+    leaves: BTreeMap<BrokerId, u64>,
+    /// The time at which each duplicate key was last confirmed.
+    duplicates: BTreeMap<BrokerId, Time>,
+    pub(super) exchange: Exchange,
+    /// The brokers whose entries have changed during the current input, each with its previous state.
+    changes: Vec<(BrokerId, Option<RosterState>)>,
+}
+
+/// Whether this broker keeps a roster.
+fn is_kept(cx: &Context) -> bool {
+    !cx.config.leaf && cx.capabilities().supports(Capability::Roster)
+}
+
+fn signal(message: RosterMessage) -> StreamMessage {
+    StreamMessage::Signal(Signal::Roster(Box::new(message)))
+}
+
+fn send(to: BrokerId, message: RosterMessage, pacer: &mut Pacer, net: &mut Network) {
+    pacer.send_message(to, net.cx.own_stream(Stream::Durable), &signal(message), net);
+}
+
+fn send_to_hub(message: RosterMessage, pacer: &mut Pacer, net: &mut Network) {
+    if net.interest.has_path_to_core() && net.supports(core_of(net), Capability::Roster) {
+        send(core_of(net), message, pacer, net);
+    }
+}
+
+/// Sends a message to a leaf at or below a link.
+fn send_down(link: LinkId, leaf: BrokerId, message: RosterMessage, net: &mut Network) {
+    let leaves = &net.interest.leaves;
+    let stated = if leaves.link_to(leaf) == Some(link) { leaves.stated(link) } else { net.capabilities(leaf) };
+    if stated.supports(Capability::Roster) {
+        let body = signal(message).to_bytes(Stream::Durable, Some(leaf));
+        leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
+    }
+}
+
+/// Limits a name, and removes the characters that could control a terminal.
+fn printable(name: &str) -> String {
+    name.chars().filter(|it| !it.is_control()).take(MAX_NAME_CHARS).collect()
+}
+
+/// The next revision of a broker's entry.
+fn revise(id: BrokerId, state: RosterState, incarnation: Option<u64>, journal: &Journal, cx: &Context) -> RosterEntry {
+    let old = journal.roster_record(id).map_or_else(|| RosterEntry::new(id), |record| record.entry.clone());
+    let incarnation = incarnation.unwrap_or(old.incarnation);
+    let revision = Revision {
+        incarnation: old.revision.incarnation.max(incarnation),
+        number: old.revision.number.saturating_add(1),
+        author: cx.identity.id.0,
+    };
+    // A restored broker may repeat the incarnation of its goodbye.
+    let goodbye = old.goodbye.filter(|it| state != RosterState::Connected || it.incarnation < incarnation);
+    RosterEntry { revision, state, incarnation, goodbye, age: Duration::ZERO, ..old }
+}
+
+fn own_entry(state: RosterState, journal: &Journal, cx: &Context) -> RosterEntry {
+    let entry = revise(cx.identity.id, state, Some(cx.identity.incarnation), journal, cx);
+    RosterEntry { hub: entry.id, name: printable(&cx.config_ext.name), is_transient: !journal.has_log(), ..entry }
+}
+
+/// Introduces this leaf to its hub.
+pub(super) fn say_hello(pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    let name = printable(&net.cx.config_ext.name);
+    send_to_hub(RosterMessage::Hello { name, has_log: journal.has_log() }, pacer, net);
+}
+
+/// Tells an attached leaf that an earlier incarnation with its key tries to attach on another link.
+pub(crate) fn check_key(link: LinkId, net: &mut Network) {
+    let leaves = &net.interest.leaves;
+    if let Some((leaf, other)) = leaves.incarnation_on(link)
+        && let Some(held) = leaves.link_to(leaf)
+        && let Some((_, incarnation)) = leaves.incarnation_on(held).filter(|(_, it)| *it > other)
+    {
+        send_down(held, leaf, RosterMessage::KeyUsed { incarnation }, net);
+    }
+}
+
+/// Frees the names of a retired broker's sessions, here and at the leaves that it may have been below.
+pub(super) fn release_sessions(home: BrokerId, journal: &mut Journal, net: &mut Network) {
+    journal.set_session_peer(home, None, &mut net.cx);
+    if journal.forget_places_at(home, &mut net.cx) > 0 {
+        for (link, leaf) in net.interest.leaves.interests().map(|(link, leaf, _)| (link, leaf)).collect::<Vec<_>>() {
+            send_down(link, leaf, RosterMessage::Release(home), net);
+        }
+    }
+}
+
+impl Roster {
+    /// Stores an entry, and passes it on to the neighbours but the one that it came from.
+    fn put(&mut self, entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
+        let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.state));
+        if journal.put_roster_entry(entry, &mut net.cx) {
+            self.changes.push((id, before));
+            self.exchange.queue(id, from, net);
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    pub(super) fn take_changes(&mut self) -> Vec<(BrokerId, Option<RosterState>)> {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Announces this core broker, and ends the paths of its earlier run. One without a name needs no entry until it
+    /// stops, because its link state shows that it is online.
+    pub(super) fn on_started(&mut self, journal: &mut Journal, net: &mut Network) {
+        let own = net.cx.identity.id;
+        if !is_kept(&net.cx) {
+            return;
+        }
+        if !net.cx.config_ext.name.is_empty() || journal.roster_record(own).is_some() {
+            self.put(own_entry(RosterState::Connected, journal, &net.cx), None, journal, net);
+        }
+        let others = journal.ledger().roster.keys().filter(|it| **it != own && !self.leaves.contains_key(it));
+        for leaf in others.copied().collect::<Vec<_>>() {
+            self.disconnect(leaf, own, journal, net);
+        }
+    }
+
+    /// Sends this broker's goodbye.
+    pub(super) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        if !is_kept(&net.cx) {
+            return send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
+        }
+        let entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, &net.cx) };
+        self.exchange.send_last(entry, pacer, journal, net);
+    }
+
+    fn connect(&mut self, leaf: BrokerId, incarnation: u64, hub: BrokerId, journal: &mut Journal, net: &mut Network) {
+        let entry = revise(leaf, RosterState::Connected, Some(incarnation), journal, &net.cx);
+        self.put(RosterEntry { hub, ..entry }, None, journal, net);
+    }
+
+    /// Records that a leaf's path to a hub has ended, unless the leaf has stopped or has found another hub.
+    fn disconnect(&mut self, leaf: BrokerId, hub: BrokerId, journal: &mut Journal, net: &mut Network) {
+        if journal.roster_record(leaf).is_some_and(|it| (it.entry.state, it.entry.hub) == (RosterState::Connected, hub))
+        {
+            self.put(revise(leaf, RosterState::Disconnected, None, journal, &net.cx), None, journal, net);
+        }
+    }
+
+    /// Handles a new path from a leaf to this broker. `earlier` is the link of its previous path, if that is still open.
+    pub(super) fn on_leaf_path(
+        &mut self,
+        (leaf, incarnation): (BrokerId, u64),
+        earlier: Option<LinkId>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if !is_kept(&net.cx) {
+            return;
+        }
+        let known = self.leaves.insert(leaf, incarnation);
+        if let Some((link, incarnation)) = earlier.zip(known.filter(|known| *known < incarnation)) {
+            send_down(link, leaf, RosterMessage::KeyUsed { incarnation }, net);
+        }
+        if known != Some(incarnation) {
+            self.connect(leaf, incarnation, net.cx.identity.id, journal, net);
+        }
+    }
+
+    pub(super) fn on_leaf_gone(&mut self, leaf: BrokerId, journal: &mut Journal, net: &mut Network) {
+        if link_towards(leaf, net).is_none() && self.leaves.remove(&leaf).is_some() {
+            self.disconnect(leaf, net.cx.identity.id, journal, net);
+        }
+    }
+
+    /// Writes the entry that a hub of an earlier release cannot: it has begun to serve an incarnation of a leaf, or has
+    /// ended that.
+    pub(super) fn on_proxy_changed(
+        &mut self,
+        (leaf, hub): (BrokerId, BrokerId),
+        incarnation: Option<u64>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        match incarnation {
+            _ if !is_kept(&net.cx) || net.supports(hub, Capability::Roster) => {}
+            Some(incarnation) => self.connect(leaf, incarnation, hub, journal, net),
+            None => self.disconnect(leaf, hub, journal, net),
+        }
+    }
+
+    /// Retires a broker that has been absent for this long.
+    pub(super) fn retire(&mut self, broker: BrokerId, age: Duration, journal: &mut Journal, net: &mut Network) {
+        if journal.is_retired(broker) {
+            return;
+        }
+        let known = journal.roster_record(broker).map(|it| it.entry.incarnation);
+        let incarnation = net.router.topology().incarnation(broker).max(known);
+        let entry = revise(broker, RosterState::Retired, incarnation, journal, &net.cx);
+        self.put(RosterEntry { age, ..entry }, None, journal, net);
+    }
+
+    /// Handles a message from above at a leaf broker.
+    pub(super) fn on_message_from_above(
+        &mut self,
+        message: RosterMessage,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        match message {
+            RosterMessage::KeyUsed { incarnation } if incarnation == net.cx.identity.incarnation => {
+                self.note_duplicate(net.cx.identity.id, &mut net.cx);
+                send_to_hub(RosterMessage::DuplicateKey, pacer, net);
+            }
+            RosterMessage::Release(home) if link_towards(home, net).is_none() => release_sessions(home, journal, net),
+            _ => {}
+        }
+    }
+
+    /// Handles a leaf's message at its hub.
+    pub(super) fn on_message_from_leaf(
+        &mut self,
+        leaf: BrokerId,
+        message: RosterMessage,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let Some(&incarnation) = self.leaves.get(&leaf) else { return };
+        let hub = net.cx.identity.id;
+        match message {
+            RosterMessage::Hello { name, has_log } => {
+                let entry = revise(leaf, RosterState::Connected, Some(incarnation), journal, &net.cx);
+                let (name, is_transient) = (printable(&name), !has_log);
+                if (&entry.name, entry.is_transient) != (&name, is_transient) {
+                    self.put(RosterEntry { hub, name, is_transient, ..entry }, None, journal, net);
+                }
+            }
+            RosterMessage::Goodbye(goodbye) if goodbye.incarnation >= incarnation => {
+                self.leaves.remove(&leaf);
+                let entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
+                self.put(RosterEntry { hub, goodbye: Some(goodbye), ..entry }, None, journal, net);
+            }
+            RosterMessage::DuplicateKey => {
+                self.note_duplicate(leaf, &mut net.cx);
+                if !journal.roster_record(leaf).is_some_and(|it| it.is_online(net)) {
+                    self.connect(leaf, incarnation, hub, journal, net);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a message from another core broker.
+    pub(super) fn on_message_from_core(
+        &mut self,
+        from: BrokerId,
+        message: RosterMessage,
+        pacer: &mut Pacer,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        match message {
+            RosterMessage::Entries { batch, entries } if is_kept(&net.cx) => {
+                if batch != exchange::UNNUMBERED {
+                    send(from, RosterMessage::Ack { batch }, pacer, net);
+                }
+                for entry in entries {
+                    self.merge(from, RosterEntry { name: printable(&entry.name), ..entry }, journal, net);
+                }
+            }
+            RosterMessage::Ack { batch } => self.exchange.on_ack(from, batch, &mut net.cx),
+            _ => net.cx.counters.strays += 1,
+        }
+    }
+
+    fn merge(&mut self, from: BrokerId, mut entry: RosterEntry, journal: &mut Journal, net: &mut Network) {
+        let RosterEntry { id, state, incarnation, hub, revision, .. } = entry;
+        let (own, topology) = (net.cx.identity.id, net.router.topology());
+        // A restricted broker speaks only for itself and its leaves.
+        let is_senders =
+            hub == from && state != RosterState::Retired && (id == from || topology.link_state(id).is_none());
+        let known = journal.roster_record(id).map(|it| it.entry.revision);
+        if known == Some(revision) {
+            self.exchange.note_known(from, id);
+        }
+        if known >= Some(revision) || net.interest.is_restricted(from) && !is_senders {
+            return;
+        }
+        // The entry must not release the names of a core broker that has returned.
+        let running = topology.route(id).and(topology.incarnation(id));
+        if let Some(running) = running.filter(|it| *it > incarnation || state == RosterState::Retired)
+            && state != RosterState::Connected
+        {
+            (entry.state, entry.incarnation) = (RosterState::Connected, running);
+            entry.goodbye.take_if(|it| it.incarnation >= running);
+            entry.revision.number = revision.number.saturating_add(1);
+        }
+        let is_corrected = entry.revision != revision;
+        self.put(entry, Some(from).filter(|_| !is_corrected), journal, net);
+        match self.leaves.get(&id).copied() {
+            _ if id == own && state == RosterState::Connected => {}
+            _ if id == own => self.put(own_entry(RosterState::Connected, journal, &net.cx), None, journal, net),
+            None => self.disconnect(id, own, journal, net),
+            Some(attached) if matches!(state, RosterState::Disconnected | RosterState::Retired) => {
+                self.connect(id, attached, own, journal, net);
+            }
+            // Either the link here is dead, or there are two leaves.
+            Some(attached) => {
+                if let Some(link) = link_towards(id, net).filter(|_| attached != incarnation) {
+                    send_down(link, id, RosterMessage::KeyUsed { incarnation: attached }, net);
+                }
+            }
+        }
+    }
+
+    fn note_duplicate(&mut self, leaf: BrokerId, cx: &mut Context) {
+        let Roster { duplicates, leaves, .. } = self;
+        duplicates.retain(|it, at| leaves.contains_key(it) || cx.now.since(*at) < DUPLICATE_KEY_TIME);
+        if duplicates.insert(leaf, cx.now).is_none_or(|at| cx.now.since(at) >= DUPLICATE_KEY_TIME) {
+            cx.out.push(Output::Warning(format!("two running leaves have the key of broker {leaf}")));
+        }
+    }
+
+    fn has_duplicate_key(&self, leaf: BrokerId, journal: &Journal, net: &Network) -> bool {
+        let is_also_elsewhere = || {
+            let both = self.leaves.get(&leaf).zip(journal.roster_record(leaf));
+            both.is_some_and(|(here, record)| record.entry.incarnation != *here && record.is_online(net))
+        };
+        self.duplicates.get(&leaf).is_some_and(|at| net.cx.now.since(*at) < DUPLICATE_KEY_TIME || is_also_elsewhere())
+    }
+
+    pub(super) fn duplicate_key_problem(&self, journal: &Journal, net: &Network) -> Option<Problem> {
+        let leaf = self.duplicates.keys().find(|leaf| self.has_duplicate_key(**leaf, journal, net))?;
+        Some(Problem::new(
+            "duplicate_key",
+            format!("two running leaves have the key of broker {leaf}, so the events of one may not arrive"),
+            "stop the copy, and start it with an empty data directory and a key of its own",
+        ))
+    }
+}
+
+fn link_towards(leaf: BrokerId, net: &Network) -> Option<LinkId> {
+    net.interest.leaves.link_to(leaf).or_else(|| net.interest.leaves.link_to_source(leaf))
+}
