@@ -165,6 +165,7 @@ pub(crate) struct Oracle {
     pub(crate) calm: bool,
     /// The index of each broker id, as of the last convergence.
     indices: BTreeMap<BrokerId, usize>,
+    pub(crate) sleeper: Option<crate::world::absence::Sleeper>,
     /// The crashed brokers, with the time of the crash.
     pub(crate) down: BTreeMap<BrokerId, Time>,
     pub(crate) failovers: BTreeMap<usize, fencing::CalmFailover>,
@@ -172,6 +173,11 @@ pub(crate) struct Oracle {
     pub(crate) in_use: u64,
     /// Whether a message was forged, after which brokers may report impersonation.
     pub(crate) forged: bool,
+}
+
+/// Whether a frame is not followed as a copy of an event. A broker may drop housekeeping without counting a loss.
+fn is_untracked(frame: &EventFrame) -> bool {
+    is_about_request(frame.id) || enroute_broker::is_housekeeping(&frame.event)
 }
 
 impl Oracle {
@@ -303,7 +309,7 @@ impl Oracle {
 
     /// Records that a broker sends a copy to a neighbour.
     pub(crate) fn forwarded(&mut self, broker: BrokerId, hop: [usize; 2], frame: &EventFrame, now: Time) {
-        if is_about_request(frame.id) {
+        if is_untracked(frame) {
             return;
         }
         if let Err(complaint) = self.copies.forwarded(broker, frame) {
@@ -322,7 +328,7 @@ impl Oracle {
 
     /// Records the arrival of a copy at a broker.
     pub(crate) fn arrived(&mut self, at: BrokerId, frame: &EventFrame, now: Time) {
-        if is_about_request(frame.id) {
+        if is_untracked(frame) {
             return;
         }
         self.copies.arrived(at, frame);
@@ -337,7 +343,7 @@ impl Oracle {
 
     /// Records that a copy was lost with a link.
     pub(crate) fn lost(&mut self, frame: &EventFrame, now: Time) {
-        if !is_about_request(frame.id) {
+        if !is_untracked(frame) {
             self.copies.set(frame, Location::Lost);
             self.touch(frame.id, now);
         }
@@ -345,7 +351,7 @@ impl Oracle {
 
     /// Records that a dead link has returned an unsent copy to its broker.
     pub(crate) fn returned(&mut self, to: BrokerId, frame: &EventFrame, now: Time) {
-        if !is_about_request(frame.id) {
+        if !is_untracked(frame) {
             self.copies.set(frame, Location::At(to));
             self.touch(frame.id, now);
         }

@@ -6,6 +6,9 @@
 //! gap of an unreachable source. A leaf that cannot reach the core does not know the sources there, so a gap that
 //! reports its core broker or the leaf itself as unreachable covers them all. The module [`loss`](crate::oracle::loss)
 //! has the rule for events that a log has lost.
+//!
+//! A retired source is no longer known. A replay that resumes at a source's goodbye is not told about the events that
+//! the source has published offline since then, but must still deliver them when the source returns.
 
 use crate::World;
 use crate::oracle::history::History;
@@ -75,6 +78,8 @@ pub(crate) struct Replays {
     /// The part of those that its log has recorded, which a crash does not take.
     recorded_sources: BTreeMap<usize, BTreeSet<usize>>,
     pub(crate) clock_jumps: Vec<ClockJump>,
+    /// The incarnations that have ended with a goodbye.
+    pub(crate) goodbyes: BTreeSet<(BrokerId, u64)>,
 }
 
 impl Replays {
@@ -112,6 +117,13 @@ impl Replays {
 
     pub(crate) fn crash(&mut self, host: usize) {
         self.known_sources.insert(host, self.recorded_sources.get(&host).cloned().unwrap_or_default());
+    }
+
+    /// Notes that later replays need not expect a source.
+    pub(crate) fn retire(&mut self, source: usize) {
+        for sources in self.known_sources.values_mut().chain(self.recorded_sources.values_mut()) {
+            sources.remove(&source);
+        }
     }
 
     /// Notes that a broker's log has gone back.
@@ -283,7 +295,12 @@ impl World {
             let is_reported = replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host != replay.host;
             // The next settle judges the events that their source has lost.
             let is_available = replay.known_sources.contains(&event.host) && self.log(event.host).lost(event).is_none();
-            is_due && is_available && !is_reported && !replay.received.contains(number)
+            let follows_goodbye =
+                event.id.zip(replay.last.get(&self.hosts[event.host].id)).is_some_and(|(id, last)| {
+                    id.incarnation != last.incarnation
+                        && self.oracle.replays.goodbyes.contains(&(last.origin, last.incarnation))
+                });
+            is_due && is_available && !follows_goodbye && !is_reported && !replay.received.contains(number)
         };
         let missing = self.oracle.reliable.acknowledged().find(is_missing).map(|(number, _)| number);
         if let Some(number) = missing {

@@ -270,6 +270,12 @@ impl Script {
                 simulator_only(move |world| world.publish_from_device(&device, event))
             }
             StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
+            StepExt::Stop { .. } => simulator_only(move |world| world.stop(broker)),
+            StepExt::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
+            StepExt::Sleep { ms, retired_by, .. } => {
+                let (span, retired_by) = (Duration::from_millis(ms.into()), retired_by.map(|_| client));
+                simulator_only(move |world| world.sleep(broker, span, retired_by))
+            }
             StepExt::MeasureLinks {} => simulator_only(World::measure_links),
             StepExt::CheckLinks {} => simulator_only(World::check_links),
             StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),

@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 22] = [
+pub(crate) const NAMES: [&str; 25] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -26,6 +26,9 @@ pub(crate) const NAMES: [&str; 22] = [
     "restore",
     "damage-log",
     "set-clock",
+    "stop",
+    "sleep",
+    "retire",
     "seek",
     "measure-links",
     "check-links",
@@ -160,6 +163,30 @@ pub enum StepExt {
         /// The difference from the true time in seconds, at most 12 hours unless the scenario is `signed`. It is
         /// negative for a clock that is behind.
         offset_s: i32,
+    },
+    /// Stops a broker cleanly, and waits for its goodbye to arrive.
+    #[non_exhaustive]
+    Stop {
+        /// The broker. A `restart` step starts it again.
+        broker: String,
+    },
+    /// Stops a broker cleanly, waits, and starts it again. In a converged network, that must cause no gap.
+    #[non_exhaustive]
+    Sleep {
+        /// The broker.
+        broker: String,
+        /// The downtime, in milliseconds.
+        ms: u32,
+        /// A client that retires the broker after half of that time. Default: none.
+        retired_by: Option<String>,
+    },
+    /// Retires a broker, like `enroute fleet retire`. If that is refused, the step has no effect.
+    #[non_exhaustive]
+    Retire {
+        /// The client that asks.
+        client: String,
+        /// The absent broker.
+        broker: String,
     },
     /// Moves a durable subscription, like `enroute durable seek --force`. Its consumers attach again afterwards.
     ///
@@ -307,6 +334,8 @@ impl StepExt {
             | StepExt::Purge { client, .. }
             | StepExt::PublishOnce { client, .. }
             | StepExt::Retain { client, .. }
+            | StepExt::Retire { client, .. }
+            | StepExt::Sleep { retired_by: Some(client), .. }
             | StepExt::Seek { client, .. }
             | StepExt::CreateFromStart { client, .. }
             | StepExt::ConsumeByKey { client, .. }
@@ -320,6 +349,9 @@ impl StepExt {
         match self {
             StepExt::SetRetention { broker, .. }
             | StepExt::Backup { broker, .. }
+            | StepExt::Stop { broker }
+            | StepExt::Sleep { broker, .. }
+            | StepExt::Retire { broker, .. }
             | StepExt::Restore { broker, .. }
             | StepExt::DamageLog { broker, .. }
             | StepExt::FailOver { broker, .. }

@@ -125,6 +125,7 @@ impl World {
             }
             Output::CaughtUp { client, .. } => self.on_caught_up(client),
             Output::Gap { client, gap } => {
+                self.check_gap_against_sleeper(host, gap);
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
                 for gap in self.bounded(gap) {
                     self.oracle.reliable.gap(client.0, gap);

@@ -3,6 +3,7 @@
 //! A world does the work of the daemon's driver, with an event queue in place of sockets and a real clock. It draws
 //! every duration from its seed and iterates only over ordered collections, so one seed gives one run.
 
+pub(crate) mod absence;
 mod actions;
 pub(crate) mod clients;
 pub(crate) mod convergence;

@@ -1,6 +1,7 @@
 //! Runs random schedules, and shrinks those that fail. Each seed has an ordinary schedule and one on slow links. An odd
 //! seed also has one with MQTT and idempotency keys.
 
+mod absences;
 mod durable;
 mod failovers;
 mod groups;

@@ -3,6 +3,7 @@
 //! Everything is drawn from the seed in advance, so a schedule can be shrunk step by step. Steps need not apply:
 //! healing an intact link does nothing.
 
+use super::absences::Absences;
 use super::failovers::Failovers;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
@@ -174,6 +175,7 @@ pub(super) struct ScheduleBuilder {
     /// Whether signatures are required and some brokers spoof others.
     has_liars: bool,
     lies: Random,
+    pub(super) absences: Absences,
     pub(super) operations: Operations,
     pub(super) failovers: Failovers,
     /// The filters of the durable subscriptions so far, by broker and name.
@@ -224,6 +226,7 @@ impl ScheduleBuilder {
             request_traffic: traffic(seed, "explored subjects"),
             has_liars: lies.random_bool(0.3),
             lies,
+            absences: Absences::new(seed),
             operations: Operations::new(seed),
             failovers: Failovers::new(seed),
             durable_filters: BTreeMap::new(),
@@ -269,6 +272,7 @@ impl ScheduleBuilder {
 
     fn steps(&mut self) -> Vec<Step> {
         self.settle();
+        self.prepare_replacements();
         let gap_ms = [3, 20, 60, 200][self.random.random_range(0..4)];
         for _ in 0..ACTIONS_PER_SCHEDULE {
             self.wait_up_to(gap_ms);
@@ -367,6 +371,7 @@ impl ScheduleBuilder {
         self.use_groups();
         self.ask();
         self.lie();
+        self.leave();
         self.operate();
         self.fail_over();
         if self.random.random_ratio(1, RACE_RATIO) {

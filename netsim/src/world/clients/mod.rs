@@ -99,6 +99,8 @@ pub(crate) enum PendingRequest {
         allowed: bool,
     },
     Durable(DurableRequest),
+    /// The retirement of a broker, which is refused at a leaf and for a broker that is online.
+    Retirement,
     /// A lookup of a durable subscription's home. `calm_at` is the time of the request, if the network had converged.
     Home {
         client: usize,
@@ -458,7 +460,7 @@ impl World {
     }
 
     /// Like [`World::ask`], for an extension command.
-    fn ask_ext(&mut self, client: usize, answer: PendingRequest, command: CommandExt) -> Option<Ticket> {
+    pub(super) fn ask_ext(&mut self, client: usize, answer: PendingRequest, command: CommandExt) -> Option<Ticket> {
         let ticket = self.clients.begin_request(client, answer)?;
         let input = InputExt::Command { client: ticket.client, request: ticket.request, command, readable: None };
         self.feed_ext(self.clients[client].host, input);
@@ -478,7 +480,7 @@ impl World {
                 let pending = self.clients.open.remove(&Ticket { client, request });
                 self.on_duplicate(pending, *id);
             }
-            ReplyExt::Count(_) => self.on_reply(client, request, Reply::Stored),
+            ReplyExt::Count(_) | ReplyExt::Fleet(_) => self.on_reply(client, request, Reply::Stored),
             _ => self.complain(format!("an unexpected reply: {reply:?}")),
         }
     }
@@ -499,6 +501,7 @@ impl World {
             return;
         }
         match (&answer, &reply) {
+            (PendingRequest::Retirement, Reply::Stored | Reply::Refused(_)) => {}
             (&PendingRequest::Subscription { number, asked }, Reply::InForce { .. }) => {
                 self.check_prompt_reply(client, "a subscription", asked, self.settings.config.subscribe_wait);
                 self.oracle.history.answer(number, true);

@@ -1,0 +1,75 @@
+//! Clean stops, sleep and retirement, and the oracle's rule for them.
+//!
+//! A broker that falls asleep in a converged network has been read up to its goodbye by all brokers that it can reach.
+//! Their clients get no gap for that incarnation while it sleeps, when it is retired, or when it wakes. This does not
+//! hold at a leaf whose own path ends with the sleeper.
+
+use crate::World;
+use crate::world::clients::PendingRequest;
+use enroute_broker::{BrokerId, CommandExt, Gap, InputExt};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// A broker that has stopped in a converged network.
+#[derive(Debug)]
+pub(crate) struct Sleeper {
+    id: BrokerId,
+    incarnation: u64,
+    /// The brokers that have read up to its goodbye.
+    readers: BTreeSet<usize>,
+}
+
+impl World {
+    /// Stops a broker cleanly. Its last messages have time to arrive before its links end.
+    pub(crate) fn stop(&mut self, host: usize) {
+        self.oracle.disturb();
+        self.feed_ext(host, InputExt::Stopping);
+        let Some(core) = self.hosts[host].core.take() else { return };
+        self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
+        let generation = self.hosts[host].generation;
+        self.run_for(self.net.propagation_time());
+        if self.hosts[host].generation == generation {
+            self.lose_core(host, "stop");
+        }
+    }
+
+    /// Stops a broker, lets a client retire it if one is given, and starts it again after a while.
+    pub(crate) fn sleep(&mut self, host: usize, span: Duration, retired_by: Option<usize>) {
+        let Some(incarnation) = self.hosts[host].core.as_ref().map(|core| core.incarnation()) else { return };
+        if self.oracle.calm && self.is_judged() {
+            let (parts, below) = (self.net.graph_with_leaves().parts(), self.net.leaves_below(host));
+            let readers =
+                (0..self.hosts.len()).filter(|it| parts[*it] == parts[host] && *it != host && !below.contains(it));
+            self.oracle.sleeper = Some(Sleeper { id: self.hosts[host].id, incarnation, readers: readers.collect() });
+        }
+        self.stop(host);
+        self.run_for(span / 2);
+        if let Some(client) = retired_by {
+            self.retire(client, host);
+        }
+        self.run_for(span / 2);
+        self.start(host);
+        self.run_for(self.settings.config.grace);
+        self.oracle.sleeper = None;
+    }
+
+    /// Lets a client ask its broker to retire another one, which replays then need not report.
+    pub(crate) fn retire(&mut self, client: usize, host: usize) {
+        self.oracle.disturb();
+        self.oracle.replays.retire(host);
+        let broker = self.hosts[host].id.to_string().into();
+        self.ask_ext(client, PendingRequest::Retirement, CommandExt::RetireBroker { broker });
+    }
+
+    /// Checks that a gap at a broker is not about the sleeper.
+    pub(crate) fn check_gap_against_sleeper(&mut self, host: usize, gap: Gap) {
+        let Some(Sleeper { id, incarnation, readers }) = &self.oracle.sleeper else { return };
+        if readers.contains(&host) && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation) {
+            let reader = &self.hosts[host].name;
+            self.complain(format!(
+                "broker {reader} reports a gap after {}, although it has read up to the goodbye",
+                gap.after
+            ));
+        }
+    }
+}
