@@ -65,6 +65,9 @@ pub(crate) enum Command {
     /// Create, inspect and manage durable subscriptions
     #[command(subcommand)]
     Durable(durable::DurableCommand),
+    /// List the brokers of the network, or retire one
+    #[command(subcommand)]
+    Fleet(crate::commands::fleet::FleetCommand),
     /// Show or delete the producer id of an idempotent producer
     #[command(subcommand)]
     Producer(crate::commands::producer::ProducerCommand),

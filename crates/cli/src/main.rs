@@ -66,6 +66,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Top(options) => commands::top::run(&options),
         Command::Trace(options) => commands::trace::run(options),
         Command::Durable(command) => commands::durable::run(command),
+        Command::Fleet(command) => commands::fleet::run(&command),
         Command::Producer(command) => commands::producer::run(&command),
         Command::Log(command) => commands::log::run(&command),
         Command::Backup(options) => commands::backup::run(&options),

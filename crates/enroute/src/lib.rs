@@ -142,10 +142,11 @@ pub mod producer {
     };
 }
 
-/// Managing durable subscriptions, starting from [`Client::durable_handle`].
+/// Managing durable subscriptions, starting from [`Client::durable_handle`], and brokers, from [`Client::fleet`].
 #[cfg(feature = "client")]
 pub mod admin {
     pub use enroute_client::{DurableHandle, DurableInfo, DurableListing, DurableOptions, StartPosition, WaitingEvent};
+    pub use enroute_client::{FleetBroker, FleetStatus, Presence};
 }
 
 /// A client's identity, the state of its connection, and the details of a [`ClientError`].

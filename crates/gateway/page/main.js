@@ -25,6 +25,7 @@ function show(status, now) {
   network = readStatus(status, now);
   showResources(status.resources, now);
   showReplicas(status.replicas);
+  showFleet(status.extension?.fleet);
   shownAt = now;
   isMeasuring = true;
   chosen ??= network.id;

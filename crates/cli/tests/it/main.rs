@@ -10,6 +10,7 @@ mod durable;
 #[cfg(feature = "gateway")]
 mod environment;
 mod filters;
+mod fleet;
 mod gateway;
 mod groups;
 mod health;

@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use enroute_protocol::{DurableInfo, GroupStatus, MqttStatus};
+use enroute_protocol::{DurableInfo, FleetStatus, GroupStatus, MqttStatus};
 use enroute_session::{Health, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -159,6 +159,7 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
     let mut families: Vec<Family> = plain.collect();
     families.push(of_problems(&report.health));
     families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
+    families.extend(report.extension.iter().flat_map(|extension| of_fleet(&extension.fleet)));
     families.extend(report.mqtt.iter().flat_map(of_mqtt));
     families.extend(report.resources.iter().flat_map(of_resources));
     families.extend(report.replicas.iter().flat_map(of_replica_set));
@@ -167,6 +168,22 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
     let software = [(label("software", &status.software), 1.0)];
     families.push(Family::new("build_info", "The broker's software version and name.", false, software));
     families
+}
+
+/// The roster. A leaf broker has none, and therefore no series.
+fn of_fleet(fleet: &FleetStatus) -> [Family; 2] {
+    let counts =
+        [("online", fleet.online), ("asleep", fleet.asleep), ("overdue", fleet.overdue), ("retired", fleet.retired)];
+    let counts = counts.into_iter().filter(|_| fleet.online > 0).map(|(state, n)| (label("state", state), n as f64));
+    let absences = fleet.brokers.iter().filter_map(|it| {
+        let labels = [label("broker", &it.id), label("name", &it.name), label("state", &it.state.to_string())];
+        Some((labels.join(","), it.absent_seconds? as f64))
+    });
+    let (counts, absences) = (BTreeMap::from_iter(counts), BTreeMap::from_iter(absences));
+    [
+        Family::new("fleet_brokers", "Brokers in the roster, by state.", false, counts),
+        Family::new("fleet_absent_seconds", "The time since the last contact with an absent broker.", false, absences),
+    ]
 }
 
 /// The CPU time, memory and disk space. A resource that the broker has not measured has no series.

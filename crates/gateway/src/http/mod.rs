@@ -4,6 +4,7 @@ mod consumers;
 mod durable;
 mod explain;
 mod filters;
+mod fleet;
 mod guard;
 mod health;
 mod input;
@@ -52,6 +53,8 @@ fn routes() -> Routes {
         ("/v1/explain", get(explain::explain)),
         ("/v1/trace", get(trace::trace)),
         ("/v1/devices", get(health::devices)),
+        ("/v1/fleet", get(fleet::list)),
+        ("/v1/fleet/{broker}/retire", post(fleet::retire)),
         ("/mqtt", get(mqtt::upgrade)),
         ("/status", get(health::status)),
         ("/metrics", get(metrics::metrics)),

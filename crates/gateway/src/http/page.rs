@@ -21,6 +21,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../page/rates.js"),
     include_str!("../../page/resources.js"),
     include_str!("../../page/replicas.js"),
+    include_str!("../../page/fleet.js"),
     include_str!("../../page/places.js"),
     include_str!("../../page/labels.js"),
     include_str!("../../page/map.js"),

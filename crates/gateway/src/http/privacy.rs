@@ -28,6 +28,7 @@ pub(super) fn redact_status(report: &mut StatusReport, caller: &Caller) {
     }
 
     if let Some(extension) = &mut report.extension {
+        extension.fleet.brokers.clear();
         extension.durable.retain(|subscription| caller.owns_durable(&subscription.name));
     }
     if let Some(mqtt) = &mut report.mqtt {

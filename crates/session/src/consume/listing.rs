@@ -64,8 +64,15 @@ impl Client {
         let status = self.status().await?.broker;
         let (mut listings, mut asking) = (Vec::new(), JoinSet::new());
         let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        // Without the roster, every unreachable broker may have subscriptions.
+        let has_absent = status.brokers.iter().any(|other| !other.reachable);
+        let mut departed = if has_absent { self.fleet().await.unwrap_or_default() } else { Vec::new() };
+        departed.retain(|it| it.state == crate::Presence::Retired || it.durable_subscriptions == Some(0));
         for other in status.brokers.into_iter().filter(|other| other.id != status.id) {
             let broker = BrokerId(u64::from_str_radix(&other.id, 16).map_err(ClientError::protocol)?);
+            if departed.iter().any(|it| it.id == other.id) {
+                continue;
+            }
             if !other.reachable {
                 let address = other.addresses.into_iter().next().unwrap_or(other.peer_id);
                 listings.push(DurableListing::failed(broker, no_route(address)));

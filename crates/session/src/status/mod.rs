@@ -1,6 +1,7 @@
 //! A broker's status and health, as its clients read them.
 
 pub(crate) mod devices;
+mod fleet;
 pub(crate) mod health;
 pub(crate) mod node;
 pub(crate) mod replicas;

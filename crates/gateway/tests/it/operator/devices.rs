@@ -41,7 +41,7 @@ async fn connected_and_disconnected_devices_are_listed() {
 }
 
 #[tokio::test]
-async fn only_admins_see_devices() {
+async fn only_admins_see_devices_and_the_fleet() {
     let rules = "[[access.rule]]\nname = 'admins'\nwho = ['user:ann']\nadmin = true\n\
                  [[access.rule]]\nname = 'devices'\nwho = ['gateway']\npublish = 'TRUE'";
     let node = Node::builder().access(move || Ok(AccessRules::from_toml(rules).unwrap()));
@@ -49,10 +49,13 @@ async fn only_admins_see_devices() {
     let site = Site::of(node, &format!("mqtt = '127.0.0.1:0'\nanonymous = true\n{users}")).await;
     let mut pump = Device::new(&site, "pump", None).await;
     assert!(pump.publish("a").await);
-    for path in ["/status", "/metrics", "/v1/devices"] {
+    for path in ["/status", "/metrics", "/v1/devices", "/v1/fleet"] {
         for (token, status) in [("ann", 200), ("bob", 403)] {
             assert_eq!(site.call(&format!("GET {path}?token={token}"), "", "").await.status, status, "{path} {token}");
         }
+    }
+    for (token, status) in [("ann", 400), ("bob", 403)] {
+        assert_eq!(site.call(&format!("POST /v1/fleet/unknown/retire?token={token}"), "", "").await.status, status);
     }
 }
 
@@ -67,6 +70,9 @@ async fn under_an_acl_file_only_readers_of_statistics_see_the_devices_of_others(
             let response = site.call(&format!("GET {path}{query}"), "", "").await;
             assert_eq!((response.status, response.body.contains("pump-7")), (200, is_shown), "{path}{query}");
         }
+    }
+    for request in ["GET /v1/fleet?token=bob", "POST /v1/fleet/unknown/retire?token=bob"] {
+        assert_eq!(site.call(request, "", "").await.status, 403, "{request}");
     }
 }
 

@@ -1,0 +1,42 @@
+//! `/v1/fleet`: the roster of the network's brokers. The broker checks the admin right, and the gateway refuses the
+//! users that only it knows to be restricted.
+
+use super::json;
+use super::parameters::Parameters;
+use crate::access::Caller;
+use crate::app::App;
+use crate::problem::Problem;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde_json::json;
+
+/// `GET /v1/fleet`: all brokers.
+pub(super) async fn list(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
+    parameters.only(&[])?;
+    if !caller.may_see_others() {
+        return Err(restricted("list"));
+    }
+    Ok(json(&json!({ "brokers": app.administrator(&caller).await?.fleet().await? })))
+}
+
+/// `POST /v1/fleet/{broker}/retire`: declares that an absent broker will not return.
+pub(super) async fn retire(
+    State(app): State<App>,
+    broker: Result<Path<String>, PathRejection>,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Response, Problem> {
+    parameters.only(&[])?;
+    let Path(broker) = broker.map_err(|error| Problem::bad("name", error.body_text()))?;
+    if caller.is_restricted() {
+        return Err(restricted("retire"));
+    }
+    Ok(json(&app.administrator(&caller).await?.retire_broker(&broker).await?))
+}
+
+fn restricted(action: &str) -> Problem {
+    Problem::new(StatusCode::FORBIDDEN, "not_owner", format!("a user with restricted rights may not {action} brokers"))
+        .hint("use the token of a user without restrictions")
+}
