@@ -96,7 +96,8 @@ impl World {
         let link = self.hosts[host].core.as_ref().and_then(|core| core.link_nonce(self.hosts[other].id));
         // A neighbour may refuse the new connection of a broker that has gone back to an earlier incarnation.
         let has_regressed = [host, other].iter().any(|&end| self.hosts[end].has_regressed);
-        if is_kept && link.is_none() && !self.net.edges[edge].uplink && !has_regressed {
+        if is_kept && link.is_none() && !self.net.edges[edge].uplink && !has_regressed && !self.hosts[host].is_stopping
+        {
             let [name, other] = [host, other].map(|host| self.hosts[host].name.clone());
             self.complain(format!("{name} lost its link to {other} when both dialled at once"));
         }

@@ -26,10 +26,19 @@ impl World {
         self.feed_ext(host, InputExt::Stopping);
         let Some(core) = self.hosts[host].core.take() else { return };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
-        let generation = self.hosts[host].generation;
+        self.lose_memory(host, "stop");
+        self.disconnect_clients(host);
+        self.stop_gateway(host);
+        self.hosts[host].is_stopping = true;
         self.run_for(self.net.propagation_time());
-        if self.hosts[host].generation == generation {
-            self.lose_core(host, "stop");
+        self.finish_stop(host);
+    }
+
+    /// Ends the links of a broker that is stopping.
+    pub(crate) fn finish_stop(&mut self, host: usize) {
+        if std::mem::take(&mut self.hosts[host].is_stopping) {
+            self.oracle.crashed(host, self.hosts[host].id, &BTreeSet::new(), self.now);
+            self.lose_links(host);
         }
     }
 

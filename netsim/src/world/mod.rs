@@ -86,6 +86,8 @@ pub(crate) struct Host {
     pub(crate) core: Option<Broker>,
     /// The number of starts. Events that were scheduled before the last start are ignored.
     pub(crate) generation: u64,
+    /// Whether its core has stopped, and its links still carry its last messages.
+    pub(crate) is_stopping: bool,
     /// The largest incarnation that was ever stored.
     pub(crate) incarnation: u64,
     /// Every incarnation that it has had, including those that a restore has erased.
@@ -177,6 +179,7 @@ impl Host {
             id: BrokerId::of_peer(known_as),
             core: None,
             generation: 0,
+            is_stopping: false,
             incarnation: 0,
             used_incarnations: BTreeSet::new(),
             has_regressed: false,
@@ -400,6 +403,7 @@ impl World {
                 workload.crossed(frame, [from, host]);
             }
             match (uplink, side == 0 && ignored) {
+                (false, _) if self.hosts[host].is_stopping => self.oracle.lost(frame, self.now),
                 (false, _) => self.oracle.arrived(self.hosts[host].id, frame, self.now),
                 (true, false) => self.oracle.leaf_link_arrived(host, frame, self.now),
                 (true, true) => self.oracle.leaf_link_lost(false, self.net.leaves_below(host), frame, self.now),

@@ -51,6 +51,7 @@ impl World {
 
     /// Creates a broker from its machine's stored state.
     pub(crate) fn create(&mut self, host: usize) {
+        self.finish_stop(host);
         self.trace(host, &"starts");
         let milliseconds = EPOCH_MS.saturating_add_signed(self.hosts[host].disk.wall_us(self.now) / 1_000);
         self.invalidate_links();
@@ -375,6 +376,13 @@ impl World {
 
     /// Applies the consequences of the end of a broker's core, whose cause is named in the report.
     pub(crate) fn lose_core(&mut self, host: usize, cause: &str) {
+        self.lose_memory(host, cause);
+        self.lose_links(host);
+        self.disconnect_clients(host);
+        self.stop_gateway(host);
+    }
+
+    pub(crate) fn lose_memory(&mut self, host: usize, cause: &str) {
         self.oracle.disturb();
         self.metrics.incidents.add(self.now, || format!("{cause} {}", self.hosts[host].name));
         let waiting = std::mem::take(&mut self.hosts[host].waiting);
@@ -382,14 +390,15 @@ impl World {
         self.hosts[host].untried.clear();
         self.oracle.crashed(host, self.hosts[host].id, &waiting, self.now);
         self.oracle.durable.crash(host, self.net.is_leaf(host));
+    }
+
+    pub(crate) fn lose_links(&mut self, host: usize) {
         let own = self.net.ends_of(host);
         let numbers: BTreeSet<u64> = own.iter().map(|&(number, _)| number).collect();
         for (number, side) in own {
             self.lose(number, side);
         }
         self.break_connections(|number, _| numbers.contains(&number));
-        self.disconnect_clients(host);
-        self.stop_gateway(host);
     }
 
     /// Discards the end of a crashed broker, with its messages in flight.
