@@ -5,6 +5,7 @@
 //! fork in this log, because incarnations come from a clock. This module decides where a position belongs.
 
 use super::history::History;
+use super::segments::LastEntries;
 use crate::envelope::{LostRange, Trail, is_same_run};
 use crate::{BrokerId, Gap, Position};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,8 @@ pub(crate) struct Lineage {
     pub(crate) trails: BTreeMap<BrokerId, Trail>,
     /// The last incarnation that may have acknowledged reliable events which some reader has never heard of.
     pub(crate) unconfirmed_reliable: Option<u64>,
+    /// The entries that readers need: this broker's events and losses. The first run stands for all earlier ones.
+    pub(super) published: LastEntries,
 }
 
 impl Lineage {

@@ -57,6 +57,14 @@ impl Journal {
         upto <= self.ledger.evicted_upto || !self.ledger.history.is_complete()
     }
 
+    /// Whether a reader at `after` is known to need none of the entries up to `until`.
+    pub(crate) fn has_nothing_published(&self, after: Position, until: Position) -> bool {
+        let lineage = &self.ledger.lineage;
+        !lineage.runs.is_empty()
+            && !lineage.published.may_lie_between(after, until)
+            && self.ledger.history.gaps.values().all(|end| *end <= after)
+    }
+
     /// Stores this broker's trail in another broker's log, unless that alone would begin this log.
     pub(crate) fn store_trail(&mut self, source: BrokerId, trail: &Trail, cx: &mut Context) {
         let is_news = self.ledger.lineage.trails.get(&source) != Some(trail);

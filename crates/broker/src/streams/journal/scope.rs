@@ -23,9 +23,7 @@ impl StoredScope {
     }
 
     pub(super) fn apply(&mut self, record: &LogRecord, event: Option<&Event>) {
-        let is_published =
-            matches!(record, LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_));
-        if is_loss(record) || is_published && event.is_some_and(|event| !self.contains(event)) {
+        if is_loss(record) || is_publication(record) && event.is_some_and(|event| !self.contains(event)) {
             *self = StoredScope { filters: Vec::new(), is_unknown: true };
         } else if let LogRecord::Advertised(filter) = record
             && !self.is_unknown
@@ -33,6 +31,11 @@ impl StoredScope {
             self.filters.push(filter.clone());
         }
     }
+}
+
+/// Whether the event of an entry, if it has one, was published here.
+pub(super) fn is_publication(record: &LogRecord) -> bool {
+    matches!(record, LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_))
 }
 
 pub(super) fn is_loss(record: &LogRecord) -> bool {

@@ -548,7 +548,8 @@ impl Sources {
 
     /// Continues a response with a page, and then from memory if that reaches back far enough.
     fn continue_response(&mut self, mut response: Response, page: &Page, outlets: &mut Outlets, net: &mut Network) {
-        if let Some((until, age)) = page.lost {
+        let is_needed = |(until, _): &(Position, Age)| !outlets.journal.has_nothing_published(response.at, *until);
+        if let Some((until, age)) = page.lost.filter(is_needed) {
             // A proxy of release 0.1.1 would put the loss before the events, and so skip them.
             if responds_to_proxy(&response, net) && response.size > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, outlets, net);
