@@ -13,6 +13,7 @@ use super::outlets::Outlets;
 use super::response::Response;
 use crate::capabilities::Capability;
 use crate::context::Context;
+use crate::envelope::is_same_run;
 use crate::envelope::{Age, FetchStatus, LostRange, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, Loss, OPEN_END, READ_BYTES, ReadResult};
@@ -52,8 +53,9 @@ impl Sources {
             self.leave_branch(response, outlets, net);
         }
         while let Some(loss) = loss_at(response.at, outlets.journal, &net.cx) {
-            // A reader inside the range has the events before its position.
-            let after = if loss.range.after == loss.after { response.at } else { loss.range.after };
+            // A reader inside the range has the events before its position, unless lost runs are out of order.
+            let is_ordered = loss.range.until != OPEN_END || is_same_run(response.at, loss.after);
+            let after = if loss.range.after == loss.after && is_ordered { response.at } else { loss.range.after };
             let lost = Some(LostRange { after, ..loss.range });
             self.respond_with_loss(response, loss.until, lost, age_of_log_gaps(&net.cx), outlets, net);
         }
