@@ -43,6 +43,8 @@ struct Replay {
     received: BTreeSet<usize>,
     /// The last event from each source.
     last: BTreeMap<BrokerId, EventId>,
+    /// The last events before its gaps, which the client library presents too.
+    before_gaps: BTreeSet<EventId>,
     gaps: Vec<Gap>,
     /// The number of gaps that earlier connections have received.
     earlier_gaps: usize,
@@ -140,6 +142,7 @@ impl Replays {
     pub(crate) fn gap(&mut self, client: usize, gap: Gap) {
         if let Some(replay) = self.by_client.get_mut(&client) {
             replay.gaps.push(gap);
+            replay.before_gaps.extend(replay.last.get(&gap.until.origin));
         }
     }
 
@@ -201,6 +204,7 @@ impl World {
             known_sources: BTreeSet::new(),
             received: BTreeSet::new(),
             last: BTreeMap::new(),
+            before_gaps: BTreeSet::new(),
             gaps: Vec::new(),
             earlier_gaps: 0,
             judged: BTreeSet::new(),
@@ -220,7 +224,8 @@ impl World {
         replay.requested = Some(self.oracle.history.moment());
         replay.earlier_gaps = replay.gaps.len();
         replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
-        let (since, after) = (replay.since + self.now.since(replay.placed), replay.last.values().copied().collect());
+        let since = replay.since + self.now.since(replay.placed);
+        let after = replay.before_gaps.iter().chain(replay.last.values()).copied().collect();
         let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
         let answer = PendingRequest::Replay { client, placed: replay.placed };
         self.ask(client, answer, command);

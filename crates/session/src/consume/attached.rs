@@ -8,7 +8,7 @@ use crate::{Client, ClientError, Delivery, Subscribed};
 use enroute_filter::Filter;
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Position};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -106,12 +106,25 @@ pub(crate) struct ReplayState {
     pub(crate) started: Instant,
     /// The last durable event of each origin, as received or as given by the application.
     pub(crate) last: BTreeMap<BrokerId, EventId>,
+    /// The last events before recent gaps. A second restore of their source must not repeat them.
+    pub(crate) before_gaps: VecDeque<EventId>,
     pub(crate) is_caught_up: bool,
 }
 
 impl ReplayState {
+    const MAX_REMEMBERED_GAPS: usize = 16;
+
+    fn note_gap(&mut self, origin: BrokerId) {
+        let last = self.last.get(&origin).filter(|last| !self.before_gaps.contains(last));
+        self.before_gaps.extend(last);
+        if self.before_gaps.len() > Self::MAX_REMEMBERED_GAPS {
+            self.before_gaps.pop_front();
+        }
+    }
+
     pub(crate) fn command(&self, name: &Arc<str>, now: Instant) -> Command {
-        let (since, after) = (self.since.saturating_add(now - self.started), self.last.values().copied().collect());
+        let since = self.since.saturating_add(now - self.started);
+        let after = self.before_gaps.iter().chain(self.last.values()).copied().collect();
         Command::Replay { name: name.clone(), filter: self.filter.clone(), since, after }
     }
 }
@@ -170,6 +183,9 @@ impl ConsumerQueues {
         let queues: Vec<_> = self.0.lock().values().cloned().collect();
         for queue in queues {
             let mut contents = queue.lock();
+            if let (Loss::Gap(gap), Some(past)) = (loss, &mut contents.state.past) {
+                past.note_gap(gap.until.origin);
+            }
             if matches!((loss, contents.state.kind), (Loss::Gap(_), _) | (Loss::Interrupted, Kind::Group { .. })) {
                 contents.state.losses.add(loss);
                 queue.wake(contents);

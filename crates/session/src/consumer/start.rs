@@ -49,8 +49,14 @@ impl Consumer {
         (since, token): (Duration, ResumeToken),
         reports_losses: bool,
     ) -> Result<Consumer, ClientError> {
-        let past =
-            ReplayState { filter, since, started: Instant::now(), last: token.last.clone(), is_caught_up: false };
+        let past = ReplayState {
+            filter,
+            since,
+            started: Instant::now(),
+            last: token.last.clone(),
+            before_gaps: Default::default(),
+            is_caught_up: false,
+        };
         let request = StartRequest::Command(past.command(&name, past.started));
         let attached = Arc::new(Attached::new(client, name, Kind::Replay));
         attached.queue.lock().state.past = Some(past);

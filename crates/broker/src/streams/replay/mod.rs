@@ -32,6 +32,7 @@ use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
+use crate::envelope::is_same_run;
 use crate::envelope::reserved::{LIVE_RELAY_BIT, RETAINED_CLIENT};
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
@@ -433,7 +434,14 @@ impl Replays {
             .durable_sources(base.sources, base.journal, &net.cx)
             .map(|source| (source, Progress::after(Position::default())))
             .collect();
-        sources.extend(after.into_iter().map(|(source, at)| (source, Progress::after(at))));
+        // A source's last position counts. Earlier ones name runs that the client has read and a restore may bring back.
+        let (mut trails, mut named) = (BTreeMap::<BrokerId, Trail>::new(), BTreeMap::new());
+        for &(source, at) in &after {
+            if let Some(earlier) = named.insert(source, at).filter(|earlier| !is_same_run(*earlier, at)) {
+                trails.entry(source).or_default().push(earlier);
+            }
+        }
+        sources.extend(named.into_iter().map(|(source, at)| (source, Progress::after(at))));
         // A leaf broker already has its own events.
         if let Some((leaf, _)) = target.leaf() {
             sources.remove(&leaf);
@@ -454,7 +462,7 @@ impl Replays {
             asks_leaves,
             question: if asks_leaves { self.ask_standby_leaves(base.pacer, net) } else { 0 },
             sources,
-            trails: BTreeMap::new(),
+            trails,
             window: Window::default(),
             delivered: 0,
             is_caught_up: false,
