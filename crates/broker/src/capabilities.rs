@@ -36,6 +36,8 @@ pub(crate) enum Capability {
     IndexedTests = 8,
     /// The roster, and the goodbye at a clean stop.
     Roster = 9,
+    /// Feed requests that omit dispensable positions.
+    BriefFeeds = 10,
     /// Feed requests in which new filters have their own starts.
     FeedStarts = 11,
 }

@@ -30,6 +30,8 @@
 //! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
+//! | feed numbers with [`BRIEF_FEED_BIT`] | the request omits positions |
+//! | a feed's position with the age [`DISPENSABLE`] | later requests may omit it; at 0.0, they must not |
 //! | relay numbers with [`LIVE_RELAY_BIT`] | the relay needs no barriers |
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
@@ -152,6 +154,10 @@ pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
 pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// Marks the relay of a replay that starts now or has caught up.
 pub(crate) const LIVE_RELAY_BIT: u64 = 1 << 62;
+/// Marks a feed whose request omits the dispensable positions.
+pub(crate) const BRIEF_FEED_BIT: u64 = 1 << 62;
+/// The age of a position that a leaf's later requests may omit. Other positions have none.
+pub(crate) const DISPENSABLE: std::time::Duration = std::time::Duration::from_micros(1);
 /// The bits of a lease request's number from here up are the wanted duration in seconds, or 0 for the default.
 pub(crate) const LEASE_SECONDS_SHIFT: u32 = 32;
 /// Marks the lease requests of a leaf that accepts a match-all filter in place of filters that cost too much. A stated

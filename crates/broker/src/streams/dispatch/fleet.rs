@@ -104,7 +104,8 @@ impl Streams {
         let is_reported = origins.iter().filter_map(|it| self.readers.cursors().get(it)).any(|it| it.is_given_up());
         let is_drained = self.readers.has_drained(broker, &self.journal, &net.cx);
         if let Some(goodbye) = self.journal.goodbye_of(broker).filter(|_| is_drained) {
-            self.replays.retire_drained_source(broker, &goodbye, net);
+            let absence = self.listing(net).absence(broker).unwrap_or_default();
+            self.replays.retire_drained_source(broker, &goodbye, absence, net);
         } else if was_listed && !is_reported {
             // It may have begun a stream of which this broker has never heard.
             let unknown = GivenUp { offset: Position::default(), is_from_log: false };

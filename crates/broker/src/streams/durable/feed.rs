@@ -2,6 +2,7 @@
 
 use super::intake::Arrival;
 use super::{Durables, Lower};
+use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{LostRange, Stream};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
@@ -76,6 +77,12 @@ impl Durables {
         if !self.is_next(feed, number, lower, net) {
             return;
         }
+        let (at, cursor) = (Position::from(id), lower.readers.cursors().get(&(id.origin, Stream::Durable)));
+        let is_passed = cursor.is_some_and(|it| at < it.offset() || at == it.offset() && !event.is_empty());
+        let needs_position = if at == Position::default() { age == DISPENSABLE } else { is_passed };
+        if lower.leaf_streams.revoke_brief_request(id.origin, needs_position) {
+            return self.restart_feed(lower, net);
+        }
         if let Some(total_age) =
             lower.leaf_streams.apply_feed_event(id, age, event.len(), lower.readers, lower.journal, &mut net.cx)
         {
@@ -107,6 +114,9 @@ impl Durables {
     ) {
         if !self.is_next(feed, number, lower, net) {
             return;
+        }
+        if lower.leaf_streams.revoke_brief_request(until.origin, true) {
+            return self.restart_feed(lower, net);
         }
         let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
         let gap = if resume == Position::default() {

@@ -69,6 +69,12 @@ impl Journal {
         self.roster_record(broker).is_some_and(|record| record.entry.state == RosterState::Retired)
     }
 
+    /// The brokers that were retired within the time for which an absent leaf is expected.
+    pub(crate) fn recently_retired(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
+        let retired = self.ledger.roster.values().filter(|it| it.entry.state == RosterState::Retired);
+        retired.filter(|it| cx.uptime().since(it.at) < RETIREMENT_TIME).map(|it| it.entry.id)
+    }
+
     /// Stores an entry. A full roster drops the broker that has been absent for longest, or else returns false.
     pub(crate) fn put_roster_entry(&mut self, entry: RosterEntry, cx: &mut Context) -> bool {
         let roster = &mut self.ledger.roster;

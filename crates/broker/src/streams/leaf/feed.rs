@@ -11,12 +11,17 @@
 //! A new subscription has a [start](super::wanted). The request gives it as an age, plus a margin for its own transit.
 //! The proxy answers at once, and a leaf that gets this answer later than the margin repeats the request.
 //!
+//! A request would grow with the fleet if it named every position. The proxy therefore marks a position as
+//! **dispensable** if a request without it has the same result. A **brief** request omits those. The leaf keeps them, and
+//! repeats the request in full if a message shows that one was needed after all.
+//!
 //! Durable events for the leaf's other subscriptions arrive separately, and count only for those. While the feed of a
 //! directly attached leaf is live, one message serves both purposes.
 
 use super::{LeafStreams, Wanted};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
+use crate::envelope::reserved::{BRIEF_FEED_BIT, DISPENSABLE};
 use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
@@ -49,6 +54,8 @@ const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 pub(super) struct Feed {
     /// The number of the current feed.
     number: u64,
+    /// Whether its request was brief.
+    is_brief: bool,
     /// The number of messages received in it.
     received: u64,
     acknowledged: u64,
@@ -63,7 +70,7 @@ pub(super) struct Feed {
     requested_at: Time,
     /// The time at which its starts were sent and their margin, until its first message arrives.
     margin: Option<(Time, Duration)>,
-    /// Whether its request waits until the path is known to support starts.
+    /// Whether its request waits until the path is known to support starts and brief requests.
     awaits_statement: bool,
     /// The earliest time of the next request for changed subscriptions.
     next_request: Time,
@@ -92,7 +99,7 @@ pub(crate) enum FeedOrder {
 
 impl LeafStreams {
     fn feed(&self, cx: &Context) -> Position {
-        cx.own_position(self.feed.number)
+        cx.own_position(self.feed.number | if self.feed.is_brief { BRIEF_FEED_BIT } else { 0 })
     }
 
     /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
@@ -108,6 +115,9 @@ impl LeafStreams {
     pub(crate) fn adapt_feed(&mut self, has_subscriptions: bool, added: &[Arc<Filter>], net: &mut Network) -> bool {
         if net.interest.uplink.is_none() {
             return false;
+        }
+        if !added.is_empty() {
+            self.dispensable.clear();
         }
         let wide = &self.feed.wide_filters;
         let is_covered = |new: &Arc<Filter>| wide.iter().any(|filter| filter_covers(filter, new));
@@ -131,7 +141,7 @@ impl LeafStreams {
             return;
         }
         let (filter, starts) = wanted.split(self.settled_at, net.cx.now);
-        if !starts.is_empty() && net.cx.now < self.statement_due {
+        if !(starts.is_empty() && self.dispensable.is_empty()) && net.cx.now < self.statement_due {
             self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, ..Feed::default() };
             return net.cx.timers.set(Timer::RequestFeed, Some(self.statement_due));
         }
@@ -140,13 +150,15 @@ impl LeafStreams {
         self.feed = Feed {
             number: self.feed.number + 1,
             is_caught_up: wanted.0.is_empty(),
+            is_brief: !self.dispensable.is_empty() && net.supports(core_of(net), Capability::BriefFeeds),
             wide_filters: filters.filter(|_| is_wide).cloned().collect(),
             requested_at: net.cx.now,
             next_request: net.cx.now + REQUEST_INTERVAL * (1 + wanted.0.len() / CONJUNCTIONS_PER_INTERVAL) as u32,
             ..Feed::default()
         };
         let read = readers.cursors().iter().filter(|((_, stream), _)| *stream == Stream::Durable);
-        let after = read.map(|((source, _), cursor)| (*source, cursor.offset())).collect();
+        let named = read.filter(|((source, _), _)| !(self.feed.is_brief && self.dispensable.contains(source)));
+        let after = named.map(|((source, _), cursor)| (*source, cursor.offset())).collect();
         // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
         // only the clock keeps out events that are older than the subscriptions.
         let has_positions = readers.cursors().contains_key(&net.cx.own_stream(Stream::Durable));
@@ -232,6 +244,16 @@ impl LeafStreams {
         }
     }
 
+    /// Whether an accepted message about a source calls for a full request. That is so if it `needs_position`, and the
+    /// request may have omitted it.
+    pub(crate) fn revoke_brief_request(&mut self, source: BrokerId, needs_position: bool) -> bool {
+        let is_revoked = needs_position && self.feed.is_brief && self.dispensable.contains(&source);
+        if is_revoked {
+            self.dispensable.clear();
+        }
+        is_revoked
+    }
+
     /// Applies an accepted message with a position, and with an event of this size. If it is new for its source, the
     /// result is its age including the source's downtime.
     pub(crate) fn apply_feed_event(
@@ -245,6 +267,13 @@ impl LeafStreams {
     ) -> Option<Duration> {
         self.feed.bytes += bytes;
         let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
+        let is_dispensable = bytes == 0 && age == DISPENSABLE;
+        match at == Position::default() {
+            true if is_dispensable => return None,
+            true => {}
+            false if is_dispensable => _ = self.dispensable.insert(id.origin),
+            false => _ = self.dispensable.remove(&id.origin),
+        }
         if id.origin == cx.identity.id {
             self.feed.is_caught_up = true;
             (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);

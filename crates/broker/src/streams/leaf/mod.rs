@@ -23,7 +23,7 @@ use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use audit::Audits;
 use feed::{Feed, HeldRequest};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use transit::Transit;
 
@@ -31,6 +31,8 @@ use transit::Transit;
 #[derive(Debug, Default)]
 pub(crate) struct LeafStreams {
     feed: Feed,
+    /// The sources whose positions a brief feed request omits.
+    dispensable: BTreeSet<BrokerId>,
     /// The request time of the last feed that has caught up. The positions have passed all earlier starts.
     settled_at: Time,
     /// Twice the time that the last late feed took to begin, until a feed catches up.

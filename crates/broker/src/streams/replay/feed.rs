@@ -3,6 +3,7 @@
 use super::{Replays, Selection, Starts, Target};
 use crate::capabilities::Capabilities;
 use crate::context::Context;
+use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
 use crate::interest::Network;
 use crate::output::Output;
@@ -38,6 +39,12 @@ impl Replays {
                 replay.starts = starts;
                 // This message has no effect, but its arrival shows the leaf that the request was on time.
                 self.send_mark(&key, net.cx.own_id(Position::default()), Duration::ZERO);
+            }
+            if Target::Feed(leaf, feed).is_brief() {
+                // Only its position shows whether the leaf lacks events of a retired source.
+                for source in base.journal.recently_retired(&net.cx) {
+                    self.send_mark(&key, event_id(source, Position::default()), DISPENSABLE);
+                }
             }
             self.resend_read_ahead(&key, leaf, net);
             self.resume_replay(&key, base, net);
@@ -81,9 +88,16 @@ impl Replays {
 
     /// Handles the retirement of a source that this broker has read up to its goodbye. A feed that has kept up moves to
     /// that position. Any other feed or unfinished replay before it may lack events that nobody serves any more.
-    pub(crate) fn retire_drained_source(&mut self, source: BrokerId, goodbye: &Goodbye, net: &mut Network) {
+    pub(crate) fn retire_drained_source(
+        &mut self,
+        source: BrokerId,
+        goodbye: &Goodbye,
+        absence: Duration,
+        net: &mut Network,
+    ) {
         let head = goodbye.heads[Stream::Durable as usize];
         let open = self.replays.iter().filter(|(_, replay)| replay.target.is_feed() || !replay.is_caught_up);
+        let open = open.filter(|(_, replay)| !replay.starts_after(source, absence, net.cx.now));
         let open = open.filter_map(|(key, replay)| Some((key.clone(), replay.target, *replay.sources.get(&source)?)));
         for (key, target, progress) in open.collect::<Vec<_>>() {
             match progress.is_live {

@@ -2,8 +2,10 @@
 
 use super::standby::answer_timeout;
 use super::{Barrier, Key, Progress, Replay, Replays, Target};
+use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
+use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher};
@@ -200,6 +202,10 @@ impl Replays {
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         let is_relay = matches!(replay.target, Target::Relay(..));
         let keeps_up = replay.window.has_room() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
+        let is_brief = replay.target.is_brief();
+        let is_dispensable = part.status == FetchStatus::CaughtUp
+            && matches!(replay.target, Target::Feed(leaf, _) if net.supports(leaf, Capability::BriefFeeds))
+            && base.sources.cannot_match((source, Stream::Durable), &replay.filter, net);
         let has_margin = !replay.target.is_feed() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
@@ -248,7 +254,9 @@ impl Replays {
                 self.note_backfill_gap(key.0, id, part.lost.map(|_| gap), part.age, &net.cx);
                 self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
-                self.send_mark(&key, id, Duration::ZERO);
+                if !is_dispensable {
+                    self.send_mark(&key, id, Duration::ZERO);
+                }
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(
                     base.readers.proxy_or_source((source, Stream::Durable)),
@@ -263,6 +271,9 @@ impl Replays {
             if part.status != FetchStatus::Gap && source != net.cx.identity.id {
                 self.keep_read_ahead(&key, before, id, delivered, &mut net.cx);
             }
+        }
+        if is_dispensable && !(is_brief && before == Position::default()) {
+            self.send_mark(&key, event_id(source, part.at.max(before)), DISPENSABLE);
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
             // The leaf has no other way to learn that a source without new events is reachable.

@@ -33,7 +33,7 @@ use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
 use crate::envelope::is_same_run;
-use crate::envelope::reserved::{LIVE_RELAY_BIT, RETAINED_CLIENT};
+use crate::envelope::reserved::{BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT};
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
 use crate::output::Output;
@@ -109,6 +109,10 @@ impl Target {
         }
     }
 
+    fn is_brief(self) -> bool {
+        matches!(self, Target::Feed(_, feed) if feed.number & BRIEF_FEED_BIT != 0)
+    }
+
     fn is_feed(self) -> bool {
         matches!(self, Target::Feed(..))
     }
@@ -155,6 +159,11 @@ impl Replay {
     /// The time from the start of the replay's window until now.
     pub(super) fn window_length(&self, now: Time) -> Duration {
         self.since + now.since(self.created)
+    }
+
+    /// Whether the replay wants nothing that a source has published before it left, this long ago.
+    fn starts_after(&self, source: BrokerId, absence: Duration, now: Time) -> bool {
+        self.window_length(now) < absence && self.sources.get(&source).is_none_or(|it| it.offset == Position::default())
     }
 
     /// Numbers a delivery and adds it to the window of unacknowledged ones.
@@ -337,7 +346,7 @@ impl Replays {
                 net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, offset)) });
             }
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(..) if offset == nowhere => return false,
+            Target::Feed(leaf, _) if offset == nowhere && !net.supports(leaf, Capability::Roster) => return false,
             Target::Feed(..) | Target::Relay(..) => {
                 let id = event_id(source, nowhere);
                 let (after, age) = (nowhere, Duration::ZERO);

@@ -228,3 +228,22 @@ fn a_silent_leaf_delays_only_the_first_replay() {
         }
     }
 }
+
+#[test]
+fn reconnecting_costs_the_same_among_any_number_of_unrelated_sources() {
+    let costs = [1, 8].map(|sensors| {
+        let (mut world, hub) = hub();
+        for n in 0..sensors {
+            sensor(&mut world, &format!("sensor{n}"), hub);
+        }
+        let leaf = join(&mut world, "leaf", hub);
+        world.subscribe_durably(leaf, 2);
+        world.advance(SETTLE_TIME);
+        world.cut(leaf, hub);
+        world.frame_bytes.clear();
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+        world.frame_bytes[&leaf]
+    });
+    assert_eq!(costs[0], costs[1]);
+}

@@ -101,6 +101,8 @@ pub(crate) struct World {
     pub(crate) in_use: BTreeSet<BrokerId>,
     /// Every event copy that crossed a link: from, to, event.
     pub(crate) crossings: Vec<(BrokerId, BrokerId, EventId)>,
+    /// The bytes in the bodies of the event frames that each broker has sent and received.
+    pub(crate) frame_bytes: BTreeMap<BrokerId, usize>,
     /// One line per output while a transcript is recorded.
     pub(crate) transcript: Option<Vec<String>>,
     pub(crate) config: Config,
@@ -477,6 +479,9 @@ impl World {
         let mut bytes = 40;
         if let InFlight::Event(frame) = &mut what {
             self.crossings.push((from, to, frame.id));
+            for end in [from, to] {
+                *self.frame_bytes.entry(end).or_default() += frame.event.len();
+            }
             bytes = frame_bytes(&frame.event);
             if self.hides_pacing && frame.id.sequence >= 3 << 62 {
                 frame.id.sequence |= 1 << 60;
