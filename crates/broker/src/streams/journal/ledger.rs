@@ -313,9 +313,7 @@ impl Ledger {
             true => matches!(record, LogRecord::Run(_)),
             false => is_loss(record) || is_publication(record) && event.is_some(),
         };
-        if concerns_readers {
-            self.lineage.published.last = at;
-        }
+        self.lineage.published.note_entry(at, concerns_readers);
         match record {
             LogRecord::Published { publisher } => {
                 self.publishes = true;

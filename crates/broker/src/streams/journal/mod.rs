@@ -201,7 +201,7 @@ impl Journal {
     pub(super) fn write_checkpoint(&mut self, offsets: BTreeMap<Origin, Position>, cx: &mut Context) {
         self.drop_retired(&offsets, cx);
         self.ledger.offsets.extend(offsets);
-        self.ledger.lineage.published.end_segment(self.last_appended(), self.ledger.evicted_upto);
+        self.ledger.lineage.published.note_checkpoint(self.ledger.evicted_upto);
         // A checkpoint of format 1 must not have the roster.
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
         cx.out.push(Output::Checkpoint(self.ledger.to_checkpoint()));

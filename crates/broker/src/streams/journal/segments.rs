@@ -9,14 +9,24 @@ use std::collections::BTreeMap;
 pub(crate) struct LastEntries {
     pub(crate) last: Position,
     by_segment_end: BTreeMap<Position, Position>,
+    /// Whether the next entry begins a segment. The previous one then ends just before it.
+    is_at_checkpoint: bool,
 }
 
 impl LastEntries {
-    /// Records the end of a segment, and forgets the segments before the last deleted one.
-    pub(super) fn end_segment(&mut self, end: Position, evicted_upto: Position) {
-        if self.last != Position::default() {
-            self.by_segment_end.insert(end, self.last);
-            self.by_segment_end = self.by_segment_end.split_off(&evicted_upto);
+    /// Records a checkpoint, and forgets the segments before the last deleted one.
+    pub(super) fn note_checkpoint(&mut self, evicted_upto: Position) {
+        self.is_at_checkpoint = self.last != Position::default();
+        self.by_segment_end = self.by_segment_end.split_off(&evicted_upto);
+    }
+
+    /// Records the next entry of the log.
+    pub(super) fn note_entry(&mut self, at: Position, is_of_kind: bool) {
+        if std::mem::take(&mut self.is_at_checkpoint) {
+            self.by_segment_end.insert(super::before(at), self.last);
+        }
+        if is_of_kind {
+            self.last = at;
         }
     }
 
