@@ -123,7 +123,14 @@ impl Durables {
                 return Ok(());
             }
         }
-        self.check_retention(event.as_bytes().len(), lower.journal, &mut net.cx)?;
+        match self.check_retention(event.as_bytes().len(), lower.journal, &mut net.cx) {
+            // A successor may have the acknowledgements that make room.
+            Err(refusal) if self.retention.is_full => {
+                lower.journal.refuse_fenced(client, request, refusal, &mut net.cx);
+                return Ok(());
+            }
+            other => other?,
+        }
         let (event, names) = (event.unshared(), self.add_to_backlog(event, lower.journal, &net.cx));
         let record = LogRecord::Published { publisher };
         self.append_published(
