@@ -74,6 +74,8 @@ struct Subscription {
     moved: u64,
     /// The target of that seek, if it was an event.
     first_event: Option<EventId>,
+    /// The moment at which that event was published.
+    first_published: u64,
 }
 
 /// A moment of convergence, and the sources whose events had arrived by then. It is not the latest one, because a
@@ -398,7 +400,9 @@ impl DurableOracle {
             if is_old && subscription.before.sources.contains(&promised.host) {
                 complain("predates the subscription but was delivered");
             }
-            if subscription.first_event.and_then(|first| seek::compare(promised, first)).is_some_and(Ordering::is_lt) {
+            // An event that was published after the target follows it, even if a restore has lowered its id.
+            let first = subscription.first_event.filter(|_| promised.is_older(subscription.first_published));
+            if first.and_then(|first| seek::compare(promised, first)).is_some_and(Ordering::is_lt) {
                 complain("precedes the target of a seek but was delivered");
             }
             let last = consumer.last_of.insert(promised.order(), number);
@@ -489,6 +493,7 @@ impl Subscription {
             before,
             moved: 0,
             first_event: None,
+            first_published: 0,
         }
     }
 

@@ -62,6 +62,8 @@ impl DurableOracle {
                 let released = reliable.publications.iter().filter(|(_, event)| !is_owed(event));
                 new.finished.extend(released.map(|(number, _)| number));
                 new.first_event = Some(target);
+                let published = reliable.publications.values().find(|event| event.id == Some(target));
+                new.first_published = published.map_or(moment, |event| event.asked);
             }
         }
         self.subscriptions.insert(place.clone(), new);
