@@ -480,6 +480,8 @@ impl World {
                 let pending = self.clients.open.remove(&Ticket { client, request });
                 self.on_duplicate(pending, *id);
             }
+            // A retirement waits for the disk, which can outlast its client.
+            ReplyExt::Fleet(_) if !self.clients.sessions.contains_key(&client) => {}
             ReplyExt::Count(_) | ReplyExt::Fleet(_) => self.on_reply(client, request, Reply::Stored),
             _ => self.complain(format!("an unexpected reply: {reply:?}")),
         }

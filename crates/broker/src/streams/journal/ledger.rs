@@ -10,7 +10,7 @@ use super::keys::KeyTable;
 use super::lineage::Lineage;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
-use super::scope::{StoredScope, is_loss, is_publication};
+use super::scope::{StoredScope, is_publication};
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
@@ -310,8 +310,8 @@ impl Ledger {
     pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
         self.scope.apply(record, event);
         let concerns_readers = match self.lineage.runs.is_empty() {
-            true => matches!(record, LogRecord::Run(_)),
-            false => is_loss(record) || is_publication(record) && event.is_some(),
+            true => self.publishes && matches!(record, LogRecord::Run(_)),
+            false => is_publication(record) && event.is_some(),
         };
         self.lineage.published.note_entry(at, concerns_readers);
         match record {

@@ -50,7 +50,7 @@ pub(crate) struct Lineage {
     pub(crate) trails: BTreeMap<BrokerId, Trail>,
     /// The last incarnation that may have acknowledged reliable events which some reader has never heard of.
     pub(crate) unconfirmed_reliable: Option<u64>,
-    /// The entries that readers need: this broker's events and losses. The first run stands for all earlier ones.
+    /// The entries with this broker's events. The first run stands for all earlier ones.
     pub(super) published: LastEntries,
 }
 
