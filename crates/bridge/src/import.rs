@@ -3,12 +3,11 @@
 use crate::failure::Failure;
 use crate::message::Incoming;
 use crate::route::Route;
-use enroute_client::{Client, ClientError, Event, Mode, WireError};
+use enroute_client::{Client, ClientError, Event, Mode, Refusal, RejectionKind, WireError};
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use std::convert::Infallible;
 use std::sync::Once;
-use std::time::Duration;
 
 /// The maximum number of messages that share one round trip to the broker's disk.
 pub(crate) const MAX_BATCH: u16 = 256;
@@ -21,10 +20,48 @@ pub(crate) trait Source {
     async fn acknowledge(&mut self) -> Result<(), Failure>;
 }
 
-/// An event that the broker has not stored yet.
+/// A message that the broker has not stored yet.
 struct Pending {
+    message: Incoming,
     event: Event,
-    key: Option<String>,
+    /// The reason why the message cannot be imported, if `event` is its dead letter.
+    refusal: Option<String>,
+}
+
+impl Pending {
+    /// A message that cannot be imported would block all later ones, so a dead letter reports it instead.
+    fn dead_letter(message: Incoming, reason: String, route: &Route<'_>) -> Pending {
+        route.log(format_args!("error: dropped a message on {}: {reason}", message.address));
+        let event = message.to_dead_letter(route.name, &route.subscription(), &reason, true);
+        Pending { message, event, refusal: Some(reason) }
+    }
+
+    /// Returns what to store instead of a refused event: a dead letter, then one without the payload, then nothing.
+    fn replacement(self, error: &ClientError, route: &Route<'_>) -> Option<Pending> {
+        let Some(reason) = &self.refusal else {
+            return Some(Pending::dead_letter(self.message, error.to_string(), route));
+        };
+        if self.event.payload().is_empty() {
+            let address = &self.message.address;
+            route.log(format_args!("error: cannot store the dead letter of a message on {address}: {error}"));
+            return None;
+        }
+        Some(Pending { event: self.message.to_dead_letter(route.name, &route.subscription(), reason, false), ..self })
+    }
+}
+
+/// Returns whether the broker will never store this event, although it may store others.
+fn concerns_one_event(error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused(Refusal::NotPermitted(denial)) => !denial.may.conjunctions().is_empty(),
+        ClientError::Refused(Refusal::Reserved | Refusal::NotAdvertised) => true,
+        ClientError::Refused(refusal @ Refusal::Limit { what, .. }) => match refusal.rejection() {
+            Some(rejection) => matches!(rejection.kind, RejectionKind::InvalidArgument | RejectionKind::KeyReused),
+            None => what == "bytes of a durable event",
+        },
+        ClientError::Unsendable(error) => !matches!(error, WireError::Older { .. }),
+        _ => false,
+    }
 }
 
 /// Counts the messages of a route that have values which filters cannot see.
@@ -42,7 +79,7 @@ impl HiddenValues {
     }
 }
 
-/// Runs until the program stops or the broker refuses the events.
+/// Runs until the program stops or the broker refuses all events.
 pub(crate) async fn run<S: Source>(
     mut route: Route<'_>,
     connect: impl AsyncFn() -> Result<S, Failure>,
@@ -70,7 +107,7 @@ async fn forward<S: Source>(
             Ok(()) => route.recovered(),
             Err(failure) => {
                 drop(source);
-                route.back_off(&failure, Duration::ZERO).await?;
+                route.back_off(&failure).await?;
                 source = route.reconnect(&connect).await?;
                 route.log("reconnected");
             }
@@ -78,22 +115,22 @@ async fn forward<S: Source>(
     }
 }
 
-/// A message that cannot become an event would block all later ones, so a dead letter reports it instead.
+/// Returns `None` if the message has crossed this bridge before.
 fn convert(message: Incoming, route: &Route<'_>, hidden: &mut HiddenValues) -> Option<Pending> {
     if message.has_crossed(route.name) {
         return None;
     }
-    let event = message.to_event(route.name).unwrap_or_else(|reason| {
-        route.log(format_args!("error: dropped a message on {}: {reason}", message.address));
-        message.to_dead_letter(route.name, &route.subscription(), &reason)
-    });
+    let event = match message.to_event(route.name) {
+        Ok(event) => event,
+        Err(reason) => return Some(Pending::dead_letter(message, reason, route)),
+    };
     if let Some(warning) = hidden.record(&event) {
         route.log(format_args!("warning: a message on {}: {warning}", message.address));
     }
-    Some(Pending { event, key: message.key })
+    Some(Pending { message, event, refusal: None })
 }
 
-/// Returns once the broker has stored every event.
+/// Returns once the broker has stored every event, or has refused it for good.
 async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Failure> {
     while !batch.is_empty() {
         route.unless_stopped(route.client.connected()).await??;
@@ -104,12 +141,19 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Fai
         let mut retry = None;
         for (mut pending, result) in std::mem::take(&mut batch).into_iter().zip(join_all(receipts).await) {
             match result {
-                Ok(()) => continue,
+                Ok(()) => {
+                    route.progressed();
+                    continue;
+                }
+                Err(error) if concerns_one_event(&error) => {
+                    batch.extend(pending.replacement(&error, route));
+                    continue;
+                }
                 // An older broker has no idempotency keys. Delivery is still at-least-once.
-                Err(ClientError::Unsendable(WireError::Older { .. })) if pending.key.is_some() => {
+                Err(ClientError::Unsendable(WireError::Older { .. })) if pending.message.key.is_some() => {
                     static WARNING: Once = Once::new();
                     WARNING.call_once(|| route.log("warning: the broker is too old to drop duplicates; upgrade it"));
-                    pending.key = None;
+                    pending.message.key = None;
                 }
                 Err(error) => match Failure::from(error) {
                     failure if failure.is_permanent => return Err(failure),
@@ -119,7 +163,7 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Fai
             batch.push(pending);
         }
         if let Some(failure) = retry {
-            route.back_off(&failure, Duration::ZERO).await?;
+            route.back_off(&failure).await?;
         }
     }
     Ok(())
@@ -128,7 +172,7 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Fai
 /// Queues an event, and returns a future for the broker's confirmation.
 async fn publish(client: &Client, pending: &Pending) -> LocalBoxFuture<'static, Result<(), ClientError>> {
     let event = pending.event.clone();
-    match &pending.key {
+    match &pending.message.key {
         // The key alone identifies the message, so all have the same fingerprint.
         Some(key) => client.publish_once_with(key, 0, event).map(|result| result.map(drop)).boxed_local(),
         None => {

@@ -12,6 +12,7 @@ mod message;
 mod mqtt;
 mod nats;
 mod route;
+mod silence;
 mod template;
 mod tls;
 mod webhook;
@@ -83,7 +84,8 @@ async fn run(config: Config) -> Result<(), Failure> {
     let route = |name, direction| Route::new(name, direction, &client, &stop);
     let mut routes = FuturesUnordered::new();
     for hook in &config.webhooks {
-        routes.push(export::run(route(&hook.name, "export"), &hook.export, async move || Ok(hook)).boxed_local());
+        let connect = async move || Ok(hook.exporter());
+        routes.push(export::run(route(&hook.name, "export"), &hook.export, connect).boxed_local());
     }
     for bridge in &config.mqtt {
         if let Some((options, topic)) = &bridge.export {
@@ -97,8 +99,12 @@ async fn run(config: Config) -> Result<(), Failure> {
     }
     for bridge in &config.nats {
         if let Some((options, subject)) = &bridge.export {
-            let connect = async move || bridge.exporter(subject).await;
-            routes.push(export::run(route(&bridge.name, "export"), options, connect).boxed_local());
+            let route = route(&bridge.name, "export");
+            routes.push(if bridge.has_jetstream {
+                export::run(route, options, async move || bridge.stream_exporter(subject).await).boxed_local()
+            } else {
+                export::run(route, options, async move || bridge.core_exporter(subject).await).boxed_local()
+            });
         }
         if let Some(options) = &bridge.import {
             let connect = async move || bridge.importer(options).await;

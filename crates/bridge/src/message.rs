@@ -22,6 +22,8 @@ const MAX_EVENT_BYTES: usize = (1024 + 63) * 1024;
 const EVENT_HEADER_BYTES: usize = 12;
 /// The length to which a dead letter shortens the texts that it copies.
 const MAX_REPORTED_CHARS: usize = 1024;
+/// The largest payload that a dead letter carries.
+const MAX_REPORTED_BYTES: usize = 1024 * 1024;
 
 type Attributes = BTreeMap<String, Value>;
 
@@ -105,6 +107,8 @@ pub(crate) struct Incoming {
     /// NATS headers, or MQTT user properties.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) payload: Bytes,
+    /// The reason why the source could not read the message.
+    pub(crate) defect: Option<String>,
     /// The idempotency key, if the source identifies its messages.
     pub(crate) key: Option<String>,
 }
@@ -120,6 +124,9 @@ impl Incoming {
 
     /// Builds the event, which has the payload byte for byte. The error is the reason why that is impossible.
     pub(crate) fn to_event(&self, bridge: &str) -> Result<Event, String> {
+        if let Some(defect) = &self.defect {
+            return Err(defect.clone());
+        }
         let (mut own, fields) = (self.attributes(bridge), fields(&self.payload).unwrap_or_default());
         // The payload's own trace context takes precedence over that of the headers.
         let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
@@ -134,15 +141,17 @@ impl Incoming {
     }
 
     /// Builds the report of a message that cannot be imported, in the form of the broker's dead letters.
-    pub(crate) fn to_dead_letter(&self, bridge: &str, subscription: &str, reason: &str) -> Event {
+    pub(crate) fn to_dead_letter(&self, bridge: &str, subscription: &str, reason: &str, with_payload: bool) -> Event {
         let short = |text: &str| text.chars().take(MAX_REPORTED_CHARS).collect::<String>();
+        let fits = self.payload.len() <= MAX_REPORTED_BYTES;
         Event::builder()
             .attribute(attribute::FAILED, subscription)
             .attribute(attribute::REASON, short(reason))
             .attribute(attribute::VIA, bridge)
             .attribute(format!("{}{}", attribute::ORIGINAL_PREFIX, self.addressing.attribute()), short(&self.address))
+            .payload(if with_payload && fits { self.payload.clone() } else { Bytes::new() })
             .build()
-            .expect("four short attributes are within the limits")
+            .expect("four short attributes and the payload are within the limits")
     }
 
     /// The attributes that come from the address and the headers.

@@ -6,8 +6,8 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+pub(crate) const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// One direction of a bridge.
 pub(crate) struct Route<'a> {
@@ -15,13 +15,14 @@ pub(crate) struct Route<'a> {
     pub(crate) client: &'a Client,
     direction: &'static str,
     stop: &'a CancellationToken,
-    /// The last logged failure and the next delay, while the route is retrying.
-    outage: Option<(String, Duration)>,
+    /// The last logged failure, while the route is retrying.
+    outage: Option<String>,
+    retry_delay: Duration,
 }
 
 impl<'a> Route<'a> {
     pub(crate) fn new(name: &'a str, direction: &'static str, client: &'a Client, stop: &'a CancellationToken) -> Self {
-        Route { name, client, direction, stop, outage: None }
+        Route { name, client, direction, stop, outage: None, retry_delay: INITIAL_RETRY_DELAY }
     }
 
     /// The name of the bridge's durable subscription, and of its dead letters.
@@ -37,28 +38,42 @@ impl<'a> Route<'a> {
         log(self.label(), text);
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
-        self.stop.is_cancelled()
+    /// Waits until the program is stopping.
+    pub(crate) async fn stopped(&self) -> Failure {
+        self.stop.cancelled().await;
+        stopping()
     }
 
     /// Waits for something that holds no unacknowledged work, and fails if the program is stopping.
     pub(crate) async fn unless_stopped<T>(&self, future: impl Future<Output = T>) -> Result<T, Failure> {
-        self.stop.run_until_cancelled(future).await.ok_or_else(|| Failure::permanent("the program is stopping"))
+        self.stop.run_until_cancelled(future).await.ok_or_else(stopping)
     }
 
-    /// Logs a failure unless it repeats the last one, and waits before the next attempt. The delay doubles each time.
-    pub(crate) async fn back_off(&mut self, failure: &Failure, at_least: Duration) -> Result<(), Failure> {
-        let (logged, delay) = self.outage.take().unwrap_or((String::new(), INITIAL_RETRY_DELAY));
+    /// Logs a failure unless it repeats the last one.
+    pub(crate) fn warn(&mut self, failure: &Failure) {
         let text = failure.to_string();
-        if text != logged {
+        if self.outage.as_ref() != Some(&text) {
             self.log(format_args!("warning: {text}; retrying"));
+            self.outage = Some(text);
         }
-        self.outage = Some((text, (delay * 2).min(MAX_RETRY_DELAY)));
-        self.unless_stopped(tokio::time::sleep(delay.max(at_least))).await // sleep: the retry delay
     }
 
-    /// Records that messages get through.
+    /// Logs a failure, and waits before the next attempt. The delay doubles until there is progress.
+    pub(crate) async fn back_off(&mut self, failure: &Failure) -> Result<(), Failure> {
+        self.warn(failure);
+        let delay = self.retry_delay;
+        self.retry_delay = (delay * 2).min(MAX_RETRY_DELAY);
+        self.unless_stopped(tokio::time::sleep(delay)).await // sleep: the retry delay
+    }
+
+    /// Records that a message got through.
+    pub(crate) fn progressed(&mut self) {
+        self.retry_delay = INITIAL_RETRY_DELAY;
+    }
+
+    /// Records that the failures have ended.
     pub(crate) fn recovered(&mut self) {
+        self.progressed();
         if self.outage.take().is_some() {
             self.log("recovered");
         }
@@ -70,10 +85,11 @@ impl<'a> Route<'a> {
             match self.unless_stopped(connect()).await? {
                 Ok(connection) => {
                     self.outage = None;
+                    self.progressed();
                     return Ok(connection);
                 }
                 Err(failure) if failure.is_permanent => return Err(failure),
-                Err(failure) => self.back_off(&failure, Duration::ZERO).await?,
+                Err(failure) => self.back_off(&failure).await?,
             }
         }
     }
@@ -83,8 +99,12 @@ impl<'a> Route<'a> {
         loop {
             match self.unless_stopped(connect()).await? {
                 Ok(connection) => return Ok(connection),
-                Err(failure) => self.back_off(&failure, Duration::ZERO).await?,
+                Err(failure) => self.back_off(&failure).await?,
             }
         }
     }
+}
+
+fn stopping() -> Failure {
+    Failure::permanent("the program is stopping")
 }

@@ -25,6 +25,11 @@ impl Template {
         Ok(template)
     }
 
+    /// Returns whether all events have the same address.
+    pub(crate) fn is_constant(&self) -> bool {
+        self.parts.len() == 1
+    }
+
     /// The error is the reason why the event has no valid address.
     pub(crate) fn render(&self, event: &Event) -> Result<String, String> {
         self.fill(|name| match event.expanded().get(name) {

@@ -250,15 +250,16 @@ class Mosquitto(Process):
 class Nats(Process):
     """A server with the stream IN for `in.>` and the stream OUT for `out.>`."""
 
-    def __init__(self, case, settings="", tls=False):
+    def __init__(self, case, settings="", tls=False, permissions=""):
         port = case.reserve_port()
         self.url, self.tls, self.stored = f"{'tls' if tls else 'nats'}://127.0.0.1:{port}", tls, {}
         if tls:
             settings += '\ntls { cert_file: "peer.pem", key_file: "peer.key", ca_file: "ca.pem"'
             settings += f", verify: true, timeout: {TIMEOUT} }}"
+        user = f'user: ann, password: "{PASSWORD}", permissions: {{ {permissions} }}'
         (case.directory / "nats.conf").write_text(
             f'listen: "127.0.0.1:{port}"\njetstream {{ store_dir: "nats" }}\n'
-            f'authorization {{ user: ann, password: "{PASSWORD}", timeout: {TIMEOUT} }}\n{settings}\n'
+            f"authorization {{ users: [{{ {user} }}], timeout: {TIMEOUT} }}\n{settings}\n"
         )
         super().__init__(case, "nats", ["nats-server", "-c", "nats.conf"], port)
         self.start()

@@ -1,9 +1,10 @@
 //! Publishes to an MQTT broker.
 
 use super::Mqtt;
-use super::connection::{Connection, RESPONSE_TIMEOUT};
-use crate::export::{Destination, Outcome};
-use crate::failure::{Context, Failure};
+use super::connection::{Cause, Closed, Connection, RESPONSE_TIMEOUT};
+use super::decoder::Received;
+use crate::export::{Destination, Lost, Outcome, Ticket, Unconfirmed};
+use crate::failure::Failure;
 use crate::message::Outgoing;
 use crate::template::Template;
 use bytes::BytesMut;
@@ -11,12 +12,15 @@ use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Codec, Connect, Packet, PublishAck, PublishAckReason, PublishProperties};
 use std::collections::HashMap;
 use std::num::NonZeroU16;
-use tokio::time::timeout;
 use tokio_util::codec::Encoder;
 
 pub(crate) struct Exporter<'a> {
     connection: Connection,
     topic: &'a Template,
+    unconfirmed: Unconfirmed<()>,
+    /// The packet ids in use.
+    tickets: HashMap<NonZeroU16, Ticket>,
+    next_id: NonZeroU16,
 }
 
 impl Mqtt {
@@ -27,53 +31,71 @@ impl Mqtt {
         if connection.connack.max_qos == QoS::AtMostOnce {
             return Err(Failure::permanent("the MQTT server does not support QoS 1"));
         }
-        Ok(Exporter { connection, topic })
+        Ok(Exporter {
+            connection,
+            topic,
+            unconfirmed: Unconfirmed::new(),
+            tickets: HashMap::new(),
+            next_id: NonZeroU16::MIN,
+        })
     }
 }
 
 impl Destination for Exporter<'_> {
-    async fn send(&mut self, batch: &[&Outgoing]) -> Vec<Outcome> {
-        let mut outcomes = vec![None; batch.len()];
-        let window = self.connection.connack.receive_max.get().into();
-        let mut lost = Failure::temporary("the message was not sent");
-        for (messages, outcomes) in batch.chunks(window).zip(outcomes.chunks_mut(window)) {
-            if let Err(failure) = self.send_window(messages, outcomes).await {
-                // The server works in order, so it has objected to the first unconfirmed message.
-                if let Some(culprit) = outcomes.iter_mut().find(|outcome| outcome.is_none() && failure.is_permanent) {
-                    *culprit = Some(Outcome::Rejected(failure.to_string()));
+    fn capacity(&self) -> usize {
+        self.connection.connack.receive_max.get().into()
+    }
+
+    async fn send(&mut self, ticket: Ticket, message: &Outgoing) -> Result<(), String> {
+        let id = self.unused_id();
+        self.connection.send(self.packet(message, id)?);
+        self.tickets.insert(id, ticket);
+        self.unconfirmed.insert(ticket, (), message.body.len());
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<(Ticket, Outcome), Lost> {
+        loop {
+            self.connection.activity.set_upload_end(self.unconfirmed.arrival());
+            let received = tokio::select! {
+                biased;
+                next = self.connection.next() => next.map_err(|closed| self.lost(closed))?,
+                // Only a new connection frees the packet id and its share of the Receive Maximum.
+                ticket = self.unconfirmed.expired(RESPONSE_TIMEOUT) => {
+                    let failure = Failure::temporary("the MQTT server sent no PUBACK");
+                    return Err(Lost { outcomes: vec![(ticket, Outcome::Failed(failure.clone()))], failure });
                 }
-                lost = failure;
-                break;
+            };
+            if let Received::Packet(Packet::PublishAck(ack)) = received
+                && let Some(ticket) = self.tickets.remove(&ack.packet_id)
+            {
+                self.unconfirmed.answer(ticket);
+                return Ok((ticket, outcome_of(&ack, self.topic)));
             }
         }
-        outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|| Outcome::unavailable(lost.clone()))).collect()
     }
 }
 
 impl Exporter<'_> {
-    /// Sends as many messages as the server accepts at a time, and waits for all their acknowledgements.
-    async fn send_window(&mut self, messages: &[&Outgoing], outcomes: &mut [Option<Outcome>]) -> Result<(), Failure> {
-        let (mut packets, mut unconfirmed) = (Vec::new(), HashMap::new());
-        for ((message, outcome), id) in messages.iter().zip(outcomes).zip((1..=u16::MAX).filter_map(NonZeroU16::new)) {
-            match self.packet(message, id) {
-                Ok(packet) => {
-                    packets.push(packet);
-                    unconfirmed.insert(id, outcome);
-                }
-                Err(reason) => *outcome = Some(Outcome::Rejected(reason)),
+    fn unused_id(&mut self) -> NonZeroU16 {
+        loop {
+            let id = self.next_id;
+            self.next_id = id.checked_add(1).unwrap_or(NonZeroU16::MIN);
+            if !self.tickets.contains_key(&id) {
+                return id;
             }
         }
-        // If writing fails, the reader has the cause, and the acknowledgements that preceded it.
-        let _ = self.connection.send(packets).await;
-        while !unconfirmed.is_empty() {
-            let next = timeout(RESPONSE_TIMEOUT, self.connection.next()).await;
-            if let Packet::PublishAck(ack) = next.context("the MQTT server sent no PUBACK")??
-                && let Some(outcome) = unconfirmed.remove(&ack.packet_id)
-            {
-                *outcome = Some(outcome_of(&ack));
-            }
-        }
-        Ok(())
+    }
+
+    /// A server may disconnect before it acknowledges earlier messages, so only a sole message can be the known cause.
+    fn lost(&self, Closed { failure, cause }: Closed) -> Lost {
+        let outcome = match cause {
+            Cause::InvalidPacket => Some(Outcome::Rejected(failure.to_string())),
+            Cause::NotAuthorized => Some(Outcome::forbidden(failure.clone(), self.topic)),
+            Cause::Unknown => Some(Outcome::Failed(failure.clone())),
+            Cause::Outage => None,
+        };
+        Lost { failure, outcomes: Vec::from_iter(self.unconfirmed.sole().zip(outcome)) }
     }
 
     fn packet(&self, message: &Outgoing, id: NonZeroU16) -> Result<Packet, String> {
@@ -99,14 +121,15 @@ impl Exporter<'_> {
     }
 }
 
-fn outcome_of(ack: &PublishAck) -> Outcome {
+fn outcome_of(ack: &PublishAck, topic: &Template) -> Outcome {
     let refusal = || Failure::temporary(format_args!("the MQTT server refused the message: {:?}", ack.reason_code));
     match ack.reason_code {
         PublishAckReason::Success | PublishAckReason::NoMatchingSubscribers => Outcome::Delivered,
         PublishAckReason::TopicNameInvalid | PublishAckReason::PayloadFormatInvalid => {
             Outcome::Rejected(refusal().to_string())
         }
-        PublishAckReason::QuotaExceeded => Outcome::unavailable(refusal()),
+        PublishAckReason::QuotaExceeded => Outcome::Unavailable(refusal()),
+        PublishAckReason::NotAuthorized => Outcome::forbidden(refusal(), topic),
         _ => Outcome::Failed(refusal()),
     }
 }

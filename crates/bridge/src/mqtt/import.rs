@@ -2,16 +2,17 @@
 
 use super::Mqtt;
 use super::connection::{Connection, RESPONSE_TIMEOUT};
-use crate::failure::{Context, Failure, log};
+use super::decoder::Received;
+use crate::failure::{Failure, log};
 use crate::import::{MAX_BATCH, Source};
 use crate::message::{Addressing, Incoming};
 use crate::template::is_mqtt_text;
+use bytes::Bytes;
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{
     Connect, Packet, PublishAck, RetainHandling, Subscribe, SubscribeAckReason, SubscriptionOptions,
 };
 use std::num::NonZeroU16;
-use tokio::time::timeout;
 
 pub(crate) struct Importer<'a> {
     connection: Connection,
@@ -35,9 +36,17 @@ impl Mqtt {
         if !connection.connack.session_present {
             log(&label, "the MQTT server has started a new session, so only retained and new messages will arrive");
         }
+        let (activity, ping_interval) = (connection.activity.clone(), connection.ping_interval);
+        // The session's messages may precede SUBACK, so the wait continues while more than pings arrive.
+        let timeout = async {
+            tokio::time::sleep(RESPONSE_TIMEOUT).await; // sleep: the timeout
+            activity.silence(ping_interval * 2 / 3).await;
+        };
         let mut importer = Importer { connection, topics, received: Vec::new(), unacknowledged: Vec::new() };
-        let granted =
-            timeout(RESPONSE_TIMEOUT, importer.subscribe()).await.context("the MQTT server sent no SUBACK")??;
+        let granted = tokio::select! {
+            granted = importer.subscribe() => granted?,
+            () = timeout => return Err(Failure::temporary("the MQTT server sent no SUBACK")),
+        };
         for (topic, reason) in topics.iter().zip(granted) {
             match reason {
                 SubscribeAckReason::GrantedQos1 | SubscribeAckReason::GrantedQos2 => {}
@@ -58,26 +67,34 @@ impl Importer<'_> {
         let options = SubscriptionOptions { qos: QoS::AtLeastOnce, retain_handling, ..SubscriptionOptions::default() };
         let topic_filters = self.topics.iter().map(|topic| (topic.as_str().into(), options)).collect();
         let subscribe = Subscribe { packet_id: NonZeroU16::MIN, id: None, user_properties: Vec::new(), topic_filters };
-        self.connection.send([Packet::Subscribe(subscribe)]).await?;
+        self.connection.send(Packet::Subscribe(subscribe));
         loop {
             match self.connection.next().await? {
-                Packet::SubscribeAck(ack) => return Ok(ack.status),
+                Received::Packet(Packet::SubscribeAck(ack)) => return Ok(ack.status),
                 packet => self.accept(packet),
             }
         }
     }
 
-    fn accept(&mut self, packet: Packet) {
-        let Packet::Publish(publish) = packet else { return };
-        self.unacknowledged.extend(publish.packet_id);
+    fn accept(&mut self, received: Received) {
+        let (id, address, properties, payload, defect) = match received {
+            Received::Packet(Packet::Publish(it)) => {
+                (it.packet_id, it.topic.to_string(), it.properties, it.payload, None)
+            }
+            Received::InvalidPublish { topic, id, reason } => (id, topic, None, Bytes::new(), Some(reason)),
+            Received::Packet(_) => return,
+        };
+        self.unacknowledged.extend(id);
         // The session keeps the subscriptions of earlier configurations, and MQTT has no way to list them.
-        if self.topics.iter().any(|filter| matches(filter, &publish.topic)) {
-            let properties = publish.properties.unwrap_or_default().user_properties;
+        if self.topics.iter().any(|filter| matches(filter, &address)) {
+            let properties = properties.unwrap_or_default().user_properties;
+            let headers = properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
             self.received.push(Incoming {
                 addressing: Addressing::Topic,
-                address: publish.topic.to_string(),
-                headers: properties.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
-                payload: publish.payload,
+                address,
+                headers,
+                payload,
+                defect,
                 key: None,
             });
         }
@@ -99,8 +116,10 @@ impl Source for Importer<'_> {
     }
 
     async fn acknowledge(&mut self) -> Result<(), Failure> {
-        let ack = |packet_id| Packet::PublishAck(PublishAck { packet_id, ..PublishAck::default() });
-        self.connection.send(self.unacknowledged.drain(..).map(ack)).await
+        for packet_id in self.unacknowledged.drain(..) {
+            self.connection.send(Packet::PublishAck(PublishAck { packet_id, ..PublishAck::default() }));
+        }
+        self.connection.flush().await
     }
 }
 

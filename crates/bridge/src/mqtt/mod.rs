@@ -1,6 +1,7 @@
 //! A bridge to an MQTT 5 broker. Each direction has its own connection, and both use QoS 1.
 
 mod connection;
+mod decoder;
 mod export;
 mod import;
 
