@@ -14,7 +14,7 @@ use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::streams::check_key;
 use crate::{
     BrokerId, CloseReason, CommandExt, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH,
-    Message, Neighbour, Payload, Purpose, Role, ScopeRecord,
+    Message, Neighbour, Payload, Purpose, Reply, Role, ScopeRecord,
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -89,14 +89,15 @@ impl Broker {
         {
             self.settle_all();
         }
-        self.settle_retained(first_output);
+        self.settle_internal_clients(first_output);
     }
 
-    /// Passes the outputs of this input that are meant for the map of retained messages to that map.
+    /// Passes the outputs of this input that are meant for the retrieval or the map of retained messages to those.
     #[inline]
-    fn settle_retained(&mut self, first_output: usize) {
-        while self.streams.durables.retained.keeps_retained()
-            && self.retained.settle(first_output, &mut self.streams, &mut self.local, &mut self.net)
+    fn settle_internal_clients(&mut self, first_output: usize) {
+        while self.streams.run_retrieval(first_output, &mut self.local, &mut self.net)
+            || self.streams.durables.retained.keeps_retained()
+                && self.retained.settle(first_output, &mut self.streams, &mut self.local, &mut self.net)
         {
             self.settle_all();
         }
@@ -224,6 +225,10 @@ impl Broker {
             InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
                 retained.find(Find { client, request, query, readable }, streams, net)
             }
+            InputExt::Command { client, request, command: CommandExt::RetrieveMissed { name }, .. } => {
+                let done = local.clients.retrieve_missed(client, name, net.cx.now);
+                net.cx.reply(client, request, done.map_or_else(Reply::Refused, |()| Reply::Stored));
+            }
             InputExt::Command { client, request, command, .. } if Sessions::handles(&command) => {
                 let done = local.clients.admit_client(client, &net.cx).and_then(|()| {
                     self.sessions.on_command(client, request, command, &mut Layers { streams, local, net })
@@ -259,7 +264,7 @@ impl Broker {
             InputExt::Stopping => streams.on_stopping(net),
         }
         self.settle_all();
-        self.settle_retained(first_output);
+        self.settle_internal_clients(first_output);
     }
 
     fn settle_all(&mut self) {
@@ -628,7 +633,7 @@ impl Broker {
                     // Requests may have waited for the path.
                     self.net.interest.view_changed();
                 } else {
-                    self.streams.on_path_lost(&self.net);
+                    self.streams.on_path_lost(&mut self.net);
                 }
             }
             LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
@@ -684,7 +689,7 @@ impl Broker {
         self.retained.on_parent_gone();
         if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);
-            self.streams.on_path_lost(&self.net);
+            self.streams.on_path_lost(&mut self.net);
         }
     }
 }

@@ -36,6 +36,7 @@
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
+//! | client id [`RETRIEVAL_CLIENT`] | the replay that retrieves the MQTT messages of an outage |
 //! | client id [`SESSIONS_CLIENT`] | the subscriber of all stored sessions |
 //! | session key [`CLEAN_START_KEY`] | the time of a clean start, which clients do not see |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
@@ -171,6 +172,8 @@ pub(crate) const DELETED_BIT: u64 = 1 << 62;
 pub(crate) const LAST_BACKFILL_CLIENT: u64 = u64::MAX;
 /// The client that receives retained messages for the map. Neither drivers nor backfills count this far.
 pub(crate) const RETAINED_CLIENT: ClientId = ClientId(0x7e7a << 48);
+/// The client of the replay that retrieves the MQTT messages of a leaf's outage.
+pub(crate) const RETRIEVAL_CLIENT: ClientId = ClientId(0x7e7b << 48);
 /// Stored sessions wait for the confirmation of their filters under this client id, which no driver reaches.
 pub(crate) const SESSIONS_CLIENT: u64 = 0xe5 << 56;
 /// The key of a hidden value of a session that began with a clean start. The value is the stamp of that claim.

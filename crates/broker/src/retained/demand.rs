@@ -14,7 +14,6 @@ use crate::envelope::{ChangeCursor, RetainedMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams};
-use crate::subscribers::ANY_TIME;
 use crate::{BrokerId, ClientId, Position, ReplyExt, RequestId, RetainedQuery};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,7 +163,7 @@ impl Demand {
                     streams.durables.retained.retain_copy(version, &event, &mut streams.journal, &mut net.cx);
                     if !is_awaited && streams.journal.retained().has_unexpired_change(head, net.cx.unix_micros()) {
                         let id = net.cx.next_event_id();
-                        local.clients.deliver_published_by(id, None, &event, None, ANY_TIME, net);
+                        streams.deliver_repaired(id, &event, local, net);
                         let age = Duration::from_micros(net.cx.unix_micros().saturating_sub(version));
                         streams.durables.sessions.pass_to_later_subscribers(
                             id,

@@ -47,6 +47,7 @@
 //! | [`Replays`](replay::Replays) | the replays of clients, and the feeds and relays for leaves |
 //! | [`Auditor`](auditor::Auditor) | the audits that a core broker runs for its leaves |
 //! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feed, its outages and the events that it has seen |
+//! | [`Retrieval`](retrieval::Retrieval) | the MQTT messages that a leaf's plain subscriptions have missed |
 //! | [`Durables`](durable::Durables) | consumers, producers, retention, session queues and retained messages |
 //!
 //! One call goes upwards, through [`LocalRequester`](sources::LocalRequester): a source passes each message of a
@@ -63,6 +64,7 @@ mod leaf;
 mod pacing;
 mod readers;
 mod replay;
+mod retrieval;
 mod roster;
 mod shared;
 mod signals;

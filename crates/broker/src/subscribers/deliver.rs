@@ -1,14 +1,16 @@
 //! Delivers an event at its destination, to the matching clients and leaves.
 
-use super::Clients;
+use super::{ANY_TIME, Clients, Subscription};
 use crate::capabilities::Capability;
+use crate::context::Context;
 use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::routing::SentCopies;
-use crate::{EventFrame, EventId, LinkId, Time};
+use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
+use std::collections::BTreeSet;
 
 /// The recipients of an event at this broker.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,6 +56,45 @@ impl Clients {
             send_to_leaves(leaves, id, stream, event, from, &mut reached, net);
         }
         reached
+    }
+
+    /// Delivers an event to all matching leaves and clients, except the `skipped` clients.
+    pub(crate) fn deliver_except(
+        &mut self,
+        id: EventId,
+        stream: Option<Stream>,
+        event: &Event,
+        from: Option<LinkId>,
+        skipped: &BTreeSet<ClientId>,
+        net: &mut Network,
+    ) -> DeliveryCounts {
+        if skipped.is_empty() {
+            return self.deliver_published_by(id, stream, event, from, ANY_TIME, net);
+        }
+        let others = self.deliver_if(id, event, |client, _| !skipped.contains(&client), &mut net.cx);
+        let mut reached = DeliveryCounts { clients: others + skipped.len(), ..DeliveryCounts::default() };
+        send_to_leaves(self.index.matches(event).1.into_iter().collect(), id, stream, event, from, &mut reached, net);
+        reached
+    }
+
+    /// Delivers an event to some of the matching subscriptions, and returns the number of their clients.
+    pub(crate) fn deliver_if(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        is_chosen: impl Fn(ClientId, &Subscription) -> bool,
+        cx: &mut Context,
+    ) -> usize {
+        let (slots, _) = self.index.matches(event);
+        let (mut chosen, before) = (self.subscriptions_at(&slots), cx.out.len());
+        chosen.retain(|(client, subscription)| is_chosen(*client, subscription));
+        for same in chosen.chunk_by(|a, b| a.0 == b.0) {
+            let subscriptions = same.iter().map(|(_, it)| it.name.text().clone()).collect();
+            let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
+            cx.out.push(Output::Deliver { client: same[0].0, delivery });
+            cx.counters.delivered += 1;
+        }
+        cx.out.len() - before
     }
 
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others

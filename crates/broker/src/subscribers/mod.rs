@@ -5,6 +5,7 @@ mod index;
 mod insertions;
 mod names;
 mod owners;
+mod retrieving;
 
 pub(crate) use deliver::DeliveryCounts;
 pub(crate) use index::{ANY_TIME, Subscription};
@@ -36,6 +37,8 @@ const MAX_TOTAL_WEIGHT: usize = 96 << 20;
 #[derive(Debug, Default)]
 struct Client {
     subscriptions: Names,
+    /// The subscriptions that retrieve missed messages, each with the time from which it does.
+    retrieving: BTreeMap<Arc<str>, Time>,
     /// Whether its deliveries may list [`Handles`](crate::Handles) instead of names.
     uses_handles: bool,
     /// The owner id in the scope and the filter of each advertisement, by name.
@@ -283,6 +286,7 @@ impl Clients {
         let Some(slot) = clients.get_mut(&id).and_then(|client| client.subscriptions.remove(name, index)) else {
             return false;
         };
+        clients.entry(id).or_default().retrieving.remove(name);
         let removed = self.index.remove(slot);
         self.adjust_weight(id, 0, weight_of(&removed.1));
         net.interest.replace_subscriptions(&[], &[removed], &mut net.router, &mut net.cx);

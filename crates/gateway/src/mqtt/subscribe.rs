@@ -12,7 +12,7 @@ use super::stored::{self, SubscriptionEntry};
 use super::subscription::{Refused, SHARED, Selection, Subscription, filters};
 use crate::task::spawn;
 use enroute_filter::Filter;
-use enroute_protocol::Refusal;
+use enroute_protocol::{CommandExt, Refusal};
 use enroute_session::{Client, ClientError, SessionChange, SessionEntry};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use futures::{FutureExt, StreamExt, TryFutureExt};
@@ -220,10 +220,16 @@ impl Connection {
         change.put.extend(session.as_ref().map(|_| subscription.entry()));
         let Some(group) = subscription.selection.group.clone() else {
             let Some(session) = session else {
-                let filter = subscription.selection.filter;
-                return Box::pin(
-                    async move { subscribe_live(&client, &number.to_string(), filter).await.map(|()| None) },
-                );
+                let retrieves = self.service.is_at_leaf && subscription.qos() > QoS::AtMostOnce;
+                return Box::pin(async move {
+                    let name = number.to_string();
+                    subscribe_live(&client, &name, subscription.selection.filter).await?;
+                    if retrieves {
+                        // A broker before 0.1.3 refuses this, and the subscription works without it.
+                        let _ = client.command_ext(CommandExt::RetrieveMissed { name: name.into() }).await;
+                    }
+                    Ok(None)
+                });
             };
             match self.service.unconverted.take(&self.owner, &subscription.pattern) {
                 Some(name) if self.is_clean_start || subscription.qos() == QoS::AtMostOnce => {

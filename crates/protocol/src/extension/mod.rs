@@ -105,6 +105,13 @@ pub enum CommandExt {
     KeepRetained,
     /// Looks up retained messages. The reply is [`ReplyExt::Retained`].
     FindRetained(RetainedQuery),
+    /// Makes a plain subscription at a leaf receive the MQTT messages with QoS 1 or 2 that it misses during an outage
+    /// of the uplink. A gap that names the leaf reports that some are lost. The reply is `Stored`.
+    #[doc(hidden)]
+    RetrieveMissed {
+        /// The subscription.
+        name: Arc<str>,
+    },
     /// Publishes a durable event with an idempotency key. The reply is `Published`, or [`ReplyExt::Duplicate`].
     PublishOnce(KeyedEvent),
     /// Like [`Command::FindDurable`](crate::Command::FindDurable), for a client that will not create the subscription.
@@ -149,7 +156,7 @@ impl CommandExt {
             CommandExt::ListSessions { after } | CommandExt::ListFleet { after } => {
                 after.as_deref().unwrap_or_default()
             }
-            CommandExt::LocateDurable { name } => name,
+            CommandExt::LocateDurable { name } | CommandExt::RetrieveMissed { name } => name,
             CommandExt::WatchSessions | CommandExt::PublishOnce(_) => "",
             CommandExt::AllowSequenceGaps | CommandExt::KeepRetained | CommandExt::FindRetained(_) => "",
         }

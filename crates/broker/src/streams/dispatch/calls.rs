@@ -132,8 +132,16 @@ impl Streams {
         self.replays.has_replayed_own_log(key, cx)
     }
 
-    pub(crate) fn on_path_lost(&mut self, net: &Network) {
+    pub(crate) fn on_path_lost(&mut self, net: &mut Network) {
         self.leaf_streams.on_path_lost(net);
+        self.retrieval.on_path_changed(None, &mut self.replays, base!(self), net);
+    }
+
+    /// Runs the retrieval on the outputs from index `first` on. Returns whether it has done anything.
+    #[inline]
+    pub(crate) fn run_retrieval(&mut self, first: usize, local: &mut Recipients, net: &mut Network) -> bool {
+        self.retrieval.is_active(&net.cx)
+            && self.retrieval.run(first, &mut local.clients, &mut self.replays, base!(self), net)
     }
 
     pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {

@@ -2,6 +2,7 @@
 
 use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
+use crate::context::Context;
 use crate::envelope::{Missed, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
 use crate::interest::Network;
 use crate::output::Output;
@@ -12,7 +13,7 @@ use crate::streams::replay::{Relayed, is_relay};
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
-use crate::{BrokerId, ClientId, EventFrame, LinkId, Position};
+use crate::{BrokerId, ClientId, EventFrame, Gap, LinkId, Position, Time};
 use enroute_filter::Event;
 
 impl Streams {
@@ -25,6 +26,7 @@ impl Streams {
         self.sources.send_streams_upstream(outlets!(self), net);
         self.sources.announce_standby(&mut self.pacer, &self.journal, net);
         self.durables.restart_feed(lower!(self), net);
+        self.retrieval.on_path_changed(self.leaf_streams.unaudited_since(net), &mut self.replays, base!(self), net);
         self.replays.request_relays(net);
         self.leaf_streams.schedule_audits(net);
     }
@@ -114,11 +116,19 @@ impl Streams {
         }
     }
 
-    /// Reports missed events to the subscribers of this leaf.
+    /// Handles the finding of an audit.
     pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
         let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
-        let cx = &mut net.cx;
-        let clients = local.clients.subscribed_by(latest);
+        let mut clients = local.clients.subscribed_by(latest);
+        if stream == Stream::Durable {
+            self.retrieval.on_missed(missed.source, missed.first);
+            clients.retain(|client| missed.first == Position::default() || !local.clients.retrieves_all(*client));
+        }
+        self.report_missed(stream, gap, latest, clients, &mut net.cx);
+    }
+
+    /// Reports missed events to the subscribers of this leaf.
+    fn report_missed(&mut self, stream: Stream, gap: Gap, latest: Time, clients: Vec<ClientId>, cx: &mut Context) {
         let mut is_reported = !clients.is_empty();
         cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
         if stream == Stream::Reliable {
@@ -131,7 +141,9 @@ impl Streams {
     /// Handles a gap of the core broker, which concerns the lower leaves too.
     fn on_gap_from_parent(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
         send_to_leaves(stream, missed, net);
-        self.on_missed(stream, missed, local, net);
+        if let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) {
+            self.report_missed(stream, gap, latest, local.clients.subscribed_by(latest), &mut net.cx);
+        }
     }
 
     /// Handles a stream message from a leaf broker.

@@ -17,6 +17,7 @@ use super::leaf::LeafStreams;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::replay::Replays;
+use super::retrieval::Retrieval;
 use super::roster::{Roster, say_hello};
 use super::signals::send_verdict;
 use super::sources::{Response, Sources};
@@ -38,6 +39,7 @@ pub(crate) struct Streams {
     replays: Replays,
     auditor: Auditor,
     leaf_streams: LeafStreams,
+    retrieval: Retrieval,
     pub(crate) durables: Durables,
 }
 

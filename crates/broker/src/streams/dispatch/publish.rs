@@ -96,8 +96,17 @@ impl Streams {
         if stream == Stream::Reliable {
             return self.deliver_now(id, Some(stream), event, from, local, net);
         }
-        let reached = local.clients.deliver_published_by(id, Some(stream), event, from, ANY_TIME, net);
+        let awaits_audit = self.leaf_streams.unaudited_since(net).is_some();
+        let waiting = self.retrieval.on_live_event(id, event, awaits_audit, &mut local.clients, net);
+        let reached = local.clients.deliver_except(id, Some(stream), event, from, &waiting, net);
         DeliveryCounts { durable: self.replays.offer_to_relays(id, event, net), ..reached }
+    }
+
+    /// Delivers a retained message that a leaf has missed to its plain subscriptions and its lower leaves.
+    pub(crate) fn deliver_repaired(&mut self, id: EventId, event: &Event, local: &mut Recipients, net: &mut Network) {
+        let awaits_audit = self.leaf_streams.unaudited_since(net).is_some();
+        let waiting = self.retrieval.on_repair(event, awaits_audit, &mut local.clients, &net.cx);
+        local.clients.deliver_except(id, None, event, None, &waiting, net);
     }
 
     /// Handles a reliable or durable event from the parent.

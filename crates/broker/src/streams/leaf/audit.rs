@@ -62,7 +62,20 @@ struct Outage {
     request: u64,
 }
 
+impl Outage {
+    fn audited_from(&self, stream: Stream, net: &Network) -> Time {
+        // The former core broker may have been cut off from a source for this long without reporting it.
+        let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
+        if self.core == core_of(net) { self.start } else { before(self.start, lag) }
+    }
+}
+
 impl LeafStreams {
+    /// The time from which durable events may have been missed, until the audit has ended.
+    pub(crate) fn unaudited_since(&self, net: &Network) -> Option<Time> {
+        Some(self.audits.outages[Stream::Durable as usize].as_ref()?.audited_from(Stream::Durable, net))
+    }
+
     /// Records an event of a stream that has come from the parent or from a lower leaf.
     pub(super) fn note_arrival(&mut self, id: EventId, stream: Stream, cx: &Context) {
         let Audits { received, resumed, .. } = &mut self.audits;
@@ -156,9 +169,7 @@ impl LeafStreams {
             self.audits.continuations = 0;
             self.audits.last_request += 1;
             outage.request = self.audits.last_request;
-            // The former core broker may have been cut off from a source for this long without reporting it.
-            let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
-            let start = if outage.core == core_of(net) { outage.start } else { before(outage.start, lag) };
+            let start = outage.audited_from(stream, net);
             let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
             let after = recent.map(|(source, at, _)| (*source, *at)).collect();
             let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));

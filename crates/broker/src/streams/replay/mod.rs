@@ -33,7 +33,7 @@ use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
 use crate::envelope::is_same_run;
-use crate::envelope::reserved::{BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT};
+use crate::envelope::reserved::{BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, RETRIEVAL_CLIENT};
 use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
 use crate::interest::{Network, Requester};
 use crate::output::Output;
@@ -319,7 +319,7 @@ impl Replays {
 
     /// Reports a gap in reliable events to the clients whose replays began by `latest`. Returns whether there are any.
     pub(super) fn report_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
-        let replays = self.replays.iter();
+        let replays = self.replays.iter().filter(|(key, _)| key.0 != RETRIEVAL_CLIENT);
         let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.created <= latest);
         let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
         cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));

@@ -139,6 +139,12 @@ impl Replays {
         relay.is_some_and(|relay| relay.answered.contains(&source))
     }
 
+    /// All such sources.
+    pub(crate) fn relayed_sources(&self, key: &Key) -> impl Iterator<Item = BrokerId> {
+        let relay = self.replays.get(key).and_then(|replay| replay.relay.as_ref());
+        relay.into_iter().flat_map(|relay| &relay.answered).copied()
+    }
+
     /// Requests all relays again, because the path has changed.
     pub(crate) fn request_relays(&mut self, net: &mut Network) {
         let keys: Vec<Key> = self.relays.keys.values().cloned().collect();

@@ -71,6 +71,16 @@ impl Replays {
         self.resume_replay(key, base, net);
     }
 
+    /// Starts a replay at a leaf broker that does not read the leaf's own log, and sends other leaves no barriers.
+    pub(crate) fn replay_only_relay(&mut self, key: &Key, selection: Selection, base: &mut Base, net: &mut Network) {
+        self.begin_replay(key, Target::Client, selection, base, net);
+        if let Some(replay) = self.replays.get_mut(key) {
+            replay.sources.clear();
+            replay.asks_leaves = false;
+        }
+        self.request_relay(key, net);
+    }
+
     /// The position in each source up to which a replay has delivered all matching events. Unlike the id of the last
     /// delivery, it advances while no event matches.
     pub(crate) fn replay_positions(

@@ -10,6 +10,7 @@ mod leaves;
 mod reliable;
 mod replay;
 mod replay_gaps;
+mod retrieval;
 mod shared;
 mod skipping;
 mod slow_links;

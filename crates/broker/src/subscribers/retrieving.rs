@@ -1,0 +1,49 @@
+//! The subscriptions for which a leaf retrieves the MQTT messages of an outage.
+
+use super::Clients;
+use crate::context::Context;
+use crate::{ClientId, EventId, Refusal, Time};
+use enroute_filter::{Event, Filter};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+impl Clients {
+    /// Makes a subscription retrieve missed messages from now until its end, also if its filter is replaced.
+    pub(crate) fn retrieve_missed(&mut self, id: ClientId, name: Arc<str>, now: Time) -> Result<(), Refusal> {
+        let client = self.clients.get_mut(&id).filter(|it| it.subscriptions.get(&name, &self.index).is_some());
+        let Some(client) = client else { return Err(Refusal::UnknownName { name }) };
+        client.retrieving.entry(name).or_insert(now);
+        Ok(())
+    }
+
+    /// All such subscriptions, each with its client and the time from which it retrieves.
+    pub(crate) fn retrieving(&self) -> impl Iterator<Item = (ClientId, Time, &Filter)> {
+        self.clients.iter().flat_map(move |(id, client)| {
+            client.retrieving.iter().filter_map(move |(name, since)| {
+                Some((*id, *since, &self.index[client.subscriptions.get(name, &self.index)?].filter))
+            })
+        })
+    }
+
+    /// Whether a client has only such subscriptions.
+    pub(crate) fn retrieves_all(&self, id: ClientId) -> bool {
+        self.clients.get(&id).is_some_and(|client| client.retrieving.len() == client.subscriptions.len())
+    }
+
+    /// The clients that had such a subscription for an event at `latest`.
+    pub(crate) fn retrieving_for(&mut self, event: &Event, latest: Time) -> BTreeSet<ClientId> {
+        let (slots, _) = self.index.matches(event);
+        let retrieving = slots.into_iter().filter_map(|slot| {
+            let client = self.index.client(slot);
+            let since = self.clients.get(&client)?.retrieving.get(self.index[slot].name.text())?;
+            (*since <= latest).then_some(client)
+        });
+        retrieving.collect()
+    }
+
+    /// Delivers an event to those clients only.
+    pub(crate) fn deliver_retrieved(&mut self, id: EventId, event: &Event, latest: Time, cx: &mut Context) {
+        let clients = self.retrieving_for(event, latest);
+        self.deliver_if(id, event, |client, it| clients.contains(&client) && it.created_at <= latest, cx);
+    }
+}
