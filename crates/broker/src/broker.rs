@@ -160,6 +160,14 @@ impl Broker {
         self.streams.has_replay(&(client, name.clone()))
     }
 
+    /// The longest time between two records of the running time while nothing is appended, or `None` if they must be
+    /// frequent. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn idle_record_interval(&mut self, now: Time) -> Option<Duration> {
+        self.net.cx.now = self.net.cx.now.max(now);
+        self.streams.idle_record_interval(&self.net.cx)
+    }
+
     /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
     pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 

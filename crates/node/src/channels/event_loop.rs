@@ -70,6 +70,8 @@ pub(crate) enum ControlInput {
     StatusExt(oneshot::Sender<StatusExt>),
     /// Asks for the number of filters that an event is matched against.
     FilterCount(oneshot::Sender<u64>),
+    /// Asks how rarely an idle log may record the running time.
+    IdleRecordInterval(oneshot::Sender<Option<std::time::Duration>>),
     /// Asks for one page of clients.
     Clients {
         after: ClientId,

@@ -299,6 +299,7 @@ impl EventLoop {
                 drop(answer.send(self.broker.status_ext()));
             }
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
+            ControlInput::IdleRecordInterval(answer) => _ = answer.send(self.broker.idle_record_interval(self.now())),
             ControlInput::Clients { after, limit, answer } => {
                 let next = self.clients.range((Bound::Excluded(after), Bound::Unbounded)).take(limit);
                 let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());

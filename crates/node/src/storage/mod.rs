@@ -18,6 +18,7 @@ pub mod replication;
 mod retention;
 pub(crate) mod space;
 mod summaries;
+mod time_records;
 mod writer;
 
 pub use backup::{BackupReport, backup};

@@ -3,6 +3,7 @@
 use super::fetch::Fetch;
 use super::retention::{Due, Limits};
 use super::space::{AMPLE_BYTES, Space};
+use super::time_records::TimeRecords;
 use super::{LOG_DAMAGED, LogRequest, from_log, gaps, log_files, summaries, to_log};
 use crate::channels::event_loop::ControlInput;
 use crate::clock::unix_milliseconds;
@@ -19,8 +20,6 @@ use tokio::time::Instant;
 
 /// Delay before another attempt to start a segment.
 const SEGMENT_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// The interval at which running time is recorded. After a crash, at most this much of it counts as downtime.
-const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 /// Kinds of [`Problem`] for reads, new files and deletions that the system refuses.
 const LOG_UNREADABLE: &str = "log_unreadable";
 const LOG_UNWRITABLE: &str = "log_unwritable";
@@ -41,8 +40,7 @@ pub(super) struct Writer {
     /// The running time of earlier runs, and the start of this one.
     ran: Duration,
     started: Instant,
-    /// The running time of the last record.
-    recorded: Duration,
+    time_records: TimeRecords,
     is_recording_failing: bool,
     /// Reads to repeat at the next tick.
     failed_reads: Vec<Fetch>,
@@ -78,7 +76,7 @@ impl Writer {
             unlogged: Vec::new(),
             ran,
             started,
-            recorded: ran,
+            time_records: TimeRecords::after(ran),
             is_recording_failing: false,
             failed_reads: Vec::new(),
             logged_damage: None,
@@ -211,6 +209,7 @@ impl Writer {
         let Some(log) = self.log.as_mut().filter(|log| !self.has_failed && log.uncommitted_bytes() > 0) else {
             return false;
         };
+        self.time_records.on_change();
         if let Err(error) = log.commit(unix_milliseconds(), running) {
             self.on_write_error(&error);
             return false;
@@ -305,9 +304,13 @@ impl Writer {
 
     fn record_time(&mut self) {
         let running = self.running();
-        let Some(log) = self.log.as_mut().filter(|_| running >= self.recorded + RECORD_INTERVAL) else { return };
-        self.recorded = running;
+        let Some(log) = self.log.as_mut() else { return };
+        let Some(question) = self.time_records.take_due(running) else { return };
         let error = log.record_time(unix_milliseconds(), running).err();
+        if error.is_none() {
+            // Without an answer, the records stay frequent.
+            let _ = self.context.core.control.try_send(ControlInput::IdleRecordInterval(question));
+        }
         let was_failing = std::mem::replace(&mut self.is_recording_failing, error.is_some());
         if let Some(error) = error.filter(|_| !was_failing) {
             tracing::warn!(%error, "cannot update the log's state file; the broker keeps trying");

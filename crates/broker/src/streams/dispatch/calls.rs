@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
-use crate::streams::journal::Step;
+use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
 use crate::streams::replay::{Key, Selection};
 use crate::streams::statements::state_if_needed;
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Streams {
     /// Passes an acknowledgement to the replay, group or durable subscription of that name.
@@ -62,6 +63,11 @@ impl Streams {
 
     pub(crate) fn next_reminder(&self) -> Option<Time> {
         self.sources.next_reminder()
+    }
+
+    pub(crate) fn idle_record_interval(&self, cx: &Context) -> Option<Duration> {
+        (!self.journal.needs_running_time(self.durables.has_durable_subscriptions(), cx))
+            .then_some(IDLE_RECORD_INTERVAL)
     }
 
     pub(crate) fn retains_events(&self, cx: &Context) -> bool {

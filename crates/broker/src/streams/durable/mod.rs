@@ -179,6 +179,7 @@ impl Durables {
             (LogRecord::Deleted { name }, _) => self.remove_durable(name, net),
             _ => {}
         }
+        journal.note_expiry(stored, event, &net.cx);
         journal.apply_recovered(at, record, event);
     }
 

@@ -30,6 +30,7 @@ const HOMES_SECTION: u8 = 4;
 const LINEAGE_SECTION: u8 = 5;
 const ROSTER_SECTION: u8 = 6;
 const SCOPE_SECTION: u8 = 7;
+const EXPIRY_SECTION: u8 = 10;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(crate) const MAX_PENDING_GAPS: usize = 64;
@@ -234,6 +235,9 @@ pub(crate) struct Ledger {
     pub(super) keys: KeyTable,
     #[serde(skip)]
     pub(super) scope: StoredScope,
+    /// At a leaf, the running time plus downtime at which the last event with a time to live expires.
+    #[serde(skip)]
+    pub(super) last_expiry: Option<Duration>,
     /// The session store applies their entries, because that needs the matcher.
     #[serde(skip)]
     pub(crate) sessions: super::sessions::SessionTable,
@@ -262,6 +266,7 @@ impl Ledger {
                 KEYS_SECTION => {
                     (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
                 }
+                EXPIRY_SECTION => (ledger.last_expiry, rest) = decode(section)?,
                 HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
                 LINEAGE_SECTION => (ledger.lineage, rest) = decode(section)?,
                 SCOPE_SECTION => {
@@ -290,6 +295,9 @@ impl Ledger {
         }
         if !self.keys.entries().is_empty() {
             encode(&(KEYS_SECTION, self.keys.entries()), &mut bytes);
+        }
+        if self.last_expiry.is_some() {
+            encode(&(EXPIRY_SECTION, self.last_expiry), &mut bytes);
         }
         if !self.homes.is_empty() {
             encode(&(HOMES_SECTION, &self.homes), &mut bytes);

@@ -21,6 +21,7 @@ mod lineage;
 mod read_filter;
 mod retained;
 mod roster;
+mod running_time;
 mod runs;
 mod scope;
 mod segments;
@@ -43,6 +44,7 @@ pub(crate) use retained::{
     RetainedMap, RetainedRecord, SourcePositions, fingerprint, hidden_from_maps, is_deletion, old_retained_filter,
     retained_filter, retained_topic, stated_time,
 };
+pub(crate) use running_time::{IDLE_RECORD_INTERVAL, certain_absence};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub use summary::{BlockFilter, SummaryBuilder};
 
@@ -153,6 +155,7 @@ impl Journal {
         if self.failed.is_some() {
             return;
         }
+        self.note_expiry(cx.uptime(), event, cx);
         self.unstored_bytes += action.bytes();
         self.unstored.push_back((at, action));
         cx.out.push(Output::Append { at, entry: entry::to_bytes(record, event) });

@@ -128,3 +128,50 @@ fn repeated_evictions_and_a_silent_uplink_are_problems_without_the_setting() {
     world.advance(8 * SECOND);
     assert_eq!(problems(&mut world, north), ["connects_delayed"]);
 }
+
+fn records_often(world: &mut World, broker: BrokerId) -> bool {
+    let now = world.now;
+    world.broker(broker).idle_record_interval(now).is_none()
+}
+
+#[test]
+fn an_idle_site_appends_nothing_and_its_sessions_never_expire_early() {
+    let mut world = new_world();
+    let [hub] = cores(&mut world);
+    let (edge, plain) = (site(&mut world, "edge", hub), leaf(&mut world, "plain", hub));
+    assert_eq!([hub, edge, plain].map(|it| records_often(&mut world, it)), [true, false, false]);
+    for broker in [edge, plain] {
+        let holder = Holder::resume(&mut world, broker, ID);
+        holder.update(&mut world, subscribe("all", "x > 0"));
+        holder.update(&mut world, change(|it| it.alarm = Some(Some(HOUR))));
+    }
+    world.advance(60 * SECOND);
+    assert_eq!([edge, plain].map(|it| records_often(&mut world, it)), [false, true]);
+    let end = world.disks[&edge].end();
+    world.advance(HOUR);
+    assert_eq!(world.disks[&edge].end(), end);
+
+    world.kill(edge);
+    world.disks.get_mut(&edge).unwrap().measured_downtime = Some(3 * HOUR);
+    site(&mut world, "edge", hub);
+    let idle = Holder::resume(&mut world, edge, ID).state(&world).unwrap().idle;
+    assert_eq!(idle.as_secs() / 60, 120);
+}
+
+#[test]
+fn a_leaf_records_its_running_time_until_its_events_have_expired() {
+    for has_checkpoint in [false, true] {
+        let mut world = new_world();
+        let [hub] = cores(&mut world);
+        let edge = site(&mut world, "edge", hub);
+        publish(&mut world, edge, Mode::Durable, event("enroute.ttl", 400));
+        world.advance(SECOND);
+        world.input(edge, Input::Stored { upto: world.disks[&edge].end(), is_full: has_checkpoint });
+        world.kill(edge);
+        site(&mut world, "edge", hub);
+        for expected in [true, false] {
+            world.advance(300 * SECOND);
+            assert_eq!(records_often(&mut world, edge), expected);
+        }
+    }
+}

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
 use crate::interest::Network;
-use crate::streams::journal::{Journal, Session, SessionRecord, Step, value_size};
+use crate::streams::journal::{Journal, Session, SessionRecord, Step, certain_absence, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
 use queue::Queues;
@@ -280,7 +280,8 @@ impl SessionStore {
     /// Releases the sessions that had a holder when the broker stopped, which was `downtime` ago.
     pub(super) fn orphan_sessions(&mut self, downtime: Duration, journal: &mut Journal, net: &mut Network) {
         if journal.ledger().sessions.sessions.values().any(|session| session.released_at.is_none()) {
-            let record = SessionRecord::Orphaned { at: journal.session_clock(&net.cx).saturating_sub(downtime) };
+            let absence = certain_absence(downtime, &net.cx);
+            let record = SessionRecord::Orphaned { at: journal.session_clock(&net.cx).saturating_sub(absence) };
             self.apply_session(&record, Time(0), journal, net);
             journal.append_session(record, &mut net.cx);
         }
