@@ -171,6 +171,7 @@ impl Broker {
             | Timer::AnnounceRetainedToAll
             | Timer::AnnounceRetainedWithheld
             | Timer::RetainedLookup
+            | Timer::SendWithheld
             | Timer::RetryRetainedAnnouncement(_)
             | Timer::RetryRetainedPull(_)
             | Timer::StoreRetainedSources
@@ -308,6 +309,9 @@ impl Broker {
             }
             for change in &changes.remote {
                 local.groups.update_remote_members(change, &mut local.requests, net);
+            }
+            if changes.remote.iter().any(|change| !change.added.is_empty()) {
+                self.retained.send_wanted(streams, net);
             }
             if changes.needs_statements {
                 for broker in Vec::from_iter(net.router.topology().reachable()) {

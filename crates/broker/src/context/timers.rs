@@ -99,6 +99,8 @@ pub(crate) enum Timer {
     AnnounceRetainedToAll,
     /// A leaf announces those that it has held back.
     AnnounceRetainedWithheld,
+    /// A leaf checks whether other brokers now want retained messages that it has held back.
+    SendWithheld,
     /// The parent has not answered a lookup of retained messages.
     RetainedLookup,
     /// An announcement of the retained messages has no acknowledgement.

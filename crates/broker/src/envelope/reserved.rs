@@ -34,6 +34,7 @@
 //! | a feed's position with the age [`DISPENSABLE`] | later requests may omit it; at 0.0, they must not |
 //! | relay numbers with [`LIVE_RELAY_BIT`] | the relay needs no barriers |
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
+//! | a retained entry with the lowest or highest request number | it answers no request |
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
 //! | client id [`RETRIEVAL_CLIENT`] | the replay that retrieves the MQTT messages of an outage |

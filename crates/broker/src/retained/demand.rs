@@ -8,12 +8,13 @@
 //! 6. A newer value from rules 3 to 5 is **repaired**: it is delivered to the plain subscriptions, and to the sessions
 //!    that have subscribed since it was published. The others get the original events from the feed.
 
-use super::sync::{Path, Peer};
+use super::sync::{Path, Peer, UNASKED};
 use crate::context::{Context, Timer, stretch};
 use crate::envelope::{ChangeCursor, RetainedMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams};
+use crate::subscribers::ANY_TIME;
 use crate::{BrokerId, ClientId, Position, ReplyExt, RequestId, RetainedQuery};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,7 +169,7 @@ impl Demand {
                         streams.durables.sessions.pass_to_later_subscribers(
                             id,
                             &event,
-                            age,
+                            [net.cx.latest_publish_time(age), ANY_TIME],
                             &streams.journal,
                             &mut net.cx,
                         );
@@ -273,9 +274,8 @@ pub(super) fn forward_copies(
     for entry in map.changes_after(after) {
         for link in local.clients.index.matches(&entry.event).1 {
             let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
-            if let Some(peer) = peer.filter(|peer| peer.is_on_demand && peer.may_read(&entry.event)) {
-                let (version, event) = (entry.version, entry.event.as_bytes().clone());
-                peer.path.send(peer.id, &RetainedMessage::Entry { request: 0, version, event }, net);
+            if let Some(peer) = peer.filter(|peer| peer.is_on_demand) {
+                peer.send_unasked(UNASKED, entry.version, &entry.event, net);
             }
         }
     }

@@ -8,12 +8,13 @@
 //! - [`sync`] compares the map with those of the other core brokers, or of the parent and the leaves. That repairs
 //!   whatever the events have not brought, regardless of log retention. It sends nothing while nothing changes.
 //!
-//! A leaf can instead copy only what it wants, on [`demand`].
+//! A leaf can instead copy only what it wants, on [`demand`], and send its [`withheld`] messages when they are wanted.
 
 mod demand;
 mod intake;
 mod sync;
 mod waste;
+mod withheld;
 
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
@@ -22,15 +23,16 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency, retained_filter};
-use crate::{BrokerId, ClientId, LinkId, Problem, RejectionKind, Reply, RequestId};
+use crate::{BrokerId, ClientId, LinkId, Problem, RejectionKind, Reply, RequestId, Time};
 use demand::Demand;
 pub(crate) use demand::Find;
 use enroute_filter::Filter;
 use intake::{Intake, is_for_intake};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use sync::{Path, Peer};
+use sync::{Path, Peer, UNASKED, UNASKED_WITH_EVENT};
 use waste::Waste;
+use withheld::Withheld;
 
 /// The delay between an urgent change and its announcement, in which further changes are collected.
 const URGENT_DELAY: Duration = Duration::from_millis(100);
@@ -46,6 +48,9 @@ pub(crate) struct Retained {
     intake: Intake,
     demand: Demand,
     waste: Waste,
+    withheld: Withheld,
+    /// The time of a client's last lookup.
+    last_lookup: Time,
     peers: BTreeMap<BrokerId, Peer>,
     /// The read rights of the restricted leaves.
     leaf_rights: BTreeMap<LinkId, Vec<Filter>>,
@@ -76,6 +81,7 @@ impl Retained {
 
     /// Answers a client's lookup, if necessary after asking the parent.
     pub(crate) fn find(&mut self, find: Find, streams: &mut Streams, net: &mut Network) {
+        self.last_lookup = net.cx.now;
         if !streams.durables.retained.keeps_retained() {
             let refusal = RejectionKind::Unsupported.refusal("this broker does not keep retained messages");
             net.cx.refuse(find.client, find.request, refusal);
@@ -83,6 +89,13 @@ impl Retained {
             self.demand.find(find, streams, net);
         } else {
             find.answer(streams, &mut net.cx);
+        }
+    }
+
+    /// Sends the withheld messages that other brokers now want.
+    pub(crate) fn send_wanted(&mut self, streams: &Streams, net: &mut Network) {
+        if let Some(parent) = withheld_from(&mut self.peers, net) {
+            self.withheld.send_wanted(parent, streams.journal.retained(), net);
         }
     }
 
@@ -104,10 +117,21 @@ impl Retained {
         if has_outputs {
             let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_intake(output)).collect();
             self.waste.count(&outputs, streams, local, &net.cx);
+            let mut late: Vec<_> = outputs.iter().filter_map(|it| withheld::late_event(it, &self.peers, net)).collect();
+            late.retain(|event| withheld::current(event.clone(), streams.journal.retained(), &net.cx).is_none());
             self.intake.receive(outputs, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
+            for event in late {
+                if let Some((version, event)) = withheld::current(event, streams.journal.retained(), &net.cx) {
+                    withheld::pass_up(UNASKED_WITH_EVENT, version, &event, &self.peers, net);
+                    withheld::deliver(version, &event, self.last_lookup, streams, local, &mut net.cx);
+                }
+            }
         }
         if let Some(urgency) = streams.durables.retained.take_retained_change() {
             schedule_announcements(urgency, &mut net.cx);
+            if let Some(parent) = withheld_from(&mut self.peers, net) {
+                self.withheld.note_changes(parent, streams.journal.retained(), net);
+            }
         }
         if !self.waiting.is_empty() && self.is_caught_up(net) {
             for (client, request) in std::mem::take(&mut self.waiting) {
@@ -153,6 +177,7 @@ impl Retained {
                     peer.retry_pull(streams, net);
                 }
             }
+            Timer::SendWithheld => self.send_wanted(streams, net),
             Timer::RetainedLookup => self.demand.on_timeout(streams, net),
             _ => {
                 let withholds = net.cx.withholds_retained() && timer != Timer::AnnounceRetainedWithheld;
@@ -169,6 +194,11 @@ impl Retained {
             }
         }
     }
+}
+
+/// The parent, if this leaf holds messages back from it.
+fn withheld_from<'a>(peers: &'a mut BTreeMap<BrokerId, Peer>, net: &Network) -> Option<&'a mut Peer> {
+    peers.get_mut(&net.interest.uplink.as_ref()?.parent()?).filter(|parent| parent.shown.is_some())
 }
 
 fn schedule_announcements(urgency: Urgency, cx: &mut Context) {
@@ -275,12 +305,14 @@ impl Retained {
         net: &mut Network,
     ) {
         let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) else { return };
+        let head = streams.journal.retained().head();
         if let Some(message) = self.demand.on_message(message, streams, local, net) {
             self.on_message(parent, Path::Parent, message, streams, local, net);
             if self.peers.get(&parent).is_some_and(|peer| peer.is_on_demand) {
                 self.demand.on_parent_ready(parent, streams, net);
             }
         }
+        self.withheld.skip_changes(head, streams.journal.retained());
     }
 
     /// A leaf that keeps the map makes this broker keep it too, because the leaf has no other peer. That does not apply
@@ -317,6 +349,40 @@ impl Retained {
         }
     }
 
+    /// Handles a message of the comparison, and passes a new entry on to those who wait for it.
+    fn on_sync_message(
+        &mut self,
+        from: BrokerId,
+        path: Path,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let withheld = match &message {
+            RetainedMessage::Entry { request: UNASKED | UNASKED_WITH_EVENT, event, .. } => Some(event.clone()),
+            RetainedMessage::Entry { event, .. } if self.peers[&from].is_on_demand_leaf() => Some(event.clone()),
+            _ => None,
+        };
+        let has_event = matches!(message, RetainedMessage::Entry { request: UNASKED_WITH_EVENT, .. });
+        let head = streams.journal.retained().head();
+        sync::on_message(&mut self.peers, from, message, streams, net);
+        let map = streams.journal.retained();
+        if !has_event {
+            demand::forward_copies(head, &self.peers, map, local, net);
+        }
+        // The intake may have that event already, without knowing that it was withheld.
+        let withheld = withheld.filter(|_| has_event || map.head() != head);
+        let Some((version, event)) = withheld.and_then(|event| withheld::current(event, map, &net.cx)) else { return };
+        if matches!(path, Path::Leaf(_)) {
+            withheld::pass_up(UNASKED, version, &event, &self.peers, net);
+        }
+        if !has_event {
+            withheld::pass_down(version, &event, &self.peers, local, net);
+        }
+        withheld::deliver(version, &event, self.last_lookup, streams, local, &mut net.cx);
+    }
+
     fn on_message(
         &mut self,
         from: BrokerId,
@@ -328,9 +394,7 @@ impl Retained {
     ) {
         let Some(peer) = self.peers.get(&from).filter(|peer| peer.path == path) else { return };
         let RetainedMessage::Lookup { request, from: slot, after, known, pattern } = message else {
-            let head = streams.journal.retained().head();
-            sync::on_message(&mut self.peers, from, message, streams, net);
-            return demand::forward_copies(head, &self.peers, streams.journal.retained(), local, net);
+            return self.on_sync_message(from, path, message, streams, local, net);
         };
         demand::serve(peer, request, (&pattern, slot), (after, &known), streams.journal.retained(), net);
         // What this leaf lacks itself reaches the lower one later, as a repaired value.

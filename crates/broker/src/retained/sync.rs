@@ -33,6 +33,10 @@ const MIN_PAGE_BYTES: u64 = 16 << 10;
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 /// The most changes that one offer covers.
 const MAX_PAGE_CHANGES: usize = 2_048;
+/// The request number of an entry that answers no request.
+pub(super) const UNASKED: u64 = 0;
+/// The same if the original event is on its way too, so that leaves need no copy.
+pub(super) const UNASKED_WITH_EVENT: u64 = u64::MAX;
 
 /// The way to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +83,7 @@ pub(super) struct Peer {
     /// Whether the leaf on this path [looks topics up](super::demand) instead of pulling.
     pub(super) is_on_demand: bool,
     /// The head in the last announcement, if later changes are held back from this peer.
-    shown: Option<Position>,
+    pub(super) shown: Option<Position>,
 }
 
 /// A pull that waits for its offer or for a retry.
@@ -134,6 +138,18 @@ impl Peer {
         self.readable.iter().all(|filter| filter.matches(event))
     }
 
+    pub(super) fn is_on_demand_leaf(&self) -> bool {
+        self.is_on_demand && self.path != Path::Parent
+    }
+
+    /// Sends an entry, if the peer may read it.
+    pub(super) fn send_unasked(&self, request: u64, version: u64, event: &Event, net: &mut Network) {
+        if self.may_read(event) {
+            let event = event.as_bytes().clone();
+            self.path.send(self.id, &RetainedMessage::Entry { request, version, event }, net);
+        }
+    }
+
     /// The position of a cursor that this peer has sent. One beyond the head belongs to a lost history.
     pub(super) fn position_of(&self, cursor: ChangeCursor, map: &RetainedMap) -> Position {
         if cursor.rights == self.rights && cursor.at <= map.head() { cursor.at } else { Position::default() }
@@ -151,7 +167,7 @@ impl Peer {
     /// Announces the map, unless the peer has no use for that or an announcement is under way.
     pub(super) fn announce(&mut self, map: &RetainedMap, net: &mut Network) {
         self.is_announcement_due = self.announced.is_some();
-        if self.has_map == Some(false) || self.is_on_demand && self.path != Path::Parent || self.is_announcement_due {
+        if self.has_map == Some(false) || self.is_on_demand_leaf() || self.is_announcement_due {
             return;
         }
         if let Some(acked) = self.acked.filter(|acked| acked.rights == self.rights) {

@@ -74,6 +74,9 @@ mod statements;
 pub(crate) use dispatch::Streams;
 pub(crate) use durable::Urgency;
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
-pub(crate) use journal::{Journal, RetainedMap, RetainedRecord, Session, SourcePositions, Step, retained_filter};
+pub(crate) use journal::{
+    Journal, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps, retained_filter,
+    retained_topic,
+};
 pub(crate) use replay::Selection;
 pub(crate) use roster::check_key;

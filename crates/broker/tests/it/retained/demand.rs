@@ -147,3 +147,52 @@ fn a_repeated_lookup_of_thousands_of_topics_fetches_none() {
     world.crossings.clear();
     assert_eq!((world.retained(north).len(), world.crossings.len()), (2_100, 4));
 }
+
+#[test]
+fn a_site_sends_a_withheld_value_when_a_subscriber_appears_anywhere() {
+    for (place, is_nested, is_offline) in (0..16).map(|n| (n % 4, n & 4 > 0, n & 8 > 0)) {
+        let (mut world, [hub, north, south]) = sites(true);
+        let source = if is_nested { start_site(&mut world, "lower", north) } else { north };
+        (world.config_ext.retained.is_wanted_only, world.config_ext.keep_unwanted_local) = (false, false);
+        let other = world.start_gateway("other");
+        world.link(hub, other);
+        let broker = [hub, other, south, start_site(&mut world, "full", other)][place];
+        for (topic, payload) in [("door", "shut"), ("door", "open"), ("camera", "dark")] {
+            world.retain(source, topic, payload);
+        }
+        if is_offline {
+            world.cut(north, hub);
+        }
+        world.advance(100 * SECOND);
+        world.subscribe(broker, 2, "s", "topic = 'door'");
+        assert_eq!(world.look_up(broker, Some("door")), contents(&[]));
+        if is_offline {
+            world.attach(north, hub);
+        }
+        if is_offline && is_nested {
+            world.attach(source, north);
+        }
+        world.advance(2 * SECOND);
+        // After an outage, the stream may bring the earlier value first.
+        let received = payloads(&world, broker);
+        assert!(
+            received == ["open"] || is_offline && received == ["shut", "open"],
+            "{place} {is_nested}: {received:?}"
+        );
+        assert!(is_offline || world.retained(hub) == contents(&[("door", "open")]));
+        world.advance(2 * CONVERGENCE_TIME);
+        assert_eq!(payloads(&world, broker), received);
+    }
+}
+
+#[test]
+fn a_subscriber_that_finds_withheld_values_by_its_lookup_gets_no_second_copies() {
+    let (mut world, [hub, north, _]) = sites(true);
+    for number in 0..10 {
+        world.retain(north, &number.to_string(), &"x".repeat(50_000));
+    }
+    world.advance(SECOND);
+    world.subscribe(hub, 2, "s", "topic IS NOT NULL");
+    world.advance(SECOND);
+    assert_eq!((world.retained(hub).len(), payloads(&world, hub).len()), (10, 0));
+}

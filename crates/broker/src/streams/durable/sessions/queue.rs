@@ -317,17 +317,16 @@ impl SessionStore {
         }
     }
 
-    /// Passes a retained message of some age to the connected sessions that have subscribed since it was published.
+    /// Passes a retained message to the connected sessions that have subscribed to it between two times.
     pub(crate) fn pass_to_later_subscribers(
         &mut self,
         id: EventId,
         event: &Event,
-        age: Duration,
+        between: [Time; 2],
         journal: &Journal,
         cx: &mut Context,
     ) {
-        let [earlier, mut later] = [cx.latest_publish_time(age), Time(u64::MAX)]
-            .map(|latest| self.find_audience(event, || false, latest, journal).passing);
+        let [earlier, mut later] = between.map(|latest| self.find_audience(event, || false, latest, journal).passing);
         later.retain(|name| earlier.binary_search(name).is_err());
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age: Duration::ZERO, is_durable: false };
         self.pass(&later, Position::default(), &body, journal, cx);
