@@ -39,6 +39,9 @@ pub struct MqttLimits {
     /// Whether a client gets a fresh session, instead of a refusal, while the broker that stores its session is
     /// unreachable. Default: false.
     pub fresh_session_if_home_unreachable: bool,
+    /// Whether a retained message with QoS 0 is a durable event. If not, it keeps its order among the other QoS 0
+    /// messages on a saturated link. Default: true.
+    pub durable_retained_qos_0: bool,
     /// The interval between updates of the `$SYS` topics. Zero disables them. Default: 10 seconds.
     #[serde(deserialize_with = "duration")]
     pub sys_interval: Duration,
@@ -57,6 +60,7 @@ impl Default for MqttLimits {
             max_keep_alive: None,
             max_topic_aliases: 64,
             fresh_session_if_home_unreachable: false,
+            durable_retained_qos_0: true,
             sys_interval: Duration::from_secs(10),
         }
     }

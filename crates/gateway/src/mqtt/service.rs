@@ -68,9 +68,10 @@ impl Service {
         Ok(client)
     }
 
-    /// Returns the delivery guarantee for a message. Retained messages are durable so that they survive a restart.
+    /// Returns the delivery guarantee for a message.
     pub(super) fn mode(&self, publish: &Publish) -> Mode {
-        let is_to_last = publish.retain || publish.qos > QoS::AtMostOnce;
+        let is_to_last =
+            publish.qos > QoS::AtMostOnce || publish.retain && self.policy.get().limits.durable_retained_qos_0;
         if is_to_last && self.has_log { Mode::Durable } else { Mode::BestEffort }
     }
 

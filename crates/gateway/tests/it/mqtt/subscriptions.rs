@@ -170,3 +170,22 @@ async fn messages_that_end_their_connection_are_counted_as_refused() {
     let metrics = site.call("GET /metrics", "", "").await.body;
     assert!(metrics.contains("\nenroute_refused_messages_total 2\n"), "{metrics}");
 }
+
+#[tokio::test]
+async fn a_retained_message_with_qos_0_can_be_a_best_effort_event() {
+    for (is_durable, first_stored) in [(true, "state"), (false, "alarm")] {
+        let directory = enroute_testkit::TempDir::new("retained");
+        let settings = format!("mqtt = '127.0.0.1:0'\nlimits.durable_retained_qos_0 = {is_durable}");
+        let site = Site::of(enroute_node::Node::builder().data_dir(directory.join("data")), &settings).await;
+        let (mut client, mut state) = (Client::new(&site, "a").await, message("t", "state", QoS::AtMostOnce));
+        state.retain = true;
+        client.send(state).await;
+        client.publish(message("t", "alarm", QoS::AtLeastOnce)).await;
+        client.subscribe("t", with_qos(QoS::AtMostOnce)).await;
+        assert_eq!(client.message().await.payload, "state");
+        let reader = site.node.client().await.unwrap();
+        let since = std::time::Duration::from_secs(3_600);
+        let mut replay = reader.consumer(enroute_filter::Filter::always()).since(since).await.unwrap();
+        assert_eq!(replay.next().await.unwrap().unwrap().event().payload(), first_stored);
+    }
+}
