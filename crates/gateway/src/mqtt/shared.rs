@@ -18,7 +18,7 @@ use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::RejectionKind;
 use enroute_protocol::attribute::MQTT_QOS;
 use enroute_session::{
-    Client, ClientError, GroupOptions, OpenMode, OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession,
+    Client, ClientError, OpenMode, OpenSession, SessionChange, SessionEntry, SessionEvent, StoredSession,
 };
 use enroute_wire::session_name::shared_queue_name;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -28,6 +28,8 @@ use std::time::Duration;
 /// The key of the queue's filter, and the kind of the entries that hold each member's session expiry.
 const FILTER: &str = "shared filter";
 const MEMBER: &str = "member";
+/// The most QoS 0 messages that wait for one member.
+const MAX_IN_FLIGHT: u16 = 16;
 /// Delay before a queue is opened again after its home was lost.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -84,7 +86,15 @@ pub(super) async fn join(
     // A message that is withheld from this member would reach no other.
     let guarded = if member.has_queue { member.caller.narrow_to_readable(filter.clone()) } else { filter.clone() };
     let has_guards = guarded != filter;
-    let live = client.join_group(group, guarded, GroupOptions::new()).await?.map(|it| (it.event.clone(), None));
+    let live = client.consumer(guarded).group(group).max_in_flight(MAX_IN_FLIGHT).ignore_losses().await?;
+    let live = live.filter_map(|message| {
+        std::future::ready(message.ok().map(|message| {
+            let event = message.event().clone();
+            // The acknowledgement only makes room for the next message.
+            let _ = message.ack_nowait();
+            (event, None)
+        }))
+    });
     if !member.has_queue {
         return Ok((String::new(), live.boxed()));
     }
