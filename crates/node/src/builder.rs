@@ -22,7 +22,7 @@ use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::storage::{self};
 use crate::tasks::Tasks;
-use crate::{AccessRules, ClientIds, Node, NodeConfig, NodeError, Settings, revocation_client};
+use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, revocation_client};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
 use enroute_transport::{Handover, check_port_is_free, lacks_interface};
@@ -237,14 +237,7 @@ impl NodeBuilder {
                 "keep_unwanted_local applies only to a leaf broker with a log: set `leaf` and `data_dir`, or remove it";
             return Err(NodeError::Config(reason.into()));
         }
-        if settings.retained == crate::RetainedMessages::Wanted && !core.leaf {
-            let reason = "retained = \"wanted\" applies only to a leaf broker: set `leaf`, or remove it";
-            return Err(NodeError::Config(reason.into()));
-        }
-        if settings.client_ids == ClientIds::Site && !core.leaf {
-            let reason = "client_ids = \"site\" applies only to a leaf broker: set `leaf`, or remove it";
-            return Err(NodeError::Config(reason.into()));
-        }
+        settings.check_site(&config)?;
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let is_local = FULL_FEATURED && replicated.is_none();

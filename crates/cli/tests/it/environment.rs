@@ -96,3 +96,11 @@ fn the_variables_in_the_manual_are_valid() {
     let variables = block.lines().map(|line| line.strip_prefix("ENROUTE_RUN_").unwrap().split_once('=').unwrap());
     check(&variables.collect::<Vec<_>>()).succeeds();
 }
+
+#[test]
+fn the_settings_of_a_site_need_a_leaf() {
+    for setting in [("RETAINED", "wanted"), ("CLIENT_IDS", "site")] {
+        check(&[setting]).fails("only to a leaf");
+        check(&[setting, ("LEAF", "127.0.0.1:1")]).succeeds();
+    }
+}

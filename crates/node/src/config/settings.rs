@@ -168,6 +168,21 @@ const RENAMED: [(&str, &str); 4] = [
 ];
 
 impl Settings {
+    /// Refuses the settings of a site at a broker that is not a leaf.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`]
+    #[doc(hidden)]
+    pub fn check_site(&self, config: &NodeConfig) -> Result<(), NodeError> {
+        let setting = match (self.retained, self.client_ids) {
+            _ if !config.leaf.is_empty() => return Ok(()),
+            (RetainedMessages::Wanted, _) => "retained = \"wanted\"",
+            (_, ClientIds::Site) => "client_ids = \"site\"",
+            _ => return Ok(()),
+        };
+        Err(NodeError::Config(format!("{setting} applies only to a leaf broker: set `leaf`, or remove it")))
+    }
+
     /// Parses a whole configuration file.
     ///
     /// # Errors
