@@ -189,3 +189,27 @@ async fn a_retained_message_with_qos_0_can_be_a_best_effort_event() {
         assert_eq!(replay.next().await.unwrap().unwrap().event().payload(), first_stored);
     }
 }
+
+#[tokio::test]
+async fn a_clean_session_at_a_leaf_gets_the_messages_of_an_outage_after_a_change_of_qos() {
+    use tokio::net::{TcpListener, TcpStream};
+    let directory = enroute_testkit::TempDir::new("hub");
+    let hub = enroute_node::Node::builder().listen("/ip4/127.0.0.1/tcp/0".parse().unwrap());
+    let hub = Site::of(hub.data_dir(directory.join("data")), "mqtt = '127.0.0.1:0'").await;
+    let port: u16 = hub.node.addresses()[0].to_string().split('/').nth(4).unwrap().parse().unwrap();
+    let uplink = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}", uplink.local_addr().unwrap().port());
+    let leaf = Site::of(enroute_node::Node::builder().leaf([address.parse().unwrap()]), "mqtt = '127.0.0.1:0'").await;
+    let (mut valve, mut sender) = (Client::new(&leaf, "valve").await, Client::new(&hub, "sender").await);
+    for (qos, command) in [(QoS::AtLeastOnce, "open"), (QoS::AtMostOnce, "close")] {
+        assert_eq!(valve.subscribe("valve", with_qos(qos)).await, [qos.value()]);
+        sender.publish(message("valve", command, QoS::AtLeastOnce)).await;
+    }
+    tokio::spawn(async move {
+        while let Ok((mut lower, _)) = uplink.accept().await {
+            let mut upper = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut lower, &mut upper).await });
+        }
+    });
+    assert_eq!([valve.take().await.payload, valve.take().await.payload], ["open", "close"]);
+}
