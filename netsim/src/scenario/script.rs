@@ -6,6 +6,7 @@ use crate::scenario::population::Zipf;
 use crate::scenario::setup::{ClientSpec, initial_clients, network};
 use crate::world::failover::Failover;
 use crate::world::mqtt::messages::{check_topic, message};
+use crate::world::mqtt::sites::SiteSettings;
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
@@ -250,14 +251,22 @@ impl Script {
                 check_topic(&topic)?;
                 simulator_only(move |world| world.retain(client, &topic, delete))
             }
-            StepExt::StartGateway { .. } => simulator_only(move |world| world.start_gateway(broker)),
-            StepExt::ConnectDevice { device, clean, subscribe, .. } => {
+            StepExt::StartGateway { wanted_retained, site_client_ids, .. } => simulator_only(move |world| {
+                world.start_gateway_with(broker, SiteSettings { wanted_retained, site_client_ids })
+            }),
+            StepExt::ConnectDevice { device, clean, client_id, subscribe, .. } => {
                 let was_clean = *self.devices.entry(device.clone()).or_insert(clean);
                 ensure(!device.is_empty(), "a device must have a name")?;
                 ensure(clean == was_clean, "a device must have the same value of `clean` in all its steps")?;
                 ensure(!clean || subscribe.is_empty(), "only a persistent session can subscribe")?;
+                ensure(!clean || client_id.is_none(), "only a persistent session can have a `client_id`")?;
                 subscribe.iter().try_for_each(|topic| check_topic(topic))?;
-                simulator_only(move |world| world.connect_device(&device, broker, clean, subscribe))
+                simulator_only(move |world| {
+                    if let Some(client_id) = client_id {
+                        world.set_client_id(&device, broker, &client_id);
+                    }
+                    world.connect_device(&device, broker, clean, subscribe)
+                })
             }
             StepExt::DisconnectDevice { device, abrupt } => {
                 self.check_device(&device)?;

@@ -249,6 +249,12 @@ pub enum StepExt {
     StartGateway {
         /// The broker.
         broker: String,
+        /// Whether a leaf has `retained = "wanted"`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        wanted_retained: bool,
+        /// Whether a leaf has `client_ids = "site"`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        site_client_ids: bool,
     },
     /// Connects an MQTT client to a broker, whose gateway starts if necessary. It leaves its old connection silently.
     #[non_exhaustive]
@@ -260,6 +266,10 @@ pub enum StepExt {
         /// Whether the device has a clean session with a will instead of a persistent one. All its steps must agree.
         #[serde(default)]
         clean: bool,
+        /// A client id that devices at other sites may have too. Such a device has a persistent session, and stays at
+        /// one leaf with `site_client_ids` or at core brokers. Default: a name that belongs to the whole network.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        client_id: Option<String>,
         /// The topics that a persistent session adds to its subscriptions.
         #[serde(default)]
         subscribe: Vec<String>,
@@ -355,7 +365,7 @@ impl StepExt {
             | StepExt::Restore { broker, .. }
             | StepExt::DamageLog { broker, .. }
             | StepExt::FailOver { broker, .. }
-            | StepExt::StartGateway { broker }
+            | StepExt::StartGateway { broker, .. }
             | StepExt::ConnectDevice { broker, .. }
             | StepExt::SetClock { broker, .. } => Some(broker),
             _ => None,

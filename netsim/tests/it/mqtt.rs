@@ -95,3 +95,20 @@ fn random_schedules_exercise_every_operation() {
         assert!(json!(explored)["exercised"][name].is_u64(), "{name}: {explored}");
     }
 }
+
+#[test]
+fn one_client_id_at_a_leaf_and_its_hub_is_a_violation_unless_the_leaf_is_a_site() {
+    for is_site in [true, false] {
+        let steps = text(&[
+            &format!("'start-gateway'; broker = 'van'; wanted_retained = true; site_client_ids = {is_site}"),
+            "'connect-device'; device = 'far'; client_id = 'same'; broker = 'b00'; subscribe = ['t']",
+            "'settle'",
+            "'disconnect-device'; device = 'far'",
+            "'retain'; client = 'app'; topic = 't'",
+            "'connect-device'; device = 'near'; client_id = 'same'; broker = 'van'",
+            "'check-mqtt'",
+        ]);
+        let report = run_text(&format!("leaf = [{{ name = 'van', uplinks = ['b01'] }}]\n{steps}"), 1);
+        assert_eq!(report.is_good(), is_site, "{report}");
+    }
+}

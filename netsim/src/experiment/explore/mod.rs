@@ -11,6 +11,7 @@ mod races;
 mod requests;
 mod schedule;
 mod shrink;
+mod sites;
 mod slow_links;
 
 pub use schedule::schedule;

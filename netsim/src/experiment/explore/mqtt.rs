@@ -1,7 +1,8 @@
 //! Stored sessions, retained messages and idempotency keys in schedules.
 
 use super::schedule::{ScheduleBuilder, broker_of, traffic};
-use crate::{Random, Step, StepExt, Traffic, pick, seeded};
+use super::sites::SiteSteps;
+use crate::{LeafPlan, Random, Step, StepExt, Traffic, pick, seeded};
 use rand::RngExt;
 
 /// The devices with persistent sessions, and those with clean ones.
@@ -16,20 +17,21 @@ pub(super) struct MqttSteps {
     random: Random,
     traffic: Traffic,
     gateways: Vec<String>,
+    sites: SiteSteps,
     /// The publications with a key so far.
     keyed: Vec<Step>,
 }
 
 impl MqttSteps {
     /// Starts the gateways and connects the devices. Half of the schedules have brokers without a gateway.
-    pub(super) fn begin(seed: u64, draft: &mut ScheduleBuilder) -> MqttSteps {
+    pub(super) fn begin(seed: u64, leaves: &[LeafPlan], draft: &mut ScheduleBuilder) -> MqttSteps {
         let mut random = seeded(seed, "explored mqtt");
         let (share, certain) = ([0.5, 1.0][random.random_range(0..2)], pick(&mut random, &draft.brokers));
         let mut gateways = draft.brokers.clone();
         gateways.retain(|broker| random.random_bool(share) || certain.as_ref() == Some(broker));
-        draft.steps.extend(gateways.iter().map(|it| Step::from(StepExt::StartGateway { broker: it.clone() })));
+        let sites = SiteSteps::begin(seed, &gateways, leaves, &mut draft.steps);
         let mut mqtt =
-            MqttSteps { random, traffic: traffic(seed, "explored mqtt events"), gateways, keyed: Vec::new() };
+            MqttSteps { random, traffic: traffic(seed, "explored mqtt events"), gateways, sites, keyed: Vec::new() };
         for device in PERSISTENT.into_iter().chain(CLEAN) {
             mqtt.connect(device, draft);
         }
@@ -41,6 +43,7 @@ impl MqttSteps {
 
     /// Adds one random action.
     pub(super) fn act(&mut self, draft: &mut ScheduleBuilder) {
+        self.sites.act(&mut draft.steps);
         let device = if self.random.random_ratio(2, 3) { self.one_of(&PERSISTENT) } else { self.one_of(&CLEAN) };
         match self.random.random_range(0..100) {
             0..15 => {
@@ -65,6 +68,7 @@ impl MqttSteps {
 
     /// Lets the persistent devices fetch their queues, and checks all rules before and after some last changes.
     pub(super) fn end(&mut self, draft: &mut ScheduleBuilder) {
+        self.sites.connect_all(&mut draft.steps);
         for device in PERSISTENT {
             self.connect(device, draft);
         }
@@ -83,7 +87,8 @@ impl MqttSteps {
     fn connect(&mut self, device: &str, draft: &mut ScheduleBuilder) -> String {
         let (broker, clean) = (self.one_of(&self.gateways.clone()), CLEAN.contains(&device));
         let subscribe = TOPICS.into_iter().filter(|_| !clean && self.random.random_bool(0.4)).map(Into::into).collect();
-        let step = StepExt::ConnectDevice { device: device.into(), broker: broker.clone(), clean, subscribe };
+        let step =
+            StepExt::ConnectDevice { device: device.into(), broker: broker.clone(), clean, client_id: None, subscribe };
         draft.steps.push(step.into());
         broker
     }

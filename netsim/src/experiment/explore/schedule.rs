@@ -59,7 +59,7 @@ fn generate(seed: u64, brokers: usize, has_mqtt: bool) -> Result<Scenario, Scena
     }
     let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
     let clients = draft.clients();
-    let steps = if has_mqtt { draft.steps_with_mqtt(seed) } else { draft.steps() };
+    let steps = if has_mqtt { draft.steps_with_mqtt(seed, &leaf_plans) } else { draft.steps() };
     let publish_on_answers = draft.random.random_bool(0.5);
     let gather_ms = [None, None, Some(0), Some(50)][draft.random.random_range(0..4)];
     let log_parts = [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)];
@@ -298,11 +298,11 @@ impl ScheduleBuilder {
     }
 
     /// A gateway never withdraws its subscription to retained messages, so these steps do not end with empty tables.
-    fn steps_with_mqtt(&mut self, seed: u64) -> Vec<Step> {
+    fn steps_with_mqtt(&mut self, seed: u64, leaves: &[LeafPlan]) -> Vec<Step> {
         // Only schedules with durable events have restores, failovers and disk faults.
         self.durable = self.durable.max(10);
         self.settle();
-        let mut mqtt = MqttSteps::begin(seed, self);
+        let mut mqtt = MqttSteps::begin(seed, leaves, self);
         let gap_ms = [20, 60, 200, 600][self.random.random_range(0..4)];
         for _ in 0..MQTT_ACTIONS {
             self.wait_up_to(gap_ms);

@@ -114,8 +114,9 @@ impl World {
     }
 
     fn check_device(&self, name: &str, device: &Device) -> Checked {
-        let sessions = self.mqtt.survey.sessions.iter().map(|(_, session)| session);
-        let sessions: Vec<_> = sessions.filter(|session| *session.name == *name).collect();
+        let sessions = self.mqtt.survey.sessions.iter().filter(|(home, _)| self.mqtt.may_be_home(name, *home));
+        let sessions: Vec<_> =
+            sessions.map(|(_, session)| session).filter(|it| *it.name == *self.mqtt.session_name(name)).collect();
         require(sessions.len() <= 1, "has several sessions")?;
         let Some(host) = device.host else {
             let is_owed = device.wills.owed.is_some() && !self.oracle.retained.has_wrong_clock;
@@ -144,6 +145,9 @@ impl World {
         for (host, map) in &self.mqtt.survey.maps {
             self.oracle.retained.converge(*host, map, publications, moment);
             self.oracle.history.count("retained_maps_compared");
+            if self.mqtt.settings(*host).wanted_retained {
+                self.oracle.history.count("retained_maps_fetched_on_demand");
+            }
         }
         let cores: BTreeSet<usize> = self.mqtt.gateways.keys().copied().filter(|it| !self.net.is_leaf(*it)).collect();
         for (_, gateway) in self.mqtt.gateways.iter_mut().filter(|(host, _)| cores.contains(host)) {
@@ -165,7 +169,7 @@ impl World {
         }
         self.survey();
         for host in self.mqtt.survey.maps.keys() {
-            fresh.start_gateway(*host);
+            fresh.start_gateway_with(*host, self.mqtt.settings(*host));
         }
         for (home, session) in &self.mqtt.survey.sessions {
             let topics = topics_of(&session.entries).into_iter().collect();

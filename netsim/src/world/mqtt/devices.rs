@@ -3,6 +3,7 @@
 
 use super::Request;
 use super::messages::{LAST_KEY, stored_number, subscribing, topics_of};
+use super::sites::ScopedId;
 use super::wills::with_will;
 use crate::World;
 use crate::oracle::sessions::{Opening, Queued, SessionModel};
@@ -25,6 +26,7 @@ const STALLED_INTERVAL: u64 = 5;
 #[derive(Default)]
 pub(super) struct Device {
     pub(super) is_clean: bool,
+    pub(super) client_id: Option<ScopedId>,
     /// The broker that it connects to, unless it is offline.
     pub(super) host: Option<usize>,
     pub(super) connection: Option<ClientId>,
@@ -99,13 +101,15 @@ impl World {
         let mut options = OpenSession::default();
         (options.mode, options.change) = (mode, change);
         options.change.is_persistent = (mode != OpenMode::Maintain).then_some(mode != OpenMode::Clean);
-        let (name, clock_ms) = (connection.device.as_str().into(), self.wall_clock(connection.host).as_millis() as u64);
+        let name = self.mqtt.session_name(&connection.device).into();
+        let clock_ms = self.wall_clock(connection.host).as_millis() as u64;
         self.submit_to_session(client, purpose, SessionCommand::Open { name, options, clock_ms });
     }
 
     /// A refused device waits for its next step, so that a partitioned network can converge.
     pub(super) fn on_claim_refused(&mut self, client: ClientId) {
         self.oracle.history.count("sessions_refused");
+        self.check_site_refusal(&self.mqtt.connections[&client].device.clone());
         self.close_connection(client);
     }
 
@@ -119,6 +123,7 @@ impl World {
             device.wills.owed = Some((client.0, host));
             self.oracle.history.count("sessions_started_clean");
         } else {
+            self.check_site_opening(&name, home, began);
             self.check_opening(&name, [host, home], began, state);
         }
         self.test_fencing(&name, home);

@@ -7,6 +7,7 @@
 mod check;
 mod devices;
 pub(crate) mod messages;
+pub(crate) mod sites;
 mod wills;
 
 use crate::World;
@@ -18,12 +19,14 @@ use enroute_broker::{
     SessionNotice, Time,
 };
 use messages::Sent;
+use sites::SiteSettings;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The gateways and devices of a world.
 #[derive(Default)]
 pub(crate) struct Mqtt {
     gateways: BTreeMap<usize, Gateway>,
+    sites: BTreeMap<usize, SiteSettings>,
     devices: BTreeMap<String, Device>,
     connections: BTreeMap<ClientId, Connection>,
     /// The connections that have ended. A reply that has waited for the disk may still name one.
@@ -94,7 +97,7 @@ impl Mqtt {
     }
 
     pub(crate) fn has_device(&self, name: &str) -> bool {
-        self.devices.contains_key(name)
+        self.devices.keys().any(|device| self.session_name(device) == name)
     }
 
     /// Whether a connection is or was that of a gateway.

@@ -45,7 +45,7 @@ impl World {
         }
         let run = self.hosts[host].run;
         if let Some(core) = &mut self.hosts[host].core {
-            core.configure(retention.config(run));
+            core.configure(self.mqtt.configure(host, retention.config(run)));
         }
         self.watch_retention(host, Duration::ZERO);
     }
