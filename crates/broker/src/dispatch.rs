@@ -14,7 +14,7 @@ use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::streams::check_key;
 use crate::{
     BrokerId, CloseReason, CommandExt, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH,
-    Message, Neighbour, Payload, Purpose, Reply, Role, ScopeRecord,
+    Message, Neighbour, Payload, Purpose, Role, ScopeRecord,
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -225,10 +225,6 @@ impl Broker {
             }
             InputExt::Command { client, request, command: CommandExt::FindRetained(query), readable } => {
                 retained.find(Find { client, request, query, readable }, streams, net)
-            }
-            InputExt::Command { client, request, command: CommandExt::RetrieveMissed { name }, .. } => {
-                let done = local.clients.retrieve_missed(client, name, net.cx.now);
-                net.cx.reply(client, request, done.map_or_else(Reply::Refused, |()| Reply::Stored));
             }
             InputExt::Command { client, request, command, .. } if Sessions::handles(&command) => {
                 let done = local.clients.admit_client(client, &net.cx).and_then(|()| {

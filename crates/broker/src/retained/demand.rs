@@ -5,7 +5,7 @@
 //! 3. The client is answered from the cache if there is no parent, or once the parent has been silent for [`WAIT`].
 //! 4. A new parent is asked again for the topic filters that still have subscribers.
 //! 5. The parent forwards the copies that it pulls from other maps, if the leaf subscribes to them.
-//! 6. A newer value from rules 3 to 5 is **repaired**: it is delivered to the plain subscriptions, and to the sessions
+//! 6. A newer value from rules 3 to 5 is **repaired**: it is delivered to the clean sessions, and to the stored ones
 //!    that have subscribed since it was published. The others get the original events from the feed.
 
 use super::sync::{Path, Peer, UNASKED};

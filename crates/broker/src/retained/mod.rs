@@ -311,6 +311,12 @@ impl Retained {
             if self.peers.get(&parent).is_some_and(|peer| peer.is_on_demand) {
                 self.demand.on_parent_ready(parent, streams, net);
             }
+        } else {
+            let map = streams.journal.retained();
+            demand::forward_copies(head, &self.peers, map, local, net);
+            for entry in map.changes_after(head) {
+                withheld::pass_down(entry.version, &entry.event, &self.peers, local, net);
+            }
         }
         self.withheld.skip_changes(head, streams.journal.retained());
     }

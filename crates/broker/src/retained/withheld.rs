@@ -2,8 +2,8 @@
 //!
 //! 1. When a subscription for such a message reaches the leaf, the leaf sends its parent the entry unasked.
 //! 2. A broker passes a new entry of such a leaf on to the peers whose clients want it, also unasked.
-//! 3. Each of these brokers delivers it to the subscriptions that are newer than the message, and older than the last
-//!    lookup. Earlier subscriptions get the original event, and later ones find the entry themselves.
+//! 3. Each of these brokers delivers it to the MQTT subscriptions that are newer than the message, and older than the
+//!    last lookup. Earlier subscriptions get the original event, and later ones find the entry themselves.
 
 use super::sync::{Peer, UNASKED};
 use crate::common::is_expired;
@@ -135,7 +135,7 @@ pub(super) fn deliver(
     let published = cx.latest_publish_time(age);
     if published < last_lookup && !is_expired(event, age) {
         let id = cx.next_event_id();
-        local.clients.deliver_if(id, event, |_, it| published < it.created_at && it.created_at <= last_lookup, cx);
+        local.clients.deliver_copy(id, event, |_, it| published < it.created_at && it.created_at <= last_lookup, cx);
         streams.durables.sessions.pass_to_later_subscribers(id, event, [published, last_lookup], &streams.journal, cx);
     }
 }

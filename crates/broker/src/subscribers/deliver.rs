@@ -78,7 +78,7 @@ impl Clients {
     }
 
     /// Delivers an event to some of the matching subscriptions, and returns the number of their clients.
-    pub(crate) fn deliver_if(
+    pub(super) fn deliver_if(
         &mut self,
         id: EventId,
         event: &Event,

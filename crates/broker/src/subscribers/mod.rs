@@ -39,6 +39,8 @@ struct Client {
     subscriptions: Names,
     /// The subscriptions that retrieve missed messages, each with the time from which it does.
     retrieving: BTreeMap<Arc<str>, Time>,
+    /// Whether it receives late copies of retained messages.
+    follows_retained: bool,
     /// Whether its deliveries may list [`Handles`](crate::Handles) instead of names.
     uses_handles: bool,
     /// The owner id in the scope and the filter of each advertisement, by name.

@@ -1,6 +1,6 @@
-//! The subscriptions for which a leaf retrieves the MQTT messages of an outage.
+//! The subscriptions that receive missed MQTT messages: those of an outage, and copies of retained ones.
 
-use super::Clients;
+use super::{Clients, Subscription};
 use crate::context::Context;
 use crate::{ClientId, EventId, Refusal, Time};
 use enroute_filter::{Event, Filter};
@@ -8,6 +8,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Clients {
+    pub(crate) fn follow_retained(&mut self, id: ClientId) {
+        self.clients.entry(id).or_default().follows_retained = true;
+    }
+
+    /// Delivers a copy of a retained message to some subscriptions of the clients that have asked for copies.
+    pub(crate) fn deliver_copy(
+        &mut self,
+        id: EventId,
+        event: &Event,
+        is_chosen: impl Fn(ClientId, &Subscription) -> bool,
+        cx: &mut Context,
+    ) {
+        let matching = self.index.matches(event).0.into_iter().map(|slot| self.index.client(slot));
+        let following: BTreeSet<ClientId> =
+            matching.filter(|id| self.clients.get(id).is_some_and(|client| client.follows_retained)).collect();
+        self.deliver_if(id, event, |client, it| following.contains(&client) && is_chosen(client, it), cx);
+    }
+
     /// Makes a subscription retrieve missed messages from now until its end, also if its filter is replaced.
     pub(crate) fn retrieve_missed(&mut self, id: ClientId, name: Arc<str>, now: Time) -> Result<(), Refusal> {
         let client = self.clients.get_mut(&id).filter(|it| it.subscriptions.get(&name, &self.index).is_some());
@@ -16,7 +34,7 @@ impl Clients {
         Ok(())
     }
 
-    /// All such subscriptions, each with its client and the time from which it retrieves.
+    /// All retrieving subscriptions, each with its client and the time from which it retrieves.
     pub(crate) fn retrieving(&self) -> impl Iterator<Item = (ClientId, Time, &Filter)> {
         self.clients.iter().flat_map(move |(id, client)| {
             client.retrieving.iter().filter_map(move |(name, since)| {

@@ -14,7 +14,7 @@ use crate::task::spawn;
 use enroute_filter::Filter;
 use enroute_protocol::{CommandExt, Refusal};
 use enroute_session::{Client, ClientError, SessionChange, SessionEntry};
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{BoxFuture, join, join_all, try_join_all};
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use std::num::NonZeroU16;
 use std::sync::Arc;
@@ -223,9 +223,10 @@ impl Connection {
                 let retrieves = self.service.is_at_leaf && subscription.qos() > QoS::AtMostOnce;
                 return Box::pin(async move {
                     let name = number.to_string();
-                    subscribe_live(&client, &name, subscription.selection.filter).await?;
+                    // A broker before 0.1.3 refuses both extensions, and the subscription works without them.
+                    let following = client.command_ext(CommandExt::FollowRetained);
+                    join(following, subscribe_live(&client, &name, subscription.selection.filter)).await.1?;
                     if retrieves {
-                        // A broker before 0.1.3 refuses this, and the subscription works without it.
                         let _ = client.command_ext(CommandExt::RetrieveMissed { name: name.into() }).await;
                     }
                     Ok(None)

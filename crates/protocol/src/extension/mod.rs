@@ -105,6 +105,10 @@ pub enum CommandExt {
     KeepRetained,
     /// Looks up retained messages. The reply is [`ReplyExt::Retained`].
     FindRetained(RetainedQuery),
+    /// Makes this client's plain subscriptions receive the retained messages that arrive late as copies from other
+    /// brokers' maps. A copy has a new id, and can repeat an event. The reply is `Stored`.
+    #[doc(hidden)]
+    FollowRetained,
     /// Makes a plain subscription at a leaf receive the MQTT messages with QoS 1 or 2 that it misses during an outage
     /// of the uplink. A gap that names the leaf reports that some are lost. The reply is `Stored`.
     #[doc(hidden)]
@@ -157,7 +161,7 @@ impl CommandExt {
                 after.as_deref().unwrap_or_default()
             }
             CommandExt::LocateDurable { name } | CommandExt::RetrieveMissed { name } => name,
-            CommandExt::WatchSessions | CommandExt::PublishOnce(_) => "",
+            CommandExt::WatchSessions | CommandExt::FollowRetained | CommandExt::PublishOnce(_) => "",
             CommandExt::AllowSequenceGaps | CommandExt::KeepRetained | CommandExt::FindRetained(_) => "",
         }
     }

@@ -169,6 +169,16 @@ impl Streams {
                 Ok(())
             }
             CommandExt::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
+            CommandExt::FollowRetained => {
+                local.clients.follow_retained(caller.0);
+                net.cx.reply(caller.0, caller.1, Reply::Stored);
+                Ok(())
+            }
+            CommandExt::RetrieveMissed { name } => {
+                local.clients.retrieve_missed(caller.0, name, net.cx.now)?;
+                net.cx.reply(caller.0, caller.1, Reply::Stored);
+                Ok(())
+            }
             _ => self.durables.on_command_ext(caller, command, readable, lower!(self), local, net),
         }
     }

@@ -102,11 +102,11 @@ impl Streams {
         DeliveryCounts { durable: self.replays.offer_to_relays(id, event, net), ..reached }
     }
 
-    /// Delivers a retained message that a leaf has missed to its plain subscriptions and its lower leaves.
+    /// Delivers a retained message that a leaf has missed to its plain subscriptions.
     pub(crate) fn deliver_repaired(&mut self, id: EventId, event: &Event, local: &mut Recipients, net: &mut Network) {
         let awaits_audit = self.leaf_streams.unaudited_since(net).is_some();
         let waiting = self.retrieval.on_repair(event, awaits_audit, &mut local.clients, &net.cx);
-        local.clients.deliver_except(id, None, event, None, &waiting, net);
+        local.clients.deliver_copy(id, event, |client, _| !waiting.contains(&client), &mut net.cx);
     }
 
     /// Handles a reliable or durable event from the parent.

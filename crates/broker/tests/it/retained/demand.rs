@@ -21,6 +21,12 @@ fn start_site(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
     leaf
 }
 
+/// Subscribes as a gateway does for a clean session.
+fn subscribe(world: &mut World, broker: BrokerId, filter: &str) {
+    assert_eq!(world.call(broker, 2, CommandExt::FollowRetained), Err(Reply::Stored));
+    world.subscribe(broker, 2, "mqtt", filter);
+}
+
 fn payloads(world: &World, broker: BrokerId) -> Vec<bytes::Bytes> {
     world.deliveries(broker, 2).iter().map(|(_, event, _)| event.payload()).collect()
 }
@@ -91,7 +97,8 @@ fn a_subscriber_gets_the_latest_value_after_an_outage() {
     let (mut world, [hub, north, _]) = sites(true);
     let lower = start_site(&mut world, "lower", north);
     for leaf in [north, lower] {
-        world.await_subscribe(leaf, 2, "s", "topic = 'setpoint'");
+        subscribe(&mut world, leaf, "topic = 'setpoint'");
+        world.await_subscribe(leaf, 3, "s", "topic = 'setpoint'");
         assert_eq!(world.look_up(leaf, Some("setpoint")), contents(&[]));
     }
     world.cut(north, hub);
@@ -101,6 +108,7 @@ fn a_subscriber_gets_the_latest_value_after_an_outage() {
     world.attach(north, hub);
     world.advance(10 * SECOND);
     assert_eq!([payloads(&world, north), payloads(&world, lower)], [["2"], ["2"]]);
+    assert!([north, lower].iter().all(|leaf| world.deliveries(*leaf, 3).is_empty()), "other clients get no copies");
 }
 
 #[test]
@@ -131,7 +139,7 @@ fn a_withheld_value_reaches_a_later_subscriber_at_another_site() {
     let (mut world, [_, north, south]) = sites(true);
     world.retain(north, "door", "open");
     world.advance(SECOND);
-    world.await_subscribe(south, 2, "s", "topic = 'door'");
+    subscribe(&mut world, south, "topic = 'door'");
     world.advance(CONVERGENCE_TIME);
     assert_eq!(payloads(&world, south), ["open"]);
 }
@@ -164,19 +172,20 @@ fn a_site_sends_a_withheld_value_when_a_subscriber_appears_anywhere() {
             world.cut(north, hub);
         }
         world.advance(100 * SECOND);
-        world.subscribe(broker, 2, "s", "topic = 'door'");
+        subscribe(&mut world, broker, "topic = 'door'");
         assert_eq!(world.look_up(broker, Some("door")), contents(&[]));
         if is_offline {
             world.attach(north, hub);
         }
         if is_offline && is_nested {
+            world.advance(SECOND);
             world.attach(source, north);
         }
         world.advance(2 * SECOND);
-        // After an outage, the stream may bring the earlier value first.
+        // After an outage, the stream may bring the original events as well.
         let received = payloads(&world, broker);
         assert!(
-            received == ["open"] || is_offline && received == ["shut", "open"],
+            received == ["open"] || is_offline && received.ends_with(&["open".into()]),
             "{place} {is_nested}: {received:?}"
         );
         assert!(is_offline || world.retained(hub) == contents(&[("door", "open")]));
@@ -192,7 +201,7 @@ fn a_subscriber_that_finds_withheld_values_by_its_lookup_gets_no_second_copies()
         world.retain(north, &number.to_string(), &"x".repeat(50_000));
     }
     world.advance(SECOND);
-    world.subscribe(hub, 2, "s", "topic IS NOT NULL");
+    subscribe(&mut world, hub, "topic IS NOT NULL");
     world.advance(SECOND);
     assert_eq!((world.retained(hub).len(), payloads(&world, hub).len()), (10, 0));
 }

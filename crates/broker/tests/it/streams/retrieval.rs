@@ -21,6 +21,7 @@ fn site() -> (World, BrokerId, BrokerId) {
 }
 
 fn subscribe(world: &mut World, leaf: BrokerId, client: u64, filter: &str) {
+    assert_eq!(world.call(leaf, client, CommandExt::FollowRetained), Err(Reply::Stored));
     world.subscribe(leaf, client, "s", filter);
     assert_eq!(world.call(leaf, client, CommandExt::RetrieveMissed { name: "s".into() }), Err(Reply::Stored));
 }

@@ -99,7 +99,7 @@ impl ClientAuthorizer {
                 self.require(Right::Subscribe)?;
                 return Ok(Some(self.permit.guarded_or_readable()));
             }
-            CommandExt::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
+            CommandExt::FollowRetained | CommandExt::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
             CommandExt::Session { command, .. } => self.authorize_session(command)?,
             CommandExt::ListSessions { .. } | CommandExt::WatchSessions => {
                 self.require(Right::Operate)?;
