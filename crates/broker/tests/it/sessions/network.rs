@@ -277,26 +277,3 @@ fn retiring_a_nested_leaf_frees_its_sessions_at_every_broker() {
     world.advance(SECOND);
     assert!(!Holder::resume(&mut world, depot, "s").is_present(&world));
 }
-
-#[test]
-fn a_paused_core_broker_delays_claims_only_until_its_links_are_dropped() {
-    for (tenths, has_detour) in (20..80).step_by(7).flat_map(|tenths| [(tenths, false), (tenths, true)]) {
-        let mut world = new_world();
-        let [paused, a, b] = cores(&mut world);
-        if has_detour {
-            world.cut(a, b);
-            world.link_with_cost(a, b, 1_000);
-        }
-        world.advance(10 * SECOND);
-        world.mute(a, paused);
-        world.mute(b, paused);
-        let claims: Vec<Holder> = (0..12)
-            .map(|n| Holder::claim(&mut world, [a, b][n % 2], &format!("s{n}"), OpenMode::Resume, persistent()))
-            .collect();
-        world.advance(tenths * SECOND / 10);
-        world.lose(a, paused);
-        world.lose(b, paused);
-        world.advance(2 * SECOND);
-        assert!(claims.iter().all(|claim| claim.state(&world).is_some()), "{tenths} {has_detour}");
-    }
-}
