@@ -40,6 +40,8 @@ pub(crate) enum Capability {
     BriefFeeds = 10,
     /// Feed requests in which new filters have their own starts.
     FeedStarts = 11,
+    /// Feeds and relays that keep positions in the hubs' archives.
+    Bookmarks = 17,
 }
 
 /// A set of capabilities.

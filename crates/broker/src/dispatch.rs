@@ -58,10 +58,7 @@ impl Broker {
                 self.finish_fenced_jump(upto);
             }
             Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.net),
-            Input::StorageFailed { reason } => {
-                self.streams.durables.on_storage_failed(reason, &mut self.streams.journal, &mut self.net.cx);
-                self.streams.publish_queued(&mut self.local, &mut self.net);
-            }
+            Input::StorageFailed { reason } => self.streams.on_storage_failed(reason, &mut self.local, &mut self.net),
             Input::PeersTried => {
                 self.net.router.on_peers_tried();
                 self.end_start_if_ready();
@@ -163,6 +160,9 @@ impl Broker {
             | Timer::DropReadAhead(..)
             | Timer::RecordContacts
             | Timer::SendRoster(..)
+            | Timer::PromptFollower(_)
+            | Timer::SettleArchive
+            | Timer::SendBookmarks
             | Timer::StoreOffsets
             | Timer::LookupDeadline
             | Timer::Redelivery => streams.on_timer(timer, local, net),
@@ -255,7 +255,7 @@ impl Broker {
                 streams.on_log_gap(after, until, net);
                 retained.on_log_gap(streams, local, net);
             }
-            InputExt::LogFormat(format) => streams.journal.on_log_format(format, &mut net.cx),
+            InputExt::LogFormat(format) => streams.on_log_format(format, net),
             InputExt::LogCopy(ends) => streams.durables.on_log_copy(ends, &mut streams.journal, &mut net.cx),
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
             InputExt::Stopping => streams.on_stopping(net),

@@ -27,6 +27,18 @@ pub struct ConfigExt {
     pub client_ids: ClientIds,
     /// The broker's name in the roster.
     pub name: String,
+    /// Makes a core broker with a log keep a copy of the durable events of all leaves.
+    pub archive: Option<ArchiveConfig>,
+}
+
+/// The retention limits of a log with an archive. Health compares them with the archive's growth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ArchiveConfig {
+    /// The size limit, in bytes.
+    pub retention_size: u64,
+    /// The age limit.
+    pub retention_age: Duration,
 }
 
 /// The brokers among which an MQTT client id has one session and one connection.

@@ -238,6 +238,10 @@ impl NodeBuilder {
             return Err(NodeError::Config(reason.into()));
         }
         settings.check_site(&config)?;
+        if settings.archive && (core.leaf || config.data_dir.is_none() && replicated.is_none()) {
+            let reason = "archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it";
+            return Err(NodeError::Config(reason.into()));
+        }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);
         let is_local = FULL_FEATURED && replicated.is_none();

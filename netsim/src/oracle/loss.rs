@@ -29,6 +29,7 @@
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
 //! event that the log still has.
 
+use super::archive::ARCHIVED_TAG;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
 use enroute_broker::{BrokerId, Gap, LogEntry, Position};
@@ -78,6 +79,10 @@ impl Losses {
         self.0.keys().copied().filter(move |at| after < *at)
     }
 
+    pub(super) fn entries(&self) -> impl Iterator<Item = &LogEntry> {
+        self.0.values().map(|(entry, _)| entry)
+    }
+
     pub(crate) fn has(&self, at: Position) -> bool {
         self.0.contains_key(&at)
     }
@@ -121,7 +126,7 @@ pub(crate) struct Log<'a> {
 pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
     /// The first byte of an entry of the map of retained messages, from which no subscriber gets the event.
     const RETAINED_TAG: u8 = 22;
-    entry.ends_with(event.as_bytes()) && entry.first() != Some(&RETAINED_TAG)
+    entry.ends_with(event.as_bytes()) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG, ..])
 }
 
 /// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
@@ -214,10 +219,10 @@ impl Log<'_> {
     }
 
     /// Whether a gap in this log excuses an event for one of the broker's own durable subscriptions. The gap must cover
-    /// a lost entry with the event or, if the source has lost the event, with the record of that source's gap.
-    pub(crate) fn reports(&self, event: &ReliableEvent, is_lost_at_source: bool, gaps: &[Gap]) -> bool {
+    /// a lost entry with the event or, if other brokers have lost the event, with the record of their gap.
+    pub(crate) fn reports(&self, event: &ReliableEvent, lost_at: &[BrokerId], gaps: &[Gap]) -> bool {
         self.losses.0.values().any(|(entry, cause)| {
-            let is_record = is_lost_at_source && event.id.is_some_and(|id| records_gap_of(&entry.bytes, id.origin));
+            let is_record = lost_at.iter().any(|broker| records_gap_of(&entry.bytes, *broker));
             let is_relevant = is_record || *cause != Cause::Released && stores(&entry.bytes, &event.event);
             is_relevant && gaps.iter().any(|gap| covers(gap, self.broker, entry.at))
         })

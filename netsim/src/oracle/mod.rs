@@ -16,6 +16,7 @@
 //!
 //! No fault explains the loss of an event that has reached the client's broker.
 
+mod archive;
 mod attachments;
 mod copies;
 pub(crate) mod durable;

@@ -7,10 +7,11 @@
 //! reports its core broker or the leaf itself as unreachable covers them all. The module [`loss`](crate::oracle::loss)
 //! has the rule for events that a log has lost.
 //!
-//! A retired source is no longer known. A replay that resumes at a source's goodbye is not told about the events that
+//! A retired source is no longer known. A replay that has read up to a source's goodbye is not told about the events that
 //! the source has published offline since then, but must still deliver them when the source returns.
 
 use crate::World;
+use crate::oracle::archive::is_reported_by_archive;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
@@ -41,10 +42,12 @@ struct Replay {
     /// The sources that its broker knew at the request.
     known_sources: BTreeSet<usize>,
     received: BTreeSet<usize>,
+    /// The events that have come ahead of their order, each with its connection.
+    early: BTreeMap<usize, ClientId>,
     /// The last event from each source.
     last: BTreeMap<BrokerId, EventId>,
-    /// The last events before its gaps, which the client library presents too.
-    before_gaps: BTreeSet<EventId>,
+    /// The last events of earlier runs, which the client library presents too after a gap.
+    run_ends: Vec<EventId>,
     gaps: Vec<Gap>,
     /// The number of gaps that earlier connections have received.
     earlier_gaps: usize,
@@ -139,10 +142,16 @@ impl Replays {
         self.recorded_sources.insert(host, self.known_sources(host));
     }
 
+    /// Keeps a replay's positions in the archives with its last events, as the client library does.
+    pub(crate) fn bookmark(&mut self, client: usize, ids: &[EventId]) {
+        if let Some(replay) = self.by_client.get_mut(&client) {
+            replay.last.extend(ids.iter().map(|id| (id.origin, *id)));
+        }
+    }
+
     pub(crate) fn gap(&mut self, client: usize, gap: Gap) {
         if let Some(replay) = self.by_client.get_mut(&client) {
             replay.gaps.push(gap);
-            replay.before_gaps.extend(replay.last.get(&gap.until.origin));
         }
     }
 
@@ -169,6 +178,11 @@ impl Replays {
                 let received = |number| replay.received.contains(&number);
                 let has_left_window = !replay.wants(event, &self.clock_jumps);
                 let excuse = logs[event.host].excuse(event, &replay.gaps, reliable, received);
+                let excuse = if !received(number) && is_reported_by_archive(event, &replay.gaps, logs) {
+                    Some(Excuse::Reported)
+                } else {
+                    excuse
+                };
                 if !received(number)
                     && excuse.or(has_left_window.then_some(Excuse::Undetectable)) == Some(Excuse::Undetectable)
                 {
@@ -203,8 +217,9 @@ impl World {
             confirmed: None,
             known_sources: BTreeSet::new(),
             received: BTreeSet::new(),
+            early: BTreeMap::new(),
             last: BTreeMap::new(),
-            before_gaps: BTreeSet::new(),
+            run_ends: Vec::new(),
             gaps: Vec::new(),
             earlier_gaps: 0,
             judged: BTreeSet::new(),
@@ -225,7 +240,13 @@ impl World {
         replay.earlier_gaps = replay.gaps.len();
         replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
         let since = replay.since + self.now.since(replay.placed);
-        let after = replay.before_gaps.iter().chain(replay.last.values()).copied().collect();
+        let after = replay
+            .run_ends
+            .iter()
+            .filter(|end| replay.gaps.iter().any(|gap| gap.until.origin == end.origin))
+            .chain(replay.last.values())
+            .copied()
+            .collect();
         let command = Command::Replay { name: REPLAY.into(), filter: replay.filter.clone(), since, after };
         let answer = PendingRequest::Replay { client, placed: replay.placed };
         self.ask(client, answer, command);
@@ -240,7 +261,7 @@ impl World {
     }
 
     /// Checks and acknowledges an event that a replay delivers.
-    pub(crate) fn on_replayed(&mut self, session: ClientId, at: Position, delivery: &Delivery) {
+    pub(crate) fn on_replayed(&mut self, session: ClientId, at: Position, delivery: &Delivery, is_resumable: bool) {
         let client = self.clients.of(session);
         let Some((client, number)) = client.zip(self.oracle.number(delivery.id, &delivery.event)) else {
             return self.complain(format!("a replay delivered event {}, which was not requested", delivery.id));
@@ -253,12 +274,19 @@ impl World {
         self.later(Duration::from_millis(1), Box::new(acknowledge));
         let Some(event) = self.oracle.reliable.get(number).filter(|event| event.is_durable) else { return };
         let Some(replay) = self.oracle.replays.by_client.get_mut(&client) else { return };
-        let previous = replay.last.insert(delivery.id.origin, delivery.id);
+        // A leaf that has reported its lost path passes new events on as not durable. A client does not resume after
+        // those, so its next connection gets them again.
+        let is_early = !is_resumable && self.net.is_leaf(replay.host);
+        let may_repeat = replay.early.remove(&number).is_some_and(|earlier| earlier != session);
+        replay.early.extend(is_early.then_some((number, session)));
+        let previous = if is_early { None } else { replay.last.insert(delivery.id.origin, delivery.id) };
+        let run_of = |id: EventId| (id.incarnation, id.sequence >> 32);
+        replay.run_ends.extend(previous.filter(|it| run_of(*it) != run_of(delivery.id)));
         // The positions of an abandoned branch have no order among those of the log that replaced it.
         let in_log = |id: EventId| self.hosts[event.host].disk.log.entries().any(|entry| entry.at == id.into());
         let is_lower = previous.filter(|previous| Position::from(*previous) > Position::from(delivery.id));
         let is_disordered = is_lower.is_some_and(|previous| in_log(previous) == in_log(delivery.id));
-        let fault = if !replay.received.insert(number) {
+        let fault = if !replay.received.insert(number) && !may_repeat {
             "twice"
         } else if is_disordered {
             "out of order"
@@ -287,6 +315,14 @@ impl World {
             && above.iter().any(|&host| self.hosts[host].id == gap.after.origin)
     }
 
+    /// Whether a leaf has published an event in a run that follows a goodbye, and the reader's archive ends at that goodbye.
+    fn is_published_asleep(&self, event: &ReliableEvent, reader: usize) -> bool {
+        let Some((id, hub)) = event.id.zip(self.net.chain(reader).last().copied()) else { return false };
+        self.log(hub)
+            .last_archived_run(id.origin)
+            .is_some_and(|run| run != id.incarnation && self.oracle.replays.goodbyes.contains(&(id.origin, run)))
+    }
+
     /// Checks that a replay which has caught up has delivered or reported the earlier events.
     pub(crate) fn on_caught_up(&mut self, session: ClientId) {
         let client = self.clients.of(session);
@@ -294,6 +330,7 @@ impl World {
             return self.complain(format!("connection {} has caught up without a replay", session.0));
         };
         let is_cut_off = replay.gaps[replay.earlier_gaps..].iter().any(|gap| self.reports_no_core(replay.host, gap));
+        let logs: Vec<Log> = (0..self.hosts.len()).map(|host| self.log(host)).collect();
         let is_missing = |(number, event): &(usize, &ReliableEvent)| {
             let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
                 && replay.wants(event, &self.oracle.replays.clock_jumps);
@@ -305,7 +342,13 @@ impl World {
                     id.incarnation != last.incarnation
                         && self.oracle.replays.goodbyes.contains(&(last.origin, last.incarnation))
                 });
-            is_due && is_available && !follows_goodbye && !is_reported && !replay.received.contains(number)
+            is_due
+                && is_available
+                && !is_reported
+                && !replay.received.contains(number)
+                && !follows_goodbye
+                && !self.is_published_asleep(event, replay.host)
+                && !is_reported_by_archive(event, &replay.gaps, &logs)
         };
         let missing = self.oracle.reliable.acknowledged().find(is_missing).map(|(number, _)| number);
         if let Some(number) = missing {

@@ -279,6 +279,7 @@ impl Script {
                 simulator_only(move |world| world.publish_from_device(&device, event))
             }
             StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
+            StepExt::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
             StepExt::Stop { .. } => simulator_only(move |world| world.stop(broker)),
             StepExt::Retire { .. } => simulator_only(move |world| world.retire(client, broker)),
             StepExt::Sleep { ms, retired_by, .. } => {

@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 25] = [
+pub(crate) const NAMES: [&str; 26] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -29,6 +29,7 @@ pub(crate) const NAMES: [&str; 25] = [
     "stop",
     "sleep",
     "retire",
+    "set-archive",
     "seek",
     "measure-links",
     "check-links",
@@ -163,6 +164,14 @@ pub enum StepExt {
         /// The difference from the true time in seconds, at most 12 hours unless the scenario is `signed`. It is
         /// negative for a clock that is behind.
         offset_s: i32,
+    },
+    /// Turns the archive of a core broker on or off, and restarts the broker if it is running.
+    #[non_exhaustive]
+    SetArchive {
+        /// The broker.
+        broker: String,
+        /// The new value of its setting `archive`.
+        enabled: bool,
     },
     /// Stops a broker cleanly, and waits for its goodbye to arrive.
     #[non_exhaustive]
@@ -360,6 +369,7 @@ impl StepExt {
             StepExt::SetRetention { broker, .. }
             | StepExt::Backup { broker, .. }
             | StepExt::Stop { broker }
+            | StepExt::SetArchive { broker, .. }
             | StepExt::Sleep { broker, .. }
             | StepExt::Retire { broker, .. }
             | StepExt::Restore { broker, .. }

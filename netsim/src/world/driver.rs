@@ -103,8 +103,10 @@ impl World {
                 }
                 None => self.complain(format!("an event was delivered to the closed connection {client:?}")),
             },
-            Output::DeliverDurably { client, at, delivery, .. } if delivery.subscriptions[..] == [REPLAY.into()] => {
-                self.on_replayed(client, at, &delivery);
+            Output::DeliverDurably { client, at, delivery, durable, .. }
+                if delivery.subscriptions[..] == [REPLAY.into()] =>
+            {
+                self.on_replayed(client, at, &delivery, durable);
             }
             Output::DeliverDurably { client, at, delivery, tries, .. } => {
                 match delivery.subscriptions.first().filter(|name| self.oracle.groups.is_group(name)) {

@@ -11,7 +11,7 @@ use crate::world::SimEvent;
 use crate::world::network::link::{Connection, EndState};
 use crate::world::storage::segments::Segments;
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, Input, LinkId, Time, is_control};
+use enroute_broker::{Broker, Input, LinkId, Time, group_event_of, is_control};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -179,6 +179,8 @@ impl World {
                 let message = self.signed(host, message);
                 self.send_from_deposed(number, link, Input::Message { link: far_end(link), message });
             }
+            // The neighbour takes the event of an assignment for unsent, and gives it to the successor.
+            Output::Forward { frame, .. } if group_event_of(&frame.event, &self.settings.config.limits).is_some() => {}
             Output::Forward { link, frame } if frame.id.origin == self.hosts[host].id && is_control(&frame.event) => {
                 self.send_from_deposed(number, link, Input::Event { link: far_end(link), frame });
             }

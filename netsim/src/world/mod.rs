@@ -88,6 +88,9 @@ pub(crate) struct Host {
     pub(crate) generation: u64,
     /// Whether its core has stopped, and its links still carry its last messages.
     pub(crate) is_stopping: bool,
+    /// The setting `archive`.
+    pub(crate) has_archive: bool,
+
     /// The largest incarnation that was ever stored.
     pub(crate) incarnation: u64,
     /// Every incarnation that it has had, including those that a restore has erased.
@@ -180,6 +183,7 @@ impl Host {
             core: None,
             generation: 0,
             is_stopping: false,
+            has_archive: false,
             incarnation: 0,
             used_incarnations: BTreeSet::new(),
             has_regressed: false,

@@ -106,6 +106,7 @@ impl Context {
                 .with(Capability::IndexedTests)
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)
+                .with(Capability::Bookmarks)
                 .with(Capability::BriefFeeds)
         } else {
             own

@@ -81,6 +81,12 @@ pub(crate) enum Timer {
     RecordContacts,
     /// A neighbour gets the changes of the roster.
     SendRoster(BrokerId),
+    /// A hub that follows the archive is asked for its position.
+    PromptFollower(BrokerId),
+    /// The archive checks whether it has caught up with the other hubs.
+    SettleArchive,
+    /// The idle readers of the archive get their bookmarks.
+    SendBookmarks,
     /// The offsets in other brokers' durable streams are stored.
     StoreOffsets,
     /// A nacked event is due for redelivery, or a consumer's ack timeout expires.

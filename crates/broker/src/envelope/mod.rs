@@ -4,6 +4,8 @@
 //! lookups and replies. A broker that only forwards a frame decodes nothing. The destination decodes it into an
 //! [`Envelope`]. [`reserved`] lists the values that tell the protocols apart.
 
+mod archive;
+pub(crate) mod content;
 mod group;
 mod lane;
 mod lookup;
@@ -18,6 +20,7 @@ mod stream;
 mod test_marks;
 mod trail;
 
+pub(crate) use archive::{ArchiveEntry, ArchiveMessage, EntryKind, Page, from_bookmark, is_bookmark, to_bookmark};
 pub use group::group_event_of;
 pub(crate) use group::{
     Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,

@@ -29,6 +29,7 @@
 //! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
 //! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
+//! | incarnations with [`BOOKMARK_BIT`] | a position in a hub's archive |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
 //! | feed numbers with [`BRIEF_FEED_BIT`] | the request omits positions |
 //! | a feed's position with the age [`DISPENSABLE`] | later requests may omit it; at 0.0, they must not |
@@ -38,6 +39,7 @@
 //! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
 //! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
 //! | client id [`RETRIEVAL_CLIENT`] | the replay that retrieves the MQTT messages of an outage |
+//! | client id [`ARCHIVE_CLIENT`] | the replay that fills the archive |
 //! | client id [`SESSIONS_CLIENT`] | the subscriber of all stored sessions |
 //! | session key [`CLEAN_START_KEY`] | the time of a clean start, which clients do not see |
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
@@ -101,6 +103,7 @@ pub(super) mod signal_kind {
     pub(crate) const VERDICT: u64 = 13;
     pub(crate) const CONTINUE_AUDIT: u64 = 14;
     pub(crate) const ROSTER: u64 = 15;
+    pub(crate) const ARCHIVE: u64 = 16;
     /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
     pub(crate) const NO_PROBE: u64 = 0;
 }
@@ -152,6 +155,10 @@ pub(super) mod reply_kind {
 pub(crate) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 /// The incarnation of a barrier's position. No stream has it.
 pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
+/// Marks the incarnation of a position in a hub's archive. No clock reaches it.
+pub(crate) const BOOKMARK_BIT: u64 = 1 << 49;
+/// The replay that fills the archive has this client id, which no driver reaches.
+pub(crate) const ARCHIVE_CLIENT: ClientId = ClientId(0xa7c4 << 48);
 /// Relays are numbered from here, and feeds from 1.
 pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// Marks the relay of a replay that starts now or has caught up.

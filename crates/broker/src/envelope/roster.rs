@@ -3,14 +3,9 @@
 
 use super::{Stream, is_same_run};
 use crate::{BrokerId, Position};
-use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-
-/// The most memory that the decoder of a message may claim.
-const MAX_CLAIM: usize = 1 << 20;
-const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
-    bincode::config::standard().with_limit::<MAX_CLAIM>();
 
 /// A broker's last message before a clean stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +55,8 @@ pub(crate) struct RosterEntry {
     pub(crate) name: String,
     /// Whether it is known to have no log. Such a broker usually has a new key at each start.
     pub(crate) is_transient: bool,
+    /// Whether it is a core broker that archives the events of its leaves.
+    pub(crate) is_archiving: bool,
     /// Its last goodbye, which may be from an earlier incarnation.
     pub(crate) goodbye: Option<Goodbye>,
     /// The time since the last contact, when the entry was sent or stored.
@@ -76,6 +73,7 @@ impl RosterEntry {
             hub: id,
             name: String::new(),
             is_transient: false,
+            is_archiving: false,
             goodbye: None,
             age: Duration::ZERO,
         }
@@ -108,14 +106,4 @@ pub(crate) enum RosterMessage {
     Ack { batch: u64 },
     /// Asks a leaf to release the sessions of a retired broker, which may have been below it.
     Release(BrokerId),
-}
-
-impl RosterMessage {
-    pub(super) fn to_vec(&self) -> Vec<u8> {
-        bincode::serde::encode_to_vec(self, CONFIGURATION).expect("writing to memory cannot fail")
-    }
-
-    pub(super) fn read(bytes: &[u8]) -> Option<RosterMessage> {
-        Some(bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()?.0)
-    }
 }

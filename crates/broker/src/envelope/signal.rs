@@ -16,9 +16,11 @@
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
 //! | roster | none; a [`RosterMessage`] follows |
+//! | archive | none; an [`ArchiveMessage`] follows |
 
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, Numbers, micros};
+use super::{ArchiveMessage, content};
 use super::{RosterMessage, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, Position};
@@ -85,6 +87,7 @@ pub(crate) enum Signal {
     Witness(Witness),
     Verdict(Verdict),
     Roster(Box<RosterMessage>),
+    Archive(Box<ArchiveMessage>),
 }
 
 impl Request {
@@ -115,6 +118,7 @@ impl Signal {
             Signal::Capabilities { hop, capabilities } => (ECHO, smallvec![NO_PROBE, hop.0, capabilities.bits()]),
             Signal::Witness(witness) => (WITNESS, witness.numbers().collect()),
             Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
+            Signal::Archive(_) => (ARCHIVE, SmallVec::new()),
             Signal::Roster(_) => (ROSTER, SmallVec::new()),
             Signal::Standby(number) => (STANDBY, smallvec![*number]),
             Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
@@ -145,7 +149,8 @@ impl Signal {
             },
             WITNESS => Signal::Witness(Witness::read(&mut numbers)?),
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
-            ROSTER => Signal::Roster(Box::new(RosterMessage::read(&numbers.rest)?)),
+            ROSTER => Signal::Roster(content::decode(&numbers.rest)?),
+            ARCHIVE => Signal::Archive(content::decode(&numbers.rest)?),
             STANDBY => Signal::Standby(numbers.number()?),
             QUERY => Signal::Query(Request::read(&mut numbers)?),
             ENDED => Signal::Ended(Request::read(&mut numbers)?),

@@ -45,6 +45,7 @@
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
+use super::{ArchiveMessage, content};
 use super::{LostRange, Signal, for_request};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventFrame, Position};
@@ -151,7 +152,7 @@ pub(crate) struct StreamEnvelope {
 }
 
 /// The time since an event was published.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Age {
     /// The part during which its source was running. A monotonic clock measures it, so it is never too long.
     pub(crate) running: Duration,
@@ -377,6 +378,14 @@ impl StreamMessage {
         }
     }
 
+    /// Whether the message carries events, and so has to wait for the window.
+    pub(crate) fn is_bulk(&mut self) -> bool {
+        match self {
+            StreamMessage::Signal(Signal::Archive(message)) => matches!(**message, ArchiveMessage::Chunk { .. }),
+            _ => self.event_mut().is_some_and(|event| !event.is_empty()),
+        }
+    }
+
     /// Adds the time that a message has waited to the age of its event or gap.
     pub(crate) fn add_age(&mut self, waited: Duration) {
         let age = match self {
@@ -434,7 +443,8 @@ impl StreamMessage {
             StreamMessage::Signal(signal) => {
                 let (kind, numbers) = signal.numbers();
                 let rest = match signal {
-                    Signal::Roster(message) => message.to_vec(),
+                    Signal::Roster(message) => content::encode(message),
+                    Signal::Archive(message) => content::encode(message),
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };

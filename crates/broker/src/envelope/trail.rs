@@ -61,7 +61,7 @@ impl FromIterator<Position> for Trail {
 }
 
 /// The events that a gap reports, where they are not those between the positions of its message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LostRange {
     pub(crate) after: Position,
     pub(crate) until: Position,

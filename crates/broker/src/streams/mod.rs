@@ -43,6 +43,7 @@
 //! | [`Pacer`](pacing::Pacer) | the outboxes and their windows |
 //! | [`Sources`](sources::Sources) | the streams that this broker serves, and the responses from them |
 //! | [`Readers`](readers::Readers) | the cursors in the streams of other brokers |
+//! | [`Archive`](archive::Archive) | the copy of the leaves' streams, which the replays hold, and its exchange between hubs |
 //! | [`Roster`](roster::Roster) | the connected leaves, and the exchange of the roster between core brokers |
 //! | [`Replays`](replay::Replays) | the replays of clients, and the feeds and relays for leaves |
 //! | [`Auditor`](auditor::Auditor) | the audits that a core broker runs for its leaves |
@@ -53,6 +54,7 @@
 //! One call goes upwards, through [`LocalRequester`](sources::LocalRequester): a source passes each message of a
 //! response directly to a replay or an audit of the same broker.
 
+mod archive;
 mod auditor;
 mod base;
 mod dispatch;

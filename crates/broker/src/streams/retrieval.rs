@@ -69,6 +69,8 @@ struct Path {
     filter: Option<Filter>,
     /// The sources whose messages no longer wait, and whether a replay has caught up with each.
     released: BTreeMap<BrokerId, bool>,
+    /// The sources that a replay has reported as unreachable.
+    unreachable: BTreeSet<BrokerId>,
 }
 
 fn key() -> Key {
@@ -232,14 +234,18 @@ impl Retrieval {
                     }
                 }
                 // The audit asks an unreachable source when it returns.
-                Output::Gap { gap, .. } => {
-                    self.outage.has_loss |= !gap.is_unreachable() && gap.until.origin != net.cx.identity.id
-                }
+                Output::Gap { gap, .. } if gap.is_unreachable() => _ = self.path.unreachable.insert(gap.until.origin),
+                Output::Gap { gap, .. } => self.outage.has_loss |= gap.until.origin != net.cx.identity.id,
                 Output::CaughtUp { .. } => is_caught_up = true,
                 _ => {}
             }
         }
         if is_caught_up {
+            if replays.relays_archive(&key()) {
+                self.path
+                    .released
+                    .extend(self.outage.missed.difference(&self.path.unreachable).map(|source| (*source, true)));
+            }
             self.path.released.extend(replays.relayed_sources(&key()).map(|source| (source, true)));
             replays.end_replay(&key(), base, net);
             net.cx.out.retain(|output| !is_for_retrieval(output));

@@ -3,6 +3,7 @@
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
 use crate::envelope::{FeedRequest, LostRange};
+use crate::envelope::{from_bookmark, is_bookmark};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::time::Duration;
@@ -16,6 +17,10 @@ pub(super) fn event_id(origin: BrokerId, at: Position) -> EventId {
 
 /// The gap of a message that moves a reader from `before` to `resume`, and may name the lost range.
 pub(super) fn gap_of(source: BrokerId, [before, resume]: [Position; 2], lost: Option<LostRange>) -> Gap {
+    if is_bookmark(resume) {
+        let [(hub, before), (_, resume)] = [before, resume].map(|at| from_bookmark(source, at));
+        return gap_between(hub, before, resume);
+    }
     lost.map_or_else(|| gap_between(source, before, resume), |lost| lost.to_gap(source))
 }
 

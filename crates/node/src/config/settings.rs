@@ -52,6 +52,8 @@ pub struct Settings {
     pub retained: RetainedMessages,
     /// The brokers with which a leaf broker shares its MQTT client ids and their sessions. Default: `network`.
     pub client_ids: ClientIds,
+    /// Whether a core broker keeps a copy of the durable events of all leaves in its log. Default: false.
+    pub archive: bool,
     /// A PEM file with the certificates to trust for `wss://` addresses. Default: the system's certificates.
     pub ca_file: Option<PathBuf>,
     /// The most topics with a retained MQTT message or a tombstone. Default: 1,000,000.
@@ -115,6 +117,7 @@ impl Default for Settings {
             keep_unwanted_local: false,
             retained: RetainedMessages::All,
             client_ids: ClientIds::Network,
+            archive: false,
             ca_file: None,
             max_retained_messages: RetainedConfig::default().max_messages,
             max_retained_size: RetainedConfig::default().max_bytes,
@@ -145,6 +148,7 @@ const NAMES: &[&str] = &[
     "keep_unwanted_local",
     "retained",
     "client_ids",
+    "archive",
     "ca_file",
     "max_retained_messages",
     "max_retained_size",

@@ -126,6 +126,11 @@ impl EventLoop {
         config.retention = context.local.settings.retention_policy;
         config.keep_unwanted_local = context.local.settings.keep_unwanted_local;
         config.client_ids = context.local.settings.client_ids;
+        if context.local.settings.archive {
+            let archive = config.archive.get_or_insert_default();
+            (archive.retention_size, archive.retention_age) =
+                (context.local.settings.log_bytes, context.local.settings.max_age());
+        }
         config.keep_alive = context.local.config.keep_alive();
         config.retained.max_messages = context.local.settings.max_retained_messages;
         config.retained.max_bytes = context.local.settings.max_retained_size;

@@ -5,7 +5,7 @@ use crate::queues::backlog::{PushOutcome, Queued, WakeUp};
 use crate::queues::outbox::{Outbox, Receipts};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, Delivery, EventFrame, EventId, Handles, LinkId, Message, Reply};
+use enroute_broker::{ClientId, Delivery, EventFrame, EventId, Handles, LinkId, Message, Reply, ReplyExt};
 use enroute_wire::{ServerFrame, ServerFrameExt};
 
 impl EventLoop {
@@ -125,6 +125,10 @@ impl EventLoop {
             Output::StoreIncarnation(incarnation) => self.store_incarnation(incarnation),
             Output::IdentityInUse => self.context.health.on_identity_in_use(),
             Output::Notice(notice) => tracing::warn!("{notice}"),
+            Output::ReplyExt { client, request, reply: ref reply @ ReplyExt::Bookmark { ref name, .. } } => {
+                let frame = ServerFrameExt::Reply { request, reply: reply.clone() }.into();
+                self.enqueue(client, |outbox| outbox.push_bookmark(name, frame));
+            }
             Output::ReplyExt { client, request, reply } => {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());
             }

@@ -200,4 +200,14 @@ pub enum ReplyExt {
     Revocations(Vec<RevocationInfo>),
     /// One page of the roster. The page after the last one is empty.
     Fleet(Vec<FleetBroker>),
+    /// A notification of a replay's position in the archives, which holds after the deliveries before it.
+    #[doc(hidden)]
+    Bookmark {
+        /// The replay.
+        name: Arc<str>,
+        /// The positions, which a later replay names among the events to continue after.
+        ids: Vec<crate::EventId>,
+        /// The sources whose last deliveries those positions cover.
+        covered: Vec<crate::BrokerId>,
+    },
 }

@@ -9,7 +9,7 @@ use crate::consume::attached::Received;
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::{BrokerId, EventId, Receipt, Refusal, Reply, RequestId};
+use enroute_protocol::{BrokerId, EventId, Receipt, Refusal, Reply, ReplyExt, RequestId};
 use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf};
@@ -142,12 +142,13 @@ impl Reader<'_> {
                 ServerFrame::Receipts { first, count, receipt } => {
                     self.on_receipts(first, count, receipt, &mut batch.tickets, on_reply)?;
                 }
-                ServerFrame::Status { request: NOTIFICATION, json } => {
-                    if let Ok(enroute_protocol::ReplyExt::SessionNotice(notice)) = enroute_wire::decode_reply_ext(&json)
-                    {
-                        self.session.inbox.sessions.on_notice(notice);
+                ServerFrame::Status { request: NOTIFICATION, json } => match enroute_wire::decode_reply_ext(&json) {
+                    Ok(ReplyExt::SessionNotice(notice)) => self.session.inbox.sessions.on_notice(notice),
+                    Ok(ReplyExt::Bookmark { name, ids, covered }) => {
+                        self.session.inbox.durable.bookmark(&name, &ids, covered)
                     }
-                }
+                    _ => {}
+                },
                 frame @ (ServerFrame::Reply { request, .. } | ServerFrame::Status { request, .. }) => {
                     let mut answered = None;
                     self.pending.answered(request, 1, |_, waiter| answered = Some(waiter))?;

@@ -58,6 +58,16 @@ pub(crate) struct Received {
     pub(crate) is_past: bool,
     /// The time of publication, or `None` if that is before this machine's clock started.
     pub(crate) published: Option<Instant>,
+    /// The bookmark that has arrived before it.
+    pub(crate) bookmark: Option<Box<Bookmark>>,
+}
+
+/// A replay's positions in the archives of the hubs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Bookmark {
+    pub(crate) ids: BTreeMap<BrokerId, EventId>,
+    /// The origins whose last events those positions cover.
+    pub(crate) covered: Vec<BrokerId>,
 }
 
 impl Received {
@@ -69,7 +79,16 @@ impl Received {
         age: Duration,
         tries: u8,
     ) -> Self {
-        Received { broker, at, tries, delivery, is_durable, is_past: false, published: Instant::now().checked_sub(age) }
+        Received {
+            broker,
+            at,
+            tries,
+            delivery,
+            is_durable,
+            is_past: false,
+            bookmark: None,
+            published: Instant::now().checked_sub(age),
+        }
     }
 }
 
@@ -106,25 +125,36 @@ pub(crate) struct ReplayState {
     pub(crate) started: Instant,
     /// The last durable event of each origin, as received or as given by the application.
     pub(crate) last: BTreeMap<BrokerId, EventId>,
-    /// The last events before recent gaps. A second restore of their source must not repeat them.
-    pub(crate) before_gaps: VecDeque<EventId>,
+    /// The last events of recent earlier runs. A restore that is undone must not repeat them.
+    pub(crate) run_ends: VecDeque<EventId>,
+    /// The origins that have had a gap, as every restore causes.
+    pub(crate) with_gaps: BTreeSet<BrokerId>,
+    /// The bookmark that has arrived after the last event.
+    pub(crate) bookmark: Option<Box<Bookmark>>,
     pub(crate) is_caught_up: bool,
 }
 
 impl ReplayState {
-    const MAX_REMEMBERED_GAPS: usize = 16;
+    const MAX_RUN_ENDS: usize = 1_024;
 
-    fn note_gap(&mut self, origin: BrokerId) {
-        let last = self.last.get(&origin).filter(|last| !self.before_gaps.contains(last));
-        self.before_gaps.extend(last);
-        if self.before_gaps.len() > Self::MAX_REMEMBERED_GAPS {
-            self.before_gaps.pop_front();
+    fn advance(&mut self, id: EventId) {
+        let is_other_run =
+            |last: &EventId| last.incarnation != id.incarnation || last.sequence >> 32 != id.sequence >> 32;
+        self.run_ends.extend(self.last.insert(id.origin, id).filter(is_other_run));
+        if self.run_ends.len() > Self::MAX_RUN_ENDS {
+            self.run_ends.pop_front();
         }
     }
 
     pub(crate) fn command(&self, name: &Arc<str>, now: Instant) -> Command {
         let since = self.since.saturating_add(now - self.started);
-        let after = self.before_gaps.iter().chain(self.last.values()).copied().collect();
+        let after = self
+            .run_ends
+            .iter()
+            .filter(|end| self.with_gaps.contains(&end.origin))
+            .chain(self.last.values())
+            .copied()
+            .collect();
         Command::Replay { name: name.clone(), filter: self.filter.clone(), since, after }
     }
 }
@@ -152,13 +182,29 @@ impl ConsumerQueues {
         }
         if state.kind.shares_events() || state.last_received.is_none_or(|(from, last)| from != broker || last < at) {
             state.last_received = Some((broker, at));
-            if let Some(past) = state.past.as_mut().filter(|_| received.is_durable) {
-                past.last.insert(id.origin, id);
+            if let Some(past) = &mut state.past {
+                received.bookmark = past.bookmark.take();
+                if received.is_durable {
+                    past.advance(id);
+                }
             }
             received.is_past = !state.is_caught_up();
             contents.items.push_back(received);
             queue.wake(contents);
         }
+    }
+
+    /// Records a replay's positions in the archives. Its token gets them when the earlier events have been taken.
+    pub(crate) fn bookmark(&self, name: &str, ids: &[EventId], covered: Vec<BrokerId>) {
+        let Some(queue) = self.get(name) else { return };
+        let mut contents = queue.lock();
+        if let Some(past) = &mut contents.state.past {
+            let (bookmark, ids) = (past.bookmark.get_or_insert_default(), ids.iter().map(|id| (id.origin, *id)));
+            past.last.extend(ids.clone());
+            bookmark.ids.extend(ids);
+            bookmark.covered.extend(covered);
+        }
+        queue.wake(contents);
     }
 
     /// Records that a replay has received its whole history.
@@ -184,7 +230,7 @@ impl ConsumerQueues {
         for queue in queues {
             let mut contents = queue.lock();
             if let (Loss::Gap(gap), Some(past)) = (loss, &mut contents.state.past) {
-                past.note_gap(gap.until.origin);
+                past.with_gaps.insert(gap.until.origin);
             }
             if matches!((loss, contents.state.kind), (Loss::Gap(_), _) | (Loss::Interrupted, Kind::Group { .. })) {
                 contents.state.losses.add(loss);

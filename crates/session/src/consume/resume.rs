@@ -50,7 +50,7 @@ impl ResumeToken {
         UNIX_EPOCH.checked_add(Duration::from_millis(self.start_ms)).unwrap_or_else(SystemTime::now)
     }
 
-    /// The last consumed event of each broker.
+    /// The last consumed event of each broker, and a position of the same form for each hub with an archive.
     pub fn last_events(&self) -> impl ExactSizeIterator<Item = EventId> {
         self.last.values().copied()
     }

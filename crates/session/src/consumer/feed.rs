@@ -99,6 +99,11 @@ impl AttachedFeed {
         {
             return Poll::Ready(Some(Err(loss)));
         }
+        if let Some((cursor, past)) = self.replay.as_mut().zip(contents.state.past.as_mut())
+            && let Some(bookmark) = past.bookmark.take_if(|_| !has_events)
+        {
+            cursor.apply(&bookmark);
+        }
         if only_past && contents.items.front().map_or(contents.state.is_caught_up(), |next| !next.is_past) {
             return Poll::Ready(None);
         }

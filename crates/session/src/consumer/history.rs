@@ -2,6 +2,7 @@
 
 use super::feed::{AttachedFeed, Feed};
 use super::{Consumer, ConsumerError, Message};
+use crate::consume::attached::Bookmark;
 use crate::consume::attached::{Attached, Received};
 use crate::{ClientError, Delivery, ResumeToken};
 use enroute_protocol::Gap;
@@ -29,6 +30,8 @@ pub struct IncompleteReplay {
 /// How far the application has read a replay.
 pub(super) struct ReplayCursor {
     token: ResumeToken,
+    /// The same position without the events that a bookmark covers.
+    brief: ResumeToken,
     /// The events since the last acknowledgement, and their bytes.
     unacked: usize,
     unacked_bytes: usize,
@@ -36,12 +39,24 @@ pub(super) struct ReplayCursor {
 
 impl ReplayCursor {
     pub(super) fn new(token: ResumeToken) -> ReplayCursor {
-        ReplayCursor { token, unacked: 0, unacked_bytes: 0 }
+        ReplayCursor { brief: token.clone(), token, unacked: 0, unacked_bytes: 0 }
+    }
+
+    pub(super) fn apply(&mut self, bookmark: &Bookmark) {
+        self.token.last.extend(&bookmark.ids);
+        self.brief.last.extend(&bookmark.ids);
+        for origin in &bookmark.covered {
+            self.brief.last.remove(origin);
+        }
     }
 
     /// Advances the resume token, and periodically makes room at the broker.
     pub(super) fn advance(&mut self, received: &Received, attached: &Attached) {
+        if let Some(bookmark) = &received.bookmark {
+            self.apply(bookmark);
+        }
         if received.is_durable {
+            self.brief.last.insert(received.delivery.id.origin, received.delivery.id);
             self.token.last.insert(received.delivery.id.origin, received.delivery.id);
         }
         self.unacked += 1;
@@ -103,6 +118,14 @@ impl Consumer {
     pub fn resume_token(&self) -> Option<&ResumeToken> {
         let Feed::Attached(feed) = &self.feed else { return None };
         feed.replay.as_ref().map(|cursor| &cursor.token)
+    }
+
+    /// The resume token without the events that an archive's bookmark covers. It does not grow with the fleet, but another
+    /// hub may repeat some events. Only the gateway needs this.
+    #[doc(hidden)]
+    pub fn brief_resume_token(&self) -> Option<&ResumeToken> {
+        let Feed::Attached(feed) = &self.feed else { return None };
+        feed.replay.as_ref().map(|cursor| &cursor.brief)
     }
 
     /// Whether this is a replay whose whole history has arrived, apart from gaps. Some of it may still be buffered.

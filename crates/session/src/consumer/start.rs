@@ -54,7 +54,9 @@ impl Consumer {
             since,
             started: Instant::now(),
             last: token.last.clone(),
-            before_gaps: Default::default(),
+            run_ends: Default::default(),
+            with_gaps: Default::default(),
+            bookmark: None,
             is_caught_up: false,
         };
         let request = StartRequest::Command(past.command(&name, past.started));

@@ -1,5 +1,5 @@
-//! Runs random schedules, and shrinks those that fail. Each seed has an ordinary schedule and one on slow links. An odd
-//! seed also has one with MQTT and idempotency keys.
+//! Runs random schedules, and shrinks those that fail. Each seed has an ordinary schedule, one on slow links and one
+//! with archives. An odd seed also has one with MQTT and idempotency keys.
 
 mod absences;
 mod durable;
@@ -219,7 +219,11 @@ fn complaints(scenario: &Scenario) -> Vec<String> {
 fn explore(seed: u64, brokers: usize) -> Outcome {
     let mut outcome = Outcome::default();
     let mqtt = (seed % 2 == 1).then(|| mqtt_schedule(seed, brokers));
-    for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)].into_iter().chain(mqtt) {
+    for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)]
+        .into_iter()
+        .chain(mqtt)
+        .chain([schedule::archive_schedule(seed, brokers)])
+    {
         let (scenario, report) = match drawn {
             Ok(scenario) => {
                 let report = run(&scenario);

@@ -7,6 +7,7 @@ use super::absences::Absences;
 use super::failovers::Failovers;
 use super::mqtt::MqttSteps;
 use super::operations::Operations;
+use crate::StepExt;
 use crate::{
     ClientPlan, Dial, LeafPlan, Leaves, LinkSettings, Random, Scenario, ScenarioError, Shape, Step, Times, Topology,
     Traffic, pick, seeded,
@@ -28,6 +29,9 @@ const MAX_MQTT_BROKERS: usize = 7;
 /// About one action in this many is a [race](super::races).
 const RACE_RATIO: u32 = 25;
 
+/// The most brokers in a schedule with archives.
+const MAX_ARCHIVE_BROKERS: usize = 6;
+
 /// The retention time of reliable events.
 const STREAM_AGE_MS: u64 = 15_000;
 
@@ -39,27 +43,46 @@ const EXPIRY_MS: u64 = 45_000;
 /// # Errors
 /// If `brokers` is zero or too large.
 pub fn schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
-    generate(seed, brokers, false)
+    generate(seed, brokers, Theme::Plain)
 }
 
 /// Generates a smaller schedule that adds stored sessions, retained messages and idempotency keys to the same faults.
 pub(super) fn mqtt_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
-    let scenario = generate(seed, brokers.min(MAX_MQTT_BROKERS), true)?;
+    let scenario = generate(seed, brokers.min(MAX_MQTT_BROKERS), Theme::Mqtt)?;
     Ok(Scenario { name: format!("MQTT and keys with seed {seed}"), ..scenario })
 }
 
-fn generate(seed: u64, brokers: usize, has_mqtt: bool) -> Result<Scenario, ScenarioError> {
+/// Generates a smaller schedule in which most brokers are leaves, and the core brokers keep archives.
+pub(super) fn archive_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+    let scenario = generate(seed, brokers.min(MAX_ARCHIVE_BROKERS), Theme::Archives)?;
+    Ok(Scenario { name: format!("archives with seed {seed}"), ..scenario })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Theme {
+    Plain,
+    Mqtt,
+    Archives,
+}
+
+fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, ScenarioError> {
+    let has_mqtt = theme == Theme::Mqtt;
     let mut random = seeded(seed, if has_mqtt { "explore with mqtt" } else { "explore" });
     let max_leaves = if has_mqtt { brokers / 2 } else { brokers / 3 };
     let links = link_settings(&mut random);
     let leaves = if random.random_bool(0.5) { random.random_range(0..=max_leaves) } else { 0 };
+    let leaves = if theme == Theme::Archives { random.random_range(brokers / 2..=brokers * 3 / 4) } else { leaves };
     let (topology, mut leaf_plans) = network(brokers, leaves, &mut random)?;
-    if has_mqtt {
+    if theme != Theme::Plain {
         connect_to_core(&mut leaf_plans, &topology.names);
     }
     let mut draft = ScheduleBuilder::new(seed, random, &topology, &leaf_plans, links.detection_us[1].div_ceil(1_000));
     let clients = draft.clients();
-    let steps = if has_mqtt { draft.steps_with_mqtt(seed, &leaf_plans) } else { draft.steps() };
+    let steps = match theme {
+        Theme::Plain => draft.steps(),
+        Theme::Mqtt => draft.steps_with_mqtt(seed, &leaf_plans),
+        Theme::Archives => draft.steps_with_archives(seed),
+    };
     let publish_on_answers = draft.random.random_bool(0.5);
     let gather_ms = [None, None, Some(0), Some(50)][draft.random.random_range(0..4)];
     let log_parts = [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)];
@@ -295,6 +318,27 @@ impl ScheduleBuilder {
         self.settle();
         self.steps.push(Step::CheckEmpty);
         std::mem::take(&mut self.steps)
+    }
+
+    /// Most core brokers archive throughout. Some begin or cease to in the first half of the schedule.
+    fn steps_with_archives(&mut self, seed: u64) -> Vec<Step> {
+        self.durable = self.durable.max(60);
+        let (mut steps, mut random) = (self.steps(), seeded(seed, "explored archives"));
+        // A replica set cannot be a leaf. The comparison with a fresh build cannot rebuild the scopes of nested sources.
+        let leaves = &self.brokers[self.core..];
+        steps.retain(|step| match step.extension() {
+            Some(StepExt::FailOver { broker, .. }) => !leaves.contains(&broker),
+            _ => !matches!(step, Step::CheckFresh),
+        });
+        for broker in &self.brokers[..self.core] {
+            let set = |enabled| Step::from(StepExt::SetArchive { broker: broker.clone(), enabled });
+            let is_enabled = random.random_bool(0.85);
+            if random.random_bool(if is_enabled { 0.05 } else { 0.6 }) {
+                steps.insert(random.random_range(0..steps.len() / 2), set(!is_enabled));
+            }
+            steps.insert(0, set(is_enabled));
+        }
+        steps
     }
 
     /// A gateway never withdraws its subscription to retained messages, so these steps do not end with empty tables.

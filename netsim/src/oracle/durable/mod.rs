@@ -11,6 +11,7 @@
 
 pub(crate) mod seek;
 
+use super::archive::{is_lost_by_archive, is_reported_by_archive};
 use crate::oracle::history::History;
 use crate::oracle::loss::{Cause, Excuse, Log};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
@@ -291,7 +292,7 @@ impl DurableOracle {
         let is_discarded = |(number, event): &(usize, &ReliableEvent)| {
             let is_waiting =
                 subscription.is_owed(event) && !is_acknowledged(*number) && log.has_for(&event.event, &place.1);
-            is_waiting && !filter.matches(&event.event) && !log.reports(event, false, &subscription.gaps)
+            is_waiting && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
         };
         reliable.acknowledged().find(is_discarded).map(|(number, _)| number)
     }
@@ -583,7 +584,13 @@ impl Subscription {
             let excuse = source.excuse(event, &self.gaps, reliable, |_| false);
             return excuse.filter(|_| source.lost(event) != Some(Cause::Released));
         }
-        let at_home = logs[home].reports(event, source.lost(event).is_some(), &self.gaps).then_some(Excuse::Reported);
+        let has_lost = |log: &&Log<'_>| {
+            log.broker == source.broker && source.lost(event).is_some() || is_lost_by_archive(event, &[**log])
+        };
+        let lost_at: Vec<_> = logs.iter().filter(has_lost).map(|log| log.broker).collect();
+        let is_reported =
+            logs[home].reports(event, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
+        let at_home = is_reported.then_some(Excuse::Reported);
         at_home.or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
     }
 }

@@ -480,6 +480,11 @@ impl World {
                 let pending = self.clients.open.remove(&Ticket { client, request });
                 self.on_duplicate(pending, *id);
             }
+            ReplyExt::Bookmark { ids, .. } => {
+                if let Some(client) = self.clients.of(client) {
+                    self.oracle.replays.bookmark(client, ids);
+                }
+            }
             // A retirement waits for the disk, which can outlast its client.
             ReplyExt::Fleet(_) if !self.clients.sessions.contains_key(&client) => {}
             ReplyExt::Count(_) | ReplyExt::Fleet(_) => self.on_reply(client, request, Reply::Stored),

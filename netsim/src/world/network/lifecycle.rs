@@ -105,7 +105,7 @@ impl World {
             Some(shared) => Broker::with_filters(identity, config, self.now, Box::new(shared.place())),
             None => Broker::new(identity, config, self.now),
         };
-        core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run)));
+        core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive)));
         core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         core.set_wall_clock(wall_clock, self.now);
         broker.core = Some(core);

@@ -25,9 +25,10 @@ impl Retention {
     }
 
     /// The broker's configuration for these settings.
-    pub(crate) fn config(&self, run: RunConfig) -> ConfigExt {
+    pub(crate) fn config(&self, run: RunConfig, has_archive: bool) -> ConfigExt {
         let mut config = ConfigExt::default();
         (config.retention, config.run) = (self.policy, Some(run));
+        config.archive = has_archive.then(Default::default);
         config
     }
 }
@@ -43,11 +44,24 @@ impl World {
             self.crash(host);
             return self.start(host);
         }
-        let run = self.hosts[host].run;
+        let (run, has_archive) = (self.hosts[host].run, self.hosts[host].has_archive);
         if let Some(core) = &mut self.hosts[host].core {
-            core.configure(self.mqtt.configure(host, retention.config(run)));
+            core.configure(self.mqtt.configure(host, retention.config(run, has_archive)));
         }
         self.watch_retention(host, Duration::ZERO);
+    }
+
+    /// Changes a broker's setting `archive`, which takes a restart.
+    pub(crate) fn set_archive(&mut self, host: usize, is_enabled: bool) {
+        if self.net.is_leaf(host) {
+            return self.complain(format!("{} is a leaf, and cannot archive", self.hosts[host].name));
+        }
+        if std::mem::replace(&mut self.hosts[host].has_archive, is_enabled) != is_enabled
+            && self.hosts[host].core.is_some()
+        {
+            self.crash(host);
+            self.start(host);
+        }
     }
 
     /// Enforces the limits of a broker that has just started.

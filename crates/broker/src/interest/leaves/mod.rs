@@ -214,6 +214,13 @@ impl Leaves {
         Some(&self.by_link.get(&self.link_to_source(leaf)?)?.scope).filter(|scope| **scope != ScopeView::Nobody)
     }
 
+    /// Whether the interest on the link towards a leaf covers a filter.
+    pub(crate) fn is_wanted_below(&self, leaf: BrokerId, filter: &Filter) -> bool {
+        let Some(child) = self.link_to_source(leaf).and_then(|link| self.by_link.get(&link)) else { return false };
+        let wanted: Vec<_> = child.filters.iter().filter_map(|(it, _)| it.conjunction().ok()).collect();
+        filter.conjunctions().iter().all(|part| wanted.iter().any(|it| enroute_covering::covers(it, part)))
+    }
+
     /// Sends a stream message towards a leaf broker below.
     pub(crate) fn send_down(&self, leaf: BrokerId, id: EventId, body: Bytes, cx: &mut Context) {
         if let Some(link) = self.link_to_source(leaf) {

@@ -5,13 +5,16 @@
 //!    If it will not serve those events again, they are a gap unless the leaf has them.
 //! 2. If the outage began before this broker's start, each source that it meets later is asked too.
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
+//! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 
 #[cfg(test)]
 mod tests;
 
+use super::archive::Archive;
 use super::base::{Base, Fetcher};
 use super::pacing::Pacer;
-use super::readers::Readers;
+use super::readers::{Cursor, Readers};
+use super::replay::Finding;
 use super::shared::{FOREVER, before, gap_of};
 use super::signals::RESPONSE_SILENCE;
 use super::sources::Response;
@@ -25,12 +28,16 @@ use crate::envelope::{
 use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
 use enroute_filter::Event;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A reachable source that does not answer within this time is reported as a gap.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An audit stays open for up to this long after this broker's start, until that has met the known core brokers. If it
+/// fails meanwhile, the leaf repeats the request elsewhere.
+const DISCOVERY_TIME: Duration = Duration::from_secs(15);
 
 /// The audits that this core broker runs for its leaves.
 #[derive(Debug, Default)]
@@ -41,14 +48,20 @@ pub(crate) struct Auditor {
     latest: BTreeMap<(BrokerId, Stream), Progress>,
     /// The gaps for the attached leaves, each with the latest time at which its events were published.
     gaps: Vec<(Stream, Gap, Time)>,
+    /// The sources in whose durable streams this broker has had gaps.
+    lossy: BTreeSet<BrokerId>,
+    /// The audits that stay open during [`DISCOVERY_TIME`], each under a number of its own.
+    held: BTreeMap<u64, Origin>,
 }
 
 #[derive(Debug)]
 struct Progress {
     audit: Arc<Audit>,
     id: Position,
-    /// The number of its fetches.
+    /// The number of its fetches, of its scans of the archive and of its entries in [`Auditor::held`].
     pending: usize,
+    /// The covered sources that have to be asked, if the archive is searched.
+    suspects: Option<BTreeSet<BrokerId>>,
 }
 
 /// A leaf's request.
@@ -113,6 +126,7 @@ impl Auditor {
         leaf: BrokerId,
         stream: Stream,
         request: &FeedRequest,
+        archive: Option<&Archive>,
         base: &mut Base,
         net: &mut Network,
     ) {
@@ -126,7 +140,16 @@ impl Auditor {
             base.readers.is_source_reachable(*it, base.sources, net)
                 || base.readers.cursors()[it].is_active_since(start)
         };
-        let others = base.readers.cursors().keys().copied().filter(|it| it.1 == stream && may_have_passed(it));
+        let suspects: Option<BTreeSet<_>> =
+            archive.map(|_| request.after.iter().map(|it| it.0).chain(self.lossy.iter().copied()).collect());
+        let cursors = base.readers.cursors();
+        let candidates: BTreeSet<Origin> = match archive.zip(suspects.as_ref()) {
+            Some((archive, suspects)) => {
+                archive.direct_sources().chain(suspects.iter().copied()).map(|it| (it, stream)).collect()
+            }
+            None => cursors.keys().copied().filter(|it| it.1 == stream).collect(),
+        };
+        let others = candidates.into_iter().filter(|it| cursors.contains_key(it) && may_have_passed(it));
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
         let audit = Arc::new(Audit {
             leaf,
@@ -140,14 +163,54 @@ impl Auditor {
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
         });
-        self.latest.insert((leaf, stream), Progress { audit: audit.clone(), id: request.feed, pending: 0 });
+        self.latest.insert(
+            (leaf, stream),
+            Progress { audit: audit.clone(), id: request.feed, pending: 1 + usize::from(archive.is_some()), suspects },
+        );
         let register = |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, &net.cx), base.readers);
         let numbers: Vec<u64> = origins.into_iter().map(register).collect();
-        if numbers.is_empty() {
-            base.pacer.send_signal(leaf, (leaf, stream), Signal::Audited(request.feed), net);
-        }
+        self.hold_while_starting((leaf, stream), base, net);
         // This broker answers itself immediately, and the audit must not end with that answer.
         for number in numbers {
+            self.send_audit_fetch(number, base, net);
+        }
+    }
+
+    fn hold_while_starting(&mut self, (leaf, stream): Origin, base: &mut Base, net: &mut Network) {
+        let is_unmet = |broker| base.readers.cursors().get(&(broker, stream)).is_some_and(|it| !it.has_caught_up());
+        let may_meet = || net.router.is_starting() || net.router.topology().brokers().any(is_unmet);
+        if net.cx.now >= net.cx.started_at + DISCOVERY_TIME || !may_meet() {
+            return self.count_down(leaf, stream, base.pacer, net);
+        }
+        let number = base.readers.next_fetch_number();
+        self.held.insert(number, (leaf, stream));
+        net.cx.timers.set(Timer::CheckAudit(number), Some(net.cx.now + RESPONSE_SILENCE));
+    }
+
+    /// Handles a result of the search in the archive.
+    pub(super) fn on_finding(
+        &mut self,
+        leaf: BrokerId,
+        finding: Finding,
+        archive: &Archive,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let Some(Progress { audit, suspects: Some(suspects), .. }) = self.latest.get_mut(&(leaf, Stream::Durable))
+        else {
+            return;
+        };
+        let Finding::Suspect(source) = finding else { return self.count_down(leaf, Stream::Durable, base.pacer, net) };
+        let origin = (source, Stream::Durable);
+        // Any other source is asked when this broker has caught up with it.
+        let may_have_passed = |it: &Cursor| it.is_active_since(audit.start()) || it.has_caught_up();
+        if source != leaf
+            && archive.covers(source)
+            && suspects.insert(source)
+            && base.readers.cursors().get(&origin).is_some_and(may_have_passed)
+        {
+            let fetch = AuditFetch::new(audit, origin, &net.cx);
+            let number = self.register_audit_fetch(fetch, base.readers);
             self.send_audit_fetch(number, base, net);
         }
     }
@@ -174,14 +237,22 @@ impl Auditor {
     }
 
     /// Extends the audits to a stream that this run has read to its end for the first time.
-    pub(super) fn audit_new_stream(&mut self, origin: Origin, was_known: bool, base: &mut Base, net: &mut Network) {
+    pub(super) fn audit_new_stream(
+        &mut self,
+        origin: Origin,
+        was_known: bool,
+        is_covered: bool,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
         // A first fetch brings the recent events, unless an earlier run has stored a position.
         let may_lack = |audit: &Audit| {
             audit.start() <= net.cx.started_at
                 && !audit.asked_early.contains(&origin)
                 && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
         };
-        let open = self.latest.iter().map(|(key, progress)| (key, &progress.audit));
+        let is_spared = |it: &Progress| is_covered && it.suspects.as_ref().is_some_and(|it| !it.contains(&origin.0));
+        let open = self.latest.iter().filter(|(_, it)| !is_spared(it)).map(|(key, progress)| (key, &progress.audit));
         let open = open.filter(|((leaf, stream), audit)| *stream == origin.1 && *leaf != origin.0 && may_lack(audit));
         for audit in open.map(|(_, audit)| audit.clone()).collect::<Vec<_>>() {
             let fetch = AuditFetch { has_recent: !was_known, ..AuditFetch::new(&audit, origin, &net.cx) };
@@ -294,6 +365,9 @@ impl Auditor {
 
     /// Asks whether a fetch is still being answered.
     pub(super) fn on_audit_due(&mut self, number: u64, base: &mut Base, net: &mut Network) {
+        if let Some(audit) = self.held.remove(&number) {
+            return self.hold_while_starting(audit, base, net);
+        }
         let Some(AuditFetch { origin, .. }) = self.check_audit_fetch(number, base, net) else { return };
         let (proxy, request) = (base.readers.proxy_or_source(origin), Request::Replay(net.cx.own_position(number)));
         if proxy != net.cx.identity.id {
@@ -333,11 +407,14 @@ impl Auditor {
     fn close_audit_fetch(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {
         net.cx.timers.set(Timer::CheckAudit(number), None);
         let Some(AuditFetch { audit, origin, .. }) = self.fetches.remove(&number) else { return };
-        let leaf = audit.leaf;
-        let Some(progress) = self.latest.get_mut(&(leaf, origin.1)) else { return };
+        self.count_down(audit.leaf, origin.1, pacer, net);
+    }
+
+    fn count_down(&mut self, leaf: BrokerId, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+        let Some(progress) = self.latest.get_mut(&(leaf, stream)) else { return };
         progress.pending -= 1;
         if let Progress { id, pending: 0, .. } = *progress {
-            pacer.send_signal(leaf, (leaf, origin.1), Signal::Audited(id), net);
+            pacer.send_signal(leaf, (leaf, stream), Signal::Audited(id), net);
         }
     }
 
@@ -345,6 +422,7 @@ impl Auditor {
         if self.latest.remove(&(leaf, stream)).is_none_or(|progress| progress.pending == 0) {
             return;
         }
+        self.held.retain(|_, audit| *audit != (leaf, stream));
         let ended = self.fetches.extract_if(.., |_, fetch| (fetch.audit.leaf, fetch.origin.1) == (leaf, stream));
         for (number, fetch) in ended.collect::<Vec<_>>() {
             net.cx.timers.set(Timer::CheckAudit(number), None);
@@ -355,6 +433,7 @@ impl Auditor {
     /// Queues a gap of this broker for its leaves.
     pub(super) fn queue_gap(&mut self, stream: Stream, gap: Gap, latest: Time) {
         self.gaps.push((stream, gap, latest));
+        self.lossy.extend((stream == Stream::Durable).then_some(gap.until.origin));
     }
 
     #[inline]

@@ -31,7 +31,7 @@ fn audit(filter: &str) -> Vec<Signal> {
     lower.pacer.assume(leaf, Time(u64::MAX));
     let (after, filter) = (vec![(net.cx.identity.id, at(2))], Filter::parse(filter).unwrap());
     let request = FeedRequest { feed: at(1), since: Duration::ZERO, after, filter, starts: Vec::new() };
-    auditor.audit_for_leaf(leaf, Stream::Durable, &request, base!(lower), net);
+    auditor.audit_for_leaf(leaf, Stream::Durable, &request, None, base!(lower), net);
     let signal_of = |output| match output {
         Output::Forward { frame, .. }
             if let StreamMessage::Signal(signal) = StreamMessage::read(&frame.event)?.message =>

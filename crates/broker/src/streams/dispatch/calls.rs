@@ -214,6 +214,7 @@ impl Streams {
 
     pub(crate) fn on_disk_room(&mut self, bytes: u64, net: &mut Network) {
         self.durables.on_disk_room(bytes, lower!(self), net);
+        self.replays.fill_archive(base!(self), net);
     }
 
     pub(crate) fn on_subscribe_durably(

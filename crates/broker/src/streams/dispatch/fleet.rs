@@ -4,6 +4,7 @@ use super::{Streams, lower, outlets};
 use crate::envelope::{Goodbye, RosterState, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::base::base;
 use crate::streams::journal::OnCommit;
 use crate::streams::readers::GivenUp;
 use crate::streams::roster::{Listing, release_sessions};
@@ -17,17 +18,20 @@ impl Streams {
 
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
         status.fleet = self.listing(net).status();
+        status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
     }
 
     /// Handles the end of the start phase.
     pub(crate) fn on_started(&mut self, net: &mut Network) {
+        self.update_archive(net);
         self.readers.watch_stored_sources(net);
         self.roster.on_started(&mut self.journal, net);
     }
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
         self.sources.on_stopping(outlets!(self), net);
+        self.replays.refresh_bookmarks(self.replays.archive.last(), base!(self), net);
         let goodbye = Goodbye {
             incarnation: net.cx.identity.incarnation,
             heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
@@ -80,6 +84,9 @@ impl Streams {
             let Some(record) = self.journal.roster_record(broker) else { continue };
             let (state, is_leaf) = (record.entry.state, record.entry.is_leaf());
             self.readers.end_at_goodbye(broker, &self.journal);
+            if !is_leaf {
+                self.update_followed(broker, net);
+            }
             match state {
                 RosterState::Connected if is_leaf || before == Some(RosterState::Stopped) => {
                     self.readers.on_source_returned(broker, &self.sources, net);
@@ -97,6 +104,7 @@ impl Streams {
     fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         release_sessions(broker, &mut self.journal, net);
         self.durables.forget_home(broker);
+        self.replays.archive_absence(broker, base!(self));
         let origins = Stream::ALL.map(|stream| (broker, stream));
         for origin in origins {
             self.on_give_up_due(origin, local, net);

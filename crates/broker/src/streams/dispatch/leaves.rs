@@ -3,7 +3,7 @@
 use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::{Missed, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
+use crate::envelope::{Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
@@ -173,6 +173,8 @@ impl Streams {
                 self.stop_proxy(leaf, net)
             }
             (StreamMessage::ProxyEnded { .. }, _) => return,
+            // The answer of a second process with the same key must not take the path from the first.
+            (StreamMessage::Signal(Signal::Roster(it)), _) if **it == RosterMessage::DuplicateKey => {}
             _ => {
                 let earlier = net.interest.leaves.sources.insert(leaf, link);
                 if earlier != Some(link) {

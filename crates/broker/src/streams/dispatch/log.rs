@@ -4,6 +4,7 @@ use super::{Streams, lower, outlets};
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::archive::Archive;
 use crate::streams::base::base;
 use crate::streams::durable::Durables;
 use crate::streams::journal::{Journal, OnCommit};
@@ -23,6 +24,8 @@ impl Streams {
         (self.journal, self.durables) = (journal, Durables::default());
         self.durables.recover(entries, downtime, &mut self.journal, net);
         self.readers.restore_cursors(&self.journal);
+        self.replays.archive = Archive::open(&self.journal, &net.cx);
+        self.leaf_streams.restore(&self.journal);
         if self.durables.has_durable_subscriptions() {
             self.journal.note_old_subscriptions(&mut net.cx);
         }
@@ -35,6 +38,17 @@ impl Streams {
         self.durables.schedule_backfills(&self.journal, &mut net.cx);
     }
 
+    pub(crate) fn on_log_format(&mut self, format: u32, net: &mut Network) {
+        self.journal.on_log_format(format, &mut net.cx);
+        self.update_archive(net);
+    }
+
+    pub(crate) fn on_storage_failed(&mut self, reason: String, local: &mut Recipients, net: &mut Network) {
+        self.durables.on_storage_failed(reason, &mut self.journal, &mut net.cx);
+        self.update_archive(net);
+        self.publish_queued(local, net);
+    }
+
     /// Handles the report that the log is stored up to a position. `is_full` asks for a checkpoint.
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.journal.announce_lost_scope(net);
@@ -42,12 +56,17 @@ impl Streams {
         self.durables.sessions.wake_unstored_sessions();
         self.leaf_streams.acknowledge_feed(&self.journal, net);
         self.durables.acknowledge_backfills(lower!(self), net);
+        self.update_archive(net);
+        self.replays.fill_archive(base!(self), net);
+        self.replays.archive.wake_followers(&mut self.pacer, &mut self.journal, net);
         self.journal.record_sources(&mut net.cx);
         self.journal.record_roster(&mut net.cx);
         self.journal.expire_keys(&net.cx);
         if is_full {
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);
+            // Retention must not overtake the bookmark of an idle reader.
+            self.replays.refresh_bookmarks(self.journal.archive().entries.middle(), base!(self), net);
         }
     }
 
@@ -70,6 +89,7 @@ impl Streams {
                         self.replays.refetch_own_replays(head, base!(self), net);
                     }
                 }
+                OnCommit::Archived(_) => self.on_archived(net),
                 OnCommit::Marker => self.publish_queued(local, net),
                 other => self.durables.run_on_commit(at, other, lower!(self), net),
             }
@@ -83,13 +103,26 @@ impl Streams {
                 let found = self.journal.decode_read(fetched, &mut net.cx);
                 self.sources.on_read_for_response(response, &found, outlets!(self), net);
             }
+            None if self.replays.has_scan(read) => {
+                let found = self.journal.decode_read(fetched, &mut net.cx);
+                self.replays.on_read_for_scan(read, found, base!(self), net);
+            }
+            None if let Some(hub) = self.replays.archive.follower_of_read(read) => {
+                let found = self.journal.decode_read(fetched, &mut net.cx);
+                self.replays.archive.on_read_for_follower(hub, found, &mut self.pacer, &self.journal, net);
+            }
             None => self.durables.on_read(read, fetched, lower!(self), net),
         }
     }
 
     /// The filter of a pending read, unless the read needs all events.
     pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
-        let of_subscription = || Some((self.durables.filter_of_read(read, &self.journal)?, false));
+        let of_subscription = || {
+            Some((
+                self.durables.filter_of_read(read, &self.journal).or_else(|| self.replays.filter_of_scan(read))?,
+                false,
+            ))
+        };
         let (filter, is_optional) = self.sources.filter_of_response(read).or_else(of_subscription)?;
         (is_optional || *filter.requested != Filter::always()).then_some(ReadFilter { filter, is_optional })
     }

@@ -1,5 +1,6 @@
 //! The dispatcher: it passes each input to its owner, and the results to the higher owners.
 
+mod archive;
 mod calls;
 mod fleet;
 mod leaves;
@@ -108,6 +109,9 @@ impl Streams {
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
             Timer::SourceUnreachable(origin) => self.on_give_up_due(origin, local, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
+            Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
+            Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
+            Timer::SendBookmarks => self.replays.refresh_bookmarks(self.replays.archive.last(), base!(self), net),
             Timer::RequestFeed => self.durables.restart_feed(lower!(self), net),
             Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
             Timer::RecordContacts => self.durables.record_contacts(lower!(self), net),
@@ -180,6 +184,7 @@ impl Streams {
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt, net) {
+                    self.replays.archive_last_position(theirs.0, base!(self));
                     self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);
                 }
@@ -240,9 +245,7 @@ impl Streams {
             }
             Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
             Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
-            Signal::Audit(request) if is_from_leaf => {
-                self.auditor.audit_for_leaf(from, stream, &request, base!(self), net)
-            }
+            Signal::Audit(request) if is_from_leaf => self.on_audit_request(from, stream, &request, net),
             Signal::ContinueAudit { id, source, after } if is_from_leaf => {
                 self.auditor.continue_audit(from, (source, stream), id, after, base!(self), net)
             }
@@ -268,6 +271,7 @@ impl Streams {
             Signal::Roster(message) => {
                 self.roster.on_message_from_core(from, *message, &mut self.pacer, &mut self.journal, net)
             }
+            Signal::Archive(message) if !is_leaf && !is_from_leaf => self.on_archive_message(from, *message, net),
             Signal::Witness(witness) if !is_from_leaf => self.on_witness(from, requested, witness, net),
             Signal::Verdict(verdict) if is_from_leaf => {
                 if verdict.resume.is_some() {
@@ -276,7 +280,8 @@ impl Streams {
                 send_verdict(verdict.reader, theirs, verdict, &mut self.pacer, net)
             }
             Signal::Verdict(verdict) => self.on_verdict(from, theirs, verdict, local, net),
-            Signal::Hold(_)
+            Signal::Archive(_)
+            | Signal::Hold(_)
             | Signal::Standby(_)
             | Signal::Audit(_)
             | Signal::ContinueAudit { .. }
@@ -316,6 +321,10 @@ impl Streams {
     pub(crate) fn take_loopback(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
         if !self.has_loopback() {
             return false;
+        }
+        self.replays.fill_archive(base!(self), net);
+        for (leaf, finding) in self.replays.take_findings() {
+            self.auditor.on_finding(leaf, finding, &self.replays.archive, base!(self), net);
         }
         self.replays.send_unsent(&mut self.pacer, net);
         self.auditor.send_gaps_to_leaves(net);

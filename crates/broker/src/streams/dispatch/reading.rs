@@ -30,6 +30,7 @@ impl Streams {
         self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx);
         let Some(is_new) = self.readers.admit_source(origin, proxy, &mut self.journal, net) else { return };
         if origin.1 == Stream::Durable && is_new {
+            self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
             self.replays.add_replay_source(origin.0, base!(self), net);
         }
         let (known, read) = match self.readers.accept_prompt(origin, proxy, prompt, &mut self.pacer, &self.journal, net)
@@ -38,6 +39,9 @@ impl Streams {
             Prompted::TooLate(skipped) => return self.report_gap(origin, skipped, local, &mut net.cx),
             Prompted::Newly { known, read } => (known, read),
         };
+        if origin.1 == Stream::Durable {
+            self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
+        }
         if proxy != origin.0 {
             self.roster.on_proxy_changed((origin.0, proxy), Some(prompt.incarnation), &mut self.journal, net);
             self.replays.fetch_for_replays(origin.0, base!(self), net);
@@ -91,6 +95,7 @@ impl Streams {
             }
         }
         self.readers.expect_prompt(proxy, &self.journal, net);
+        self.replays.archive.prompt_follower(proxy, &mut self.pacer, net);
         self.replays.check_waiting_replays(base!(self), net);
     }
 
@@ -146,7 +151,13 @@ impl Streams {
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
         let first = self.readers.mark_caught_up(origin);
         if first.in_this_run {
-            self.auditor.audit_new_stream(origin, !first.ever, base!(self), net);
+            self.auditor.audit_new_stream(
+                origin,
+                !first.ever,
+                origin.1 == Stream::Durable && self.replays.archive.covers(origin.0),
+                base!(self),
+                net,
+            );
         }
         if first.ever && self.durables.has_durable_subscriptions() {
             // Without a stored position, a crash would make this broker fetch all events of the source.
@@ -186,6 +197,11 @@ impl Streams {
             && self.report_given_up(origin, given_up, local, net)
         {
             self.readers.count_outage(origin, &mut net.cx);
+        }
+        if origin.1 == Stream::Durable
+            && self.readers.cursors().get(&origin).is_some_and(|it| it.is_given_up() || it.is_final())
+        {
+            self.replays.archive_absence(origin.0, base!(self));
         }
     }
 

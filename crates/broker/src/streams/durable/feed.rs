@@ -2,6 +2,7 @@
 
 use super::intake::Arrival;
 use super::{Durables, Lower};
+use crate::envelope::is_bookmark;
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{LostRange, Stream};
 use crate::interest::Network;
@@ -46,7 +47,7 @@ impl Durables {
 
     /// Adapts the feed to changed subscriptions.
     pub(crate) fn update_feed(&self, added: &[Arc<Filter>], lower: &mut Lower, net: &mut Network) {
-        if lower.leaf_streams.adapt_feed(self.has_durable_subscriptions(), added, net) {
+        if lower.leaf_streams.adapt_feed(self.has_durable_subscriptions(), added, lower.readers, net) {
             self.restart_feed(lower, net);
         }
     }
@@ -124,6 +125,8 @@ impl Durables {
             let gap = Gap::unreachable(event_id(origin.0, offset.unwrap_or_default()));
             // Every new feed repeats the report.
             Some(gap).filter(|gap| !lower.journal.log_history().was_unreachable(gap.after))
+        } else if is_bookmark(resume) {
+            Some(gap_of(origin.0, [after, resume], None))
         } else if resume < after {
             lower.readers.move_feed_cursor(origin, resume, lower.journal, &mut net.cx);
             self.note_rewind(origin.0, [after, resume], lower.journal, &mut net.cx);

@@ -258,6 +258,7 @@ impl Durables {
             | OnCommit::Verdict(..)
             | OnCommit::Milestone(_)
             | OnCommit::Marker
+            | OnCommit::Archived(_)
             | OnCommit::Nothing => {}
         }
     }

@@ -38,6 +38,8 @@ pub(crate) enum OnCommit {
     Milestone(Option<LostRange>),
     /// Publishes the reliable events that wait for their marker.
     Marker,
+    /// Passes the archive's next entry, whose event has this size, to its readers.
+    Archived(usize),
     Nothing,
 }
 
@@ -47,6 +49,7 @@ impl OnCommit {
             OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, _, event, _) => {
                 event.as_bytes().len()
             }
+            OnCommit::Archived(bytes) => *bytes,
             OnCommit::ReplyExt(.., reply) => reply_size(reply),
             _ => 0,
         }

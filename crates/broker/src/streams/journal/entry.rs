@@ -5,6 +5,7 @@
 
 use super::lineage::{Branch, Run};
 use super::retained::RetainedRecord;
+use crate::envelope::ArchiveEntry;
 use crate::envelope::{Origin, Stream, Trail};
 use crate::{BrokerId, EventId, Gap, Position, Recovered, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use enroute_filter::{Event, Filter, Limits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +107,12 @@ pub(crate) enum LogRecord {
     Advertised(Filter),
     /// A broker's entry in the roster has changed.
     Roster(Box<super::roster::RosterRecord>),
+    /// The archive has a further entry, since this running time.
+    Archived { entry: Box<ArchiveEntry>, stored: Time },
+    /// Another hub's archive has been copied up to a position, or has to be copied again.
+    Followed { hub: BrokerId, at: Option<Position> },
+    /// This leaf's feed requests may omit the positions of these sources.
+    Dispensable(BTreeSet<BrokerId>),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

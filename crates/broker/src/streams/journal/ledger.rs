@@ -4,6 +4,7 @@
 //! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte. Optional sections follow, each after its tag.
 
 use super::acked::{AckedRanges, before};
+use super::archive::ArchiveIndex;
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
 use super::history::History;
 use super::keys::KeyTable;
@@ -16,7 +17,7 @@ use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ const HOMES_SECTION: u8 = 4;
 const LINEAGE_SECTION: u8 = 5;
 const ROSTER_SECTION: u8 = 6;
 const SCOPE_SECTION: u8 = 7;
+const ARCHIVE_SECTION: u8 = 8;
+const DISPENSABLE_SECTION: u8 = 9;
 const EXPIRY_SECTION: u8 = 10;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
@@ -230,6 +233,11 @@ pub(crate) struct Ledger {
     #[serde(skip)]
     pub(crate) roster: BTreeMap<BrokerId, RosterRecord>,
     #[serde(skip)]
+    pub(super) archive: ArchiveIndex,
+    /// See [`LogRecord::Dispensable`].
+    #[serde(skip)]
+    pub(crate) dispensable: BTreeSet<BrokerId>,
+    #[serde(skip)]
     pub(crate) retained: RetainedMap,
     #[serde(skip)]
     pub(super) keys: KeyTable,
@@ -273,6 +281,8 @@ impl Ledger {
                     (ledger.scope.filters, rest) = decode(section)?;
                     ledger.scope.is_unknown = false;
                 }
+                ARCHIVE_SECTION => (ledger.archive, rest) = decode(section)?,
+                DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
                 ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
                 _ => return None,
             }
@@ -308,6 +318,12 @@ impl Ledger {
         if !self.scope.filters.is_empty() {
             encode(&(SCOPE_SECTION, &self.scope.filters), &mut bytes);
         }
+        if self.archive != ArchiveIndex::default() {
+            encode(&(ARCHIVE_SECTION, &self.archive), &mut bytes);
+        }
+        if !self.dispensable.is_empty() {
+            encode(&(DISPENSABLE_SECTION, &self.dispensable), &mut bytes);
+        }
         if !self.roster.is_empty() {
             encode(&(ROSTER_SECTION, &self.roster), &mut bytes);
         }
@@ -317,6 +333,7 @@ impl Ledger {
     /// Applies the next entry. The caller adds events to backlogs, because that needs the matcher.
     pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
         self.scope.apply(record, event);
+        self.archive.apply(at, record);
         let concerns_readers = match self.lineage.runs.is_empty() {
             true => self.publishes && matches!(record, LogRecord::Run(_)),
             false => is_publication(record) && event.is_some(),
@@ -429,7 +446,8 @@ impl Ledger {
                 self.keys.insert(*key, at);
             }
             LogRecord::Session(_) => self.publishes |= event.is_some(),
-            LogRecord::Advertised(_) => {}
+            LogRecord::Dispensable(sources) => self.dispensable = sources.clone(),
+            LogRecord::Advertised(_) | LogRecord::Archived { .. } | LogRecord::Followed { .. } => {}
             LogRecord::Started { downtime } => self.downtime = *downtime,
             LogRecord::Lost { after, until } => {
                 self.history.note_gap(*after, *until);

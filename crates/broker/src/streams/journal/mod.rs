@@ -9,6 +9,7 @@
 //! entries after it.
 
 mod acked;
+mod archive;
 mod commit;
 mod contacts;
 mod directory;
@@ -114,6 +115,14 @@ pub(crate) struct ReadResult {
     pub(crate) lost: Option<(Position, Time)>,
 }
 
+impl ReadResult {
+    /// The position up to which the log has been read, unless the read has failed. `known` was stored before it began.
+    pub(crate) fn end(&self, known: Position) -> Option<Position> {
+        let last = self.entries.last().map(|entry| entry.at);
+        last.max(self.lost.map(|(until, _)| until)).max(self.is_end.then_some(known))
+    }
+}
+
 impl Journal {
     /// Opens a log that is stored up to a position. Returns `None` if a newer release wrote its checkpoint.
     pub(super) fn open(checkpoint: &[u8], stored: Position) -> Option<Journal> {
@@ -204,6 +213,7 @@ impl Journal {
     pub(super) fn write_checkpoint(&mut self, offsets: BTreeMap<Origin, Position>, cx: &mut Context) {
         self.drop_retired(&offsets, cx);
         self.ledger.offsets.extend(offsets);
+        self.ledger.archive.entries.note_checkpoint(self.ledger.evicted_upto);
         self.ledger.lineage.published.note_checkpoint(self.ledger.evicted_upto);
         // A checkpoint of format 1 must not have the roster.
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));

@@ -6,13 +6,14 @@ mod tests;
 use super::entry::{LogRecord, read_entry};
 use super::summary::BlockFilter;
 use crate::ReadFilter;
+use crate::envelope::EntryKind;
 use bytes::Bytes;
 use enroute_filter::Event;
 
 /// The meaning of an entry for a filtered read.
 pub(super) enum Content {
     Event(Event),
-    /// A gap for all durable subscriptions, or an unreadable entry, which the core reports.
+    /// A gap for all durable subscriptions or in the archive, or an unreadable entry, which the core reports.
     Required,
     Other,
 }
@@ -22,6 +23,7 @@ impl Content {
     pub(super) fn of(entry: &Bytes) -> Content {
         match read_entry(entry) {
             None | Some((LogRecord::GapForAll(_), _)) => Content::Required,
+            Some((LogRecord::Archived { entry, .. }, _)) if entry.kind != EntryKind::Step => Content::Required,
             Some((_, Some(event))) => Content::Event(event),
             Some((_, None)) => Content::Other,
         }

@@ -30,6 +30,11 @@ impl LastEntries {
         }
     }
 
+    /// The last such entry in the older half of the segments.
+    pub(crate) fn middle(&self) -> Position {
+        self.by_segment_end.values().nth(self.by_segment_end.len() / 2).copied().unwrap_or_default()
+    }
+
     /// Whether such an entry may lie after `after` and up to `until`.
     pub(crate) fn may_lie_between(&self, after: Position, until: Position) -> bool {
         after < self.by_segment_end.range(until..).next().map_or(self.last, |(_, last)| *last)

@@ -21,10 +21,11 @@
 use super::{LeafStreams, Wanted};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
+use crate::envelope::is_bookmark;
 use crate::envelope::reserved::{BRIEF_FEED_BIT, DISPENSABLE};
 use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
 use crate::streams::replay::{ACK_BATCH, ACK_BATCH_BYTES};
@@ -112,11 +113,18 @@ impl LeafStreams {
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
     /// Returns true if the caller has to request a new feed now.
-    pub(crate) fn adapt_feed(&mut self, has_subscriptions: bool, added: &[Arc<Filter>], net: &mut Network) -> bool {
+    pub(crate) fn adapt_feed(
+        &mut self,
+        has_subscriptions: bool,
+        added: &[Arc<Filter>],
+        readers: &Readers,
+        net: &mut Network,
+    ) -> bool {
         if net.interest.uplink.is_none() {
             return false;
         }
-        if !added.is_empty() {
+        // A full request brings fresh positions, as a bookmark does, before a new filter can match their history.
+        if !added.is_empty() && !readers.has_bookmark() {
             self.dispensable.clear();
         }
         let wide = &self.feed.wide_filters;
@@ -279,6 +287,12 @@ impl LeafStreams {
             (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
             readers.advance(origin, at, journal, cx);
             readers.store_cursors(journal, cx);
+            if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage(cx)
+            {
+                journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
+            }
+        } else if is_bookmark(at) {
+            readers.set_bookmark(origin, at);
         } else if at == Position::default() {
             self.feed.downtime = age;
         } else if readers.advance(origin, at, journal, cx) {

@@ -13,6 +13,7 @@ mod wanted;
 pub(crate) use feed::FeedOrder;
 pub(crate) use wanted::Wanted;
 
+use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::sources::Sources;
@@ -46,6 +47,10 @@ pub(crate) struct LeafStreams {
 }
 
 impl LeafStreams {
+    pub(super) fn restore(&mut self, journal: &Journal) {
+        self.dispensable = journal.ledger().dispensable.clone();
+    }
+
     /// Records a live event of a lower leaf on its way to the core, and returns whether it is new here.
     pub(super) fn accept_in_transit(
         &mut self,

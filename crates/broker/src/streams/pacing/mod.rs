@@ -40,6 +40,8 @@ pub(crate) enum Flow {
     Replay(Position),
     /// A feed or a relay.
     Feed(Position),
+    /// The archive, for a hub that follows it.
+    Archive,
 }
 
 /// A message and its addressing.
@@ -230,7 +232,7 @@ impl Pacer {
     /// Sends a message after the earlier ones of its flow. One with an event also waits for room in the window.
     pub(super) fn send_in_order(&mut self, mut outgoing: Outgoing, net: &mut Network) {
         let Outgoing { to, origin, flow, id, .. } = outgoing;
-        let has_event = outgoing.message.event_mut().is_some_and(|event| !event.is_empty());
+        let has_event = outgoing.message.is_bulk();
         match self.outbox_mut((to, origin.1)) {
             Some(outbox) if outbox.has_queued(flow) || has_event && (outbox.is_busy() || !outbox.has_room()) => {
                 if let StreamMessage::Live { event, .. } = &mut outgoing.message {

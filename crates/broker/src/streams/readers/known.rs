@@ -3,6 +3,7 @@
 use super::Readers;
 use super::cursor::Cursor;
 use crate::context::Context;
+use crate::envelope::is_bookmark;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, is_retired};
@@ -19,11 +20,27 @@ impl Readers {
         cx: &Context,
     ) -> impl Iterator<Item = BrokerId> {
         let own = sources.serves(cx.own_stream(Stream::Durable)).then_some(cx.identity.id);
-        let others = self.cursors.keys().filter(|(_, stream)| *stream == Stream::Durable);
+        let others =
+            self.cursors.iter().filter(|((_, stream), it)| *stream == Stream::Durable && !is_bookmark(it.offset));
         let is_unmet = |source: &BrokerId| !self.cursors.contains_key(&(*source, Stream::Durable));
-        let others = others.map(|(source, _)| *source).chain(journal.remembered_sources(cx).filter(is_unmet));
+        let others = others.map(|((source, _), _)| *source).chain(journal.remembered_sources(cx).filter(is_unmet));
         own.into_iter()
             .chain(others.filter(|source| *source != cx.identity.id && !self.is_source_retired(*source, journal, cx)))
+    }
+
+    /// The broker that serves a source's durable stream, and its prompt.
+    pub(crate) fn offer_of(&self, source: BrokerId) -> Option<(BrokerId, Position)> {
+        let cursor = self.cursors.get(&(source, Stream::Durable))?;
+        Some((cursor.proxy?, cursor.prompt))
+    }
+
+    /// Keeps a position in a hub's archive among the cursors of a leaf's feed, so that it is stored with them.
+    pub(crate) fn set_bookmark(&mut self, origin: Origin, at: Position) {
+        self.cursors.insert(origin, Cursor::after(at));
+    }
+
+    pub(crate) fn has_bookmark(&self) -> bool {
+        self.cursors.values().any(|cursor| is_bookmark(cursor.offset))
     }
 
     /// Whether a broker is known to have durable events.

@@ -16,9 +16,13 @@ use std::time::Duration;
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
     pub(super) fn check_caught_up(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
-        let Some(replay) = self.replays.get(key).filter(|replay| !replay.is_caught_up) else { return };
+        let Some(replay) = self.replays.get(key).filter(|replay| !replay.is_caught_up && !replay.is_scanning()) else {
+            return;
+        };
         let lags = |(source, progress): (&BrokerId, &Progress)| {
-            !progress.is_live && base.readers.is_reachable(*source, base.sources, net)
+            !progress.is_live
+                && replay.asks(*source, &self.archive)
+                && base.readers.is_reachable(*source, base.sources, net)
         };
         if replay.sources.iter().any(lags) || replay.relay.as_ref().is_some_and(|relay| !relay.is_done) {
             return;
@@ -54,7 +58,10 @@ impl Replays {
             _ if base.readers.is_source_retired(source, base.journal, &net.cx) => false,
             _ => !waits(progress) || is_given_up(source),
         };
-        let missing = replay.sources.iter().filter(|(source, it)| !it.is_live && lacks(**source, it));
+        let missing = replay
+            .sources
+            .iter()
+            .filter(|(source, it)| !it.is_live && replay.asks(**source, &self.archive) && lacks(**source, it));
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
         for source in missing {
             self.report_unreachable(key, source, net);
@@ -64,11 +71,17 @@ impl Replays {
         }
         if let Some(replay) = self.replays.get_mut(key) {
             replay.is_caught_up = true;
+            if let Some(reading) = &mut replay.reading {
+                reading.asks_all &= is_backfill;
+            }
         }
+        self.update_askers(key);
+        self.send_bookmark(key, None, base, net);
         match target {
             Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
             Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true, net),
+            Target::Archive | Target::Audit(_) => {}
         }
     }
 
@@ -85,6 +98,10 @@ impl Replays {
     pub(crate) fn on_replays_due(&mut self, base: &mut Base, net: &mut Network) {
         for key in std::mem::take(&mut self.waiting) {
             self.check_relay(&key, base, net);
+            self.withdraw_relay_interest(&key, net);
+            if self.replays.get(&key).is_some_and(|it| it.reading.is_some()) {
+                self.resume_replay(&key, base, net);
+            }
             self.check_caught_up(&key, base, net);
             let dropped = self.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
             self.report_replay_drops(key.0, dropped.unwrap_or(0), &mut net.cx);
@@ -100,9 +117,12 @@ fn awaits_returning_source(
     journal: &Journal,
     net: &Network,
 ) -> bool {
-    let is_missing = |source| replay.sources.get(&source).is_some_and(|progress| !progress.is_live);
+    let has_all = |source, it: &Progress| {
+        it.is_live || journal.goodbye_of(source).is_some_and(|goodbye| goodbye.is_reached(Stream::Durable, it.offset))
+    };
+    let is_missing = |source| replay.sources.get(&source).is_some_and(|progress| !has_all(source, progress));
     let has_just_started = net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
     let is_failing_over =
         || net.cx.now < replay.created + FAILOVER_TIMEOUT && net.router.failing_over(&net.cx).next().is_some();
-    readers.durable_sources(sources, journal, &net.cx).any(is_missing) && (has_just_started || is_failing_over())
+    (has_just_started || is_failing_over()) && readers.durable_sources(sources, journal, &net.cx).any(is_missing)
 }

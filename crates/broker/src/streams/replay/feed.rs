@@ -42,7 +42,9 @@ impl Replays {
             }
             if Target::Feed(leaf, feed).is_brief() {
                 // Only its position shows whether the leaf lacks events of a retired source.
-                for source in base.journal.recently_retired(&net.cx) {
+                for source in
+                    base.journal.recently_retired(&net.cx).filter(|it| !self.archive.covers(*it)).collect::<Vec<_>>()
+                {
                     self.send_mark(&key, event_id(source, Position::default()), DISPENSABLE);
                 }
             }
@@ -97,7 +99,9 @@ impl Replays {
     ) {
         let head = goodbye.heads[Stream::Durable as usize];
         let open = self.replays.iter().filter(|(_, replay)| replay.target.is_feed() || !replay.is_caught_up);
-        let open = open.filter(|(_, replay)| !replay.starts_after(source, absence, net.cx.now));
+        let open = open.filter(|(_, replay)| {
+            replay.asks(source, &self.archive) && !replay.starts_after(source, absence, net.cx.now)
+        });
         let open = open.filter_map(|(key, replay)| Some((key.clone(), replay.target, *replay.sources.get(&source)?)));
         for (key, target, progress) in open.collect::<Vec<_>>() {
             match progress.is_live {
@@ -123,7 +127,7 @@ impl Replays {
 
     #[inline]
     pub(crate) fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+        !(self.unsent.is_empty() && self.to_archive.is_empty() && self.findings.is_empty())
     }
 
     /// Passes the messages of feeds and relays to their outboxes.

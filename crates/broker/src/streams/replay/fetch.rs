@@ -1,7 +1,7 @@
 //! A replay's fetches from its sources, and the handling of their responses.
 
 use super::standby::answer_timeout;
-use super::{Barrier, Key, Progress, Replay, Replays, Target};
+use super::{Barrier, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
@@ -21,7 +21,7 @@ use std::time::Duration;
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
 /// A feed does not measure the transit of its fetches, so they reach back this much further than its starts.
-const START_MARGIN: Duration = Duration::from_secs(60);
+pub(super) const START_MARGIN: Duration = Duration::from_secs(60);
 /// A leaf that has left a barrier unanswered counts as overdue for this long, unless it answers another one.
 const OVERDUE_TIME: Duration = Duration::from_secs(180);
 /// A source gets credit only while fewer deliveries than this are unacknowledged. Credit lets it exceed the window.
@@ -53,7 +53,7 @@ impl Replays {
         self.overdue.get(&source).is_some_and(|since| cx.now.since(*since) < OVERDUE_TIME)
     }
 
-    fn close_fetch(&mut self, fetch_id: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
+    pub(super) fn close_fetch(&mut self, fetch_id: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
         cx.timers.set(Timer::RetryReplay(fetch_id), None);
         let (key, source) = self.fetches.remove(&fetch_id)?;
         let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
@@ -72,23 +72,26 @@ impl Barrier {
 impl Replays {
     /// Adds a newly discovered source of durable events to all replays.
     pub(crate) fn add_replay_source(&mut self, source: BrokerId, base: &mut Base, net: &mut Network) {
-        let others = |it: &&mut Replay| it.target.leaf().is_none_or(|(leaf, _)| leaf != source);
-        for replay in self.replays.values_mut().filter(others) {
-            replay.sources.entry(source).or_insert(Progress::after(Position::default()));
+        for key in self.askers_of(source) {
+            if let Some(replay) =
+                self.replays.get_mut(&key).filter(|it| it.target.leaf().is_none_or(|(leaf, _)| leaf != source))
+            {
+                replay.sources.entry(source).or_insert(Progress::after(Position::default()));
+            }
         }
         self.fetch_for_replays(source, base, net);
     }
 
     /// Lets all replays fetch from a source that may have become available.
     pub(crate) fn fetch_for_replays(&mut self, source: BrokerId, base: &mut Base, net: &mut Network) {
-        let keys: Vec<Key> = self.replays.keys().cloned().collect();
-        for key in &keys {
+        for key in &self.askers_of(source) {
             self.fetch_for_replay(key, source, base, net);
         }
     }
 
     /// Fetches from all available sources, and checks whether the replay has caught up.
     pub(super) fn resume_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        self.scan_archive(key, base, net);
         let sources = self.replays.get(key).map(|replay| replay.sources.keys().copied().collect());
         let sources: Vec<BrokerId> = sources.unwrap_or_default();
         for source in sources {
@@ -98,6 +101,9 @@ impl Replays {
     }
 
     pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, base: &mut Base, net: &mut Network) {
+        if !self.pass_head(key, source, base, net) {
+            return;
+        }
         let origin = (source, Stream::Durable);
         let proxy = base.readers.proxy_or_source(origin);
         let can_fetch = base.readers.is_reachable(source, base.sources, net)
@@ -200,7 +206,11 @@ impl Replays {
         let Some(replay) = self.replays.get_mut(&key) else { return };
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
-        let is_relay = matches!(replay.target, Target::Relay(..));
+        // A bookmark stands for the position of a covered source, unless the leaf waits to hear of that source.
+        let is_implied =
+            replay.reading.as_ref().is_some_and(|it| self.archive.covers(source) && !it.named.contains(&source))
+                && replay.sources.get(&source).is_some_and(|it| !it.is_reported);
+        let is_relay = matches!(replay.target, Target::Relay(..)) && !is_implied;
         let keeps_up = replay.window.has_room() && replay.window.len() < MAX_BACKLOG_FOR_CREDIT;
         let is_brief = replay.target.is_brief();
         let is_dispensable = part.status == FetchStatus::CaughtUp
@@ -318,6 +328,7 @@ impl Replays {
             if is_all && !progress.is_live {
                 return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(net.cx.now + progress.retry.delay()));
             }
+            self.reattach(key, source, base);
             self.close_fetch(fetch_id, &mut net.cx);
             self.fetch_for_replay(key, source, base, net);
             self.check_caught_up(key, base, net);
@@ -360,8 +371,7 @@ impl Replays {
         base: &mut Base,
         net: &mut Network,
     ) {
-        let keys: Vec<Key> = self.replays.keys().cloned().collect();
-        for key in keys {
+        for key in self.askers_of(source) {
             let replay = self.replays.get_mut(&key);
             let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
             progress.is_live &= progress.offset <= read;

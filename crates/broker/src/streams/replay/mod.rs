@@ -10,6 +10,7 @@
 //! the events of other sources. For a replay of the past, a source that is a leaf broker must first answer a
 //! [barrier](super::sources::barrier).
 
+mod archived;
 mod catch_up;
 mod feed;
 mod fetch;
@@ -21,10 +22,12 @@ mod starts;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use archived::Finding;
 pub(crate) use feed::{ACK_BATCH, ACK_BATCH_BYTES};
 pub(crate) use relay::{Relayed, is_relay};
 pub(crate) use resume::BackfillGap;
 
+use super::archive::Archive;
 use super::base::Base;
 use super::pacing::{Flow, Outgoing};
 use super::shared::{FOREVER, event_id, gap_of};
@@ -32,14 +35,17 @@ use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
-use crate::envelope::is_same_run;
-use crate::envelope::reserved::{BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, RETRIEVAL_CLIENT};
-use crate::envelope::{Age, LostRange, Stream, StreamMessage, Trail};
+use crate::envelope::reserved::{ARCHIVE_CLIENT, BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, RETRIEVAL_CLIENT};
+use crate::envelope::{
+    Age, ArchiveEntry, EntryKind, LostRange, Stream, StreamMessage, Trail, from_bookmark, is_bookmark, is_same_run,
+};
 use crate::interest::{Network, Requester};
 use crate::output::Output;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
+use archived::Reading;
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use enroute_matcher::SubscriptionId;
 use read_ahead::ReadAhead;
 use relay::{Relay, Relays};
 use standby::Standby;
@@ -89,6 +95,14 @@ pub(crate) struct Replays {
     backfills: u64,
     /// The details of the gaps that have been output for backfills, until those take them.
     backfill_gaps: Vec<BackfillGap>,
+    pub(super) archive: Archive,
+    /// The replays that may ask a source although the archive covers it.
+    askers: BTreeSet<Key>,
+    /// The pending reads from the archive, each with its replay and the last entry at its start.
+    scans: BTreeMap<u64, (Key, Position)>,
+    /// The entries that are appended, and the findings that reach their audits, at the end of the current input.
+    to_archive: Vec<(ArchiveEntry, Option<Event>)>,
+    findings: Vec<(BrokerId, Finding)>,
 }
 
 /// The receiver of a replay.
@@ -99,12 +113,16 @@ pub(super) enum Target {
     Feed(BrokerId, Position),
     /// A client of a leaf broker, through this [relay].
     Relay(BrokerId, Position),
+    /// This broker's archive.
+    Archive,
+    /// The audit for a leaf broker, which only reads the archive.
+    Audit(BrokerId),
 }
 
 impl Target {
     fn leaf(self) -> Option<(BrokerId, Position)> {
         match self {
-            Target::Client => None,
+            Target::Client | Target::Archive | Target::Audit(_) => None,
             Target::Feed(leaf, feed) | Target::Relay(leaf, feed) => Some((leaf, feed)),
         }
     }
@@ -113,8 +131,9 @@ impl Target {
         matches!(self, Target::Feed(_, feed) if feed.number & BRIEF_FEED_BIT != 0)
     }
 
+    /// Whether no client waits for the replay, which then adds no interest and ignores wall clocks.
     fn is_feed(self) -> bool {
-        matches!(self, Target::Feed(..))
+        !matches!(self, Target::Client | Target::Relay(..))
     }
 }
 
@@ -124,6 +143,10 @@ pub(super) struct Replay {
     target: Target,
     /// Set at a leaf broker.
     relay: Option<Relay>,
+    /// The id under which its filter is part of this broker's interest.
+    interest: Option<SubscriptionId>,
+    /// Set if it reads the archive.
+    reading: Option<Box<Reading>>,
     filter: Arc<Filter>,
     /// The same filter, if it comes from a leaf broker.
     leaf_filter: Option<PeerFilter>,
@@ -257,6 +280,12 @@ impl Replays {
             replay.sources.entry(id.origin).or_default().needs_mark = true;
             return;
         }
+        if replay.target == Target::Archive {
+            replay.track_delivery(key, event.as_bytes().len());
+            return self
+                .to_archive
+                .push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, age), Some(event.clone())));
+        }
         let event = event.as_bytes().clone();
         if replay.target != Target::Client {
             if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
@@ -272,6 +301,9 @@ impl Replays {
                 return;
             }
             trail.push(id.into());
+            if let Some(reading) = &mut replay.reading {
+                reading.named.insert(id.origin);
+            }
         }
         let at = if durable { replay.track_delivery(key, event.len()) } else { replay.number_delivery(key) };
         net.cx.counters.delivered += 1;
@@ -296,6 +328,11 @@ impl Replays {
     /// Sends a leaf a message without an event: a position to continue after, or one of the special messages at
     /// position 0.0.
     fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
+        if key.0 == ARCHIVE_CLIENT {
+            return self
+                .to_archive
+                .push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, Age::default()), None));
+        }
         self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedEvent {
             feed,
             number,
@@ -330,7 +367,7 @@ impl Replays {
     pub(super) fn report_given_up(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
         // The source's next response ends the outage.
         self.suspend_live_replays(source, read);
-        let keys: Vec<Key> = self.replays.keys().cloned().collect();
+        let keys = self.askers_of(source);
         let is_news = keys.iter().filter(|key| self.report_unreachable(key, source, net)).count() > 0;
         is_news || self.replays.values().any(|replay| !replay.target.is_feed() && replay.sources.contains_key(&source))
     }
@@ -345,6 +382,7 @@ impl Replays {
             Target::Client => {
                 net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, offset)) });
             }
+            Target::Archive | Target::Audit(_) => return false,
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
             Target::Feed(leaf, _) if offset == nowhere && !net.supports(leaf, Capability::Roster) => return false,
             Target::Feed(..) | Target::Relay(..) => {
@@ -373,7 +411,9 @@ impl Replays {
         net: &mut Network,
     ) {
         let Some(replay) = self.replays.get(key) else { return };
-        if let Target::Feed(leaf, _) = replay.target {
+        if replay.target == Target::Archive {
+            return self.archive_gap(after, until, lost, age);
+        } else if let Target::Feed(leaf, _) = replay.target {
             self.read_ahead.forget(leaf, &mut net.cx);
             // A feed may go to a leaf of release 0.1.1, whose gaps have no age.
             age = Duration::ZERO;
@@ -418,19 +458,22 @@ impl Replays {
     ) -> Arc<Filter> {
         let asks_leaves = match target {
             Target::Client => !since.is_zero() || !after.is_empty() || self.is_backfill(key.0),
-            Target::Feed(..) => false,
+            Target::Feed(..) | Target::Archive | Target::Audit(_) => false,
             Target::Relay(_, relay) => relay.number & LIVE_RELAY_BIT == 0,
         };
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
         let replaced = match target {
-            Target::Client => self.index.insert(id, key.clone(), &filter),
-            Target::Feed(..) | Target::Relay(..) => self.index.insert_for_peer(id, key.clone(), &filter),
+            Target::Client | Target::Archive => self.index.insert(id, key.clone(), &filter),
+            Target::Feed(..) | Target::Relay(..) | Target::Audit(_) => {
+                self.index.insert_for_peer(id, key.clone(), &filter)
+            }
         };
         // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources
         // know its filter. A map that copies on demand replays only this log, and never ends that replay.
         let is_on_demand = key.0 == RETAINED_CLIENT && net.cx.retains_on_demand();
-        if !target.is_feed() && !is_on_demand {
+        let interest = (!target.is_feed() && !is_on_demand).then_some(id);
+        if interest.is_some() {
             net.interest.replace_subscriptions(
                 &[(id, filter.clone())],
                 replaced.as_slice(),
@@ -438,11 +481,19 @@ impl Replays {
                 &mut net.cx,
             );
         }
-        let mut sources: BTreeMap<BrokerId, Progress> = base
-            .readers
-            .durable_sources(base.sources, base.journal, &net.cx)
-            .map(|source| (source, Progress::after(Position::default())))
-            .collect();
+        // A leaf passes bookmarks on to its hub.
+        let (marks, after): (Vec<_>, Vec<_>) =
+            after.into_iter().partition(|(_, at)| is_bookmark(*at) && !net.cx.config.leaf);
+        let bookmark = marks.into_iter().map(|(source, at)| from_bookmark(source, at)).collect();
+        let mut reading = self.begin_reading(key, target, bookmark, net).map(Box::new);
+        let mut sources = BTreeMap::new();
+        if let Some(reading) = &mut reading {
+            let named = after.iter().filter(|(_, at)| *at != Position::default()).map(|(source, _)| *source);
+            (reading.asks_all, reading.named) = (asks_leaves, named.collect());
+        } else if target != Target::Archive {
+            let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);
+            sources.extend(known.map(|source| (source, Progress::after(Position::default()))));
+        }
         // A source's last position counts. Earlier ones name runs that the client has read and a restore may bring back.
         let (mut trails, mut named) = (BTreeMap::<BrokerId, Trail>::new(), BTreeMap::new());
         for &(source, at) in &after {
@@ -463,8 +514,10 @@ impl Replays {
         let replay = Replay {
             target,
             relay,
+            reading,
+            interest,
             filter: filter.clone(),
-            leaf_filter: target.leaf().map(|_| PeerFilter::new(filter.clone())),
+            leaf_filter: (!matches!(target, Target::Client | Target::Archive)).then(|| PeerFilter::new(filter.clone())),
             starts: Starts::default(),
             since: since.min(FOREVER),
             created: net.cx.now,
@@ -474,13 +527,14 @@ impl Replays {
             trails,
             window: Window::default(),
             delivered: 0,
-            is_caught_up: false,
+            is_caught_up: matches!(target, Target::Archive | Target::Audit(_)),
             downtime: Duration::ZERO,
             dropped: 0,
         };
         if let Some(replaced) = self.replays.insert(key.clone(), replay) {
             self.discard_replay(key, replaced, base, net);
         }
+        self.update_askers(key);
         filter
     }
 
@@ -503,12 +557,21 @@ impl Replays {
     ) -> usize {
         let mut keys = self.index.matches(event);
         let replays = &self.replays;
-        let feeds_other = |(leaf, _)| stream == Some(Stream::Durable) && leaf != id.origin;
-        keys.retain(|key| replays.get(key).is_some_and(|replay| replay.target.leaf().is_none_or(feeds_other)));
+        let is_durable = stream == Some(Stream::Durable);
+        let takes = |target| match target {
+            Target::Client => true,
+            Target::Feed(leaf, _) | Target::Relay(leaf, _) => is_durable && leaf != id.origin,
+            Target::Archive => is_durable && self.archive.covers(id.origin),
+            Target::Audit(_) => false,
+        };
+        keys.retain(|key| replays.get(key).is_some_and(|replay| takes(replay.target)));
         let (mut late, unsent_before) = (Vec::new(), self.unsent.len());
         for key in &keys {
             let Some(replay) = self.replays.get_mut(key) else { continue };
-            let is_durable = stream == Some(Stream::Durable);
+            if is_durable && !replay.asks(id.origin, &self.archive) {
+                replay.sources.entry(id.origin).and_modify(|progress| progress.is_live = false);
+                continue;
+            }
             let has_room = !is_durable || replay.window.has_room();
             if is_durable {
                 let progress = replay.sources.entry(id.origin).or_insert(Progress::after(Position::default()));
@@ -547,9 +610,12 @@ impl Replays {
             let queued = outbox.map_or(0, |outbox| outbox.queued(Flow::Feed(feed)).count());
             upto.number = upto.number.min(replay.delivered.saturating_sub(queued as u64));
         }
+        let was_held_up = !replay.window.has_room() || !replay.is_caught_up;
         replay.window.acknowledge(upto);
         self.acknowledge_relay(key, net);
-        self.resume_replay(key, base, net);
+        if was_held_up {
+            self.resume_replay(key, base, net);
+        }
         true
     }
 
@@ -561,10 +627,11 @@ impl Replays {
     pub(super) fn end_replay(&mut self, key: &Key, base: &mut Base, net: &mut Network) -> bool {
         let removed = self.index.remove(key);
         let Some(replay) = self.replays.remove(key) else { return false };
-        if !replay.target.is_feed() {
+        if replay.interest.is_some() {
             net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
         }
         self.discard_replay(key, replay, base, net);
+        self.askers.remove(key);
         true
     }
 

@@ -10,6 +10,7 @@
 use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::{Key, Replays, Selection, Target};
 use crate::capabilities::Capability;
+use crate::envelope::is_bookmark;
 use crate::envelope::reserved::{FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
 use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
@@ -30,6 +31,8 @@ use std::time::Duration;
 const MAX_RELAYS: usize = 1_024;
 /// A relay that has not caught up is queried after this long without a message.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// A leaf's interest has followed its request for a relay after this long, or three round trips.
+const INTEREST_DELAY: Duration = Duration::from_secs(2);
 /// The most bytes of new events that are buffered while a request has no answer.
 const MAX_HELD_BYTES: usize = 16 << 20;
 /// The most ids of events that are remembered because a later relay must skip them.
@@ -145,6 +148,12 @@ impl Replays {
         relay.into_iter().flat_map(|relay| &relay.answered).copied()
     }
 
+    /// Whether a relay reads an archive, so that only the sources with events or gaps appear in it.
+    pub(crate) fn relays_archive(&self, key: &Key) -> bool {
+        let relay = self.replays.get(key).and_then(|replay| replay.relay.as_ref());
+        relay.is_some_and(|relay| relay.offset.values().any(|at| is_bookmark(*at)))
+    }
+
     /// Requests all relays again, because the path has changed.
     pub(crate) fn request_relays(&mut self, net: &mut Network) {
         let keys: Vec<Key> = self.relays.keys.values().cloned().collect();
@@ -225,13 +234,19 @@ impl Replays {
                     self.deliver(&key, id, &event, true, age, net);
                 }
             }
+            // A hub of an earlier release takes a bookmark for a source.
+            Relayed::FeedGap { until, .. }
+                if Position::from(until) == Position::default()
+                    && relay.offset.get(&until.origin).is_some_and(|at| is_bookmark(*at)) => {}
             Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
                 relay.answered.remove(&until.origin);
                 let gap = relay.unreachable(until.origin);
                 net.cx.out.push(Output::Gap { client: key.0, gap });
             }
             Relayed::FeedGap { after, until, age, lost } => {
-                relay.offset.insert(until.origin, until.into());
+                if !is_bookmark(after) {
+                    relay.offset.insert(until.origin, until.into());
+                }
                 let gap = gap_of(until.origin, [after, until.into()], lost);
                 self.note_backfill_gap(key.0, until, lost.map(|_| gap), age, &net.cx);
                 net.cx.counters.gaps += 1;
@@ -322,7 +337,7 @@ impl Replays {
         let held = std::mem::take(&mut relay.held);
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
-            missing.extend(relay.offset.keys());
+            missing.extend(relay.offset.iter().filter(|(_, at)| !is_bookmark(**at)).map(|(source, _)| source));
             let gaps: Vec<Gap> = missing.into_iter().map(|source| relay.unreachable(source)).collect();
             net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
         }
@@ -383,7 +398,21 @@ impl Replays {
         }
         self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, base, net);
         self.send_relay_status(&key, false, net);
+        self.check_replay_soon(&key, &mut net.cx);
         self.resume_replay(&key, base, net);
+    }
+
+    /// Withdraws a relay's filter once the leaf's own interest covers it. It would draw that leaf's events up the link.
+    pub(super) fn withdraw_relay_interest(&mut self, key: &Key, net: &mut Network) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let (Target::Relay(leaf, _), Some(id)) = (replay.target, replay.interest) else { return };
+        if net.cx.now < replay.created + net.retry_delay(leaf, INTEREST_DELAY) {
+            return self.check_replay_soon(key, &mut net.cx);
+        }
+        if net.interest.leaves.is_wanted_below(leaf, &replay.filter) {
+            replay.interest = None;
+            net.interest.replace_subscriptions(&[], &[(id, replay.filter.clone())], &mut net.router, &mut net.cx);
+        }
     }
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {

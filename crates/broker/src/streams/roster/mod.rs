@@ -15,6 +15,7 @@ mod listing;
 
 pub(crate) use listing::Listing;
 
+use super::archive::is_archiving;
 use super::journal::Journal;
 use super::pacing::Pacer;
 use super::shared::core_of;
@@ -93,9 +94,16 @@ fn revise(id: BrokerId, state: RosterState, incarnation: Option<u64>, journal: &
     RosterEntry { revision, state, incarnation, goodbye, age: Duration::ZERO, ..old }
 }
 
-fn own_entry(state: RosterState, journal: &Journal, cx: &Context) -> RosterEntry {
+fn own_entry(state: RosterState, journal: &Journal, net: &Network) -> RosterEntry {
+    let cx = &net.cx;
     let entry = revise(cx.identity.id, state, Some(cx.identity.incarnation), journal, cx);
-    RosterEntry { hub: entry.id, name: printable(&cx.config_ext.name), is_transient: !journal.has_log(), ..entry }
+    RosterEntry {
+        hub: entry.id,
+        name: printable(&cx.config_ext.name),
+        is_transient: !journal.has_log(),
+        is_archiving: is_archiving(journal, net),
+        ..entry
+    }
 }
 
 /// Introduces this leaf to its hub.
@@ -152,7 +160,7 @@ impl Roster {
             return;
         }
         if !net.cx.config_ext.name.is_empty() || journal.roster_record(own).is_some() {
-            self.put(own_entry(RosterState::Connected, journal, &net.cx), None, journal, net);
+            self.put(own_entry(RosterState::Connected, journal, net), None, journal, net);
         }
         let others = journal.ledger().roster.keys().filter(|it| **it != own && !self.leaves.contains_key(it));
         for leaf in others.copied().collect::<Vec<_>>() {
@@ -160,12 +168,17 @@ impl Roster {
         }
     }
 
+    /// Announces that this broker has begun or ceased to archive.
+    pub(super) fn on_archiving_changed(&mut self, journal: &mut Journal, net: &mut Network) {
+        self.put(own_entry(RosterState::Connected, journal, net), None, journal, net);
+    }
+
     /// Sends this broker's goodbye.
     pub(super) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if !is_kept(&net.cx) {
             return send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
         }
-        let entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, &net.cx) };
+        let entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, net) };
         self.exchange.send_last(entry, pacer, journal, net);
     }
 
@@ -310,7 +323,7 @@ impl Roster {
     }
 
     fn merge(&mut self, from: BrokerId, mut entry: RosterEntry, journal: &mut Journal, net: &mut Network) {
-        let RosterEntry { id, state, incarnation, hub, revision, .. } = entry;
+        let RosterEntry { id, state, incarnation, hub, revision, is_archiving: has_archive, .. } = entry;
         let (own, topology) = (net.cx.identity.id, net.router.topology());
         // A restricted broker speaks only for itself and its leaves.
         let is_senders =
@@ -334,8 +347,8 @@ impl Roster {
         let is_corrected = entry.revision != revision;
         self.put(entry, Some(from).filter(|_| !is_corrected), journal, net);
         match self.leaves.get(&id).copied() {
-            _ if id == own && state == RosterState::Connected => {}
-            _ if id == own => self.put(own_entry(RosterState::Connected, journal, &net.cx), None, journal, net),
+            _ if id == own && state == RosterState::Connected && has_archive == is_archiving(journal, net) => {}
+            _ if id == own => self.put(own_entry(RosterState::Connected, journal, net), None, journal, net),
             None => self.disconnect(id, own, journal, net),
             Some(attached) if matches!(state, RosterState::Disconnected | RosterState::Retired) => {
                 self.connect(id, attached, own, journal, net);

@@ -151,6 +151,11 @@ impl Sources {
         self.streams[origin].delay = (upto, delay);
     }
 
+    /// The time for which an event that has just been pushed has waited at its leaf.
+    pub(crate) fn delay_of(&self, origin: Origin, at: Position) -> Duration {
+        self.streams[origin].delay_of(at)
+    }
+
     pub(crate) fn expects_delayed_events(&self, origin: Origin, now: Time) -> bool {
         self.streams[origin].expects_delayed_events(now)
     }

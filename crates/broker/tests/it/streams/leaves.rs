@@ -232,7 +232,6 @@ fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() 
     world.subscribe_durably(leaf, 2);
     world.publish_in(Mode::Durable, core[1], 1);
     world.advance(SETTLE_TIME);
-    let filters = world.status(core[0]).forest_nodes;
     world.cut(core[0], core[1]);
     let (filter, options) = (parse("x = 7"), DurableOptions::default());
     let command = DurableCommand::Create { filter, start: StartPosition::Start, options };
@@ -244,10 +243,11 @@ fn a_backfill_at_a_leaf_ends_when_its_source_returns_without_a_matching_event() 
     world.start_leaf_with_log("leaf");
     world.attach(leaf, core[0]);
     world.advance(3 * SETTLE_TIME);
-    assert_eq!(world.status(core[0]).forest_nodes, filters + 1, "the relay waits for the source");
+    let is_running = |world: &mut World| world.broker(leaf).has_replay(ClientId(u64::MAX), &"sevens".into());
+    assert!(is_running(&mut world), "the backfill waits for the source");
     world.link(core[0], core[1]);
     world.advance(SETTLE_TIME);
-    assert_eq!(world.status(core[0]).forest_nodes, filters);
+    assert!(!is_running(&mut world));
 }
 
 #[test]

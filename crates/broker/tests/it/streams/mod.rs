@@ -1,6 +1,7 @@
 //! Reliable and durable events, replays and durable subscriptions.
 
 mod administration;
+mod archive;
 pub(crate) mod durable;
 mod fleet;
 mod gaps;

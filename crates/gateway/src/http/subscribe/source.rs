@@ -118,7 +118,7 @@ impl ReplayStart {
     /// Returns the position after the events that a source has returned. Its start stays the same, so that the margin
     /// does not add up over many reconnections.
     pub(crate) fn advanced(&self, source: &Source) -> ResumeToken {
-        let Some(token) = source.consumer.resume_token() else { return self.position.clone() };
+        let Some(token) = source.consumer.brief_resume_token() else { return self.position.clone() };
         let events = token.last_events().take(MAX_ID_BROKERS);
         events.fold(ResumeToken::at(self.position.start()), ResumeToken::after)
     }

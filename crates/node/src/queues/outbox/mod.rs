@@ -163,6 +163,13 @@ impl Outbox {
         state.replays.hold(frame).is_some_and(|frame| state.push_reply(frame, None))
     }
 
+    /// Queues a replay's bookmark behind the deliveries that it covers. Returns whether to wake the writer.
+    pub(crate) fn push_bookmark(&self, replay: &str, frame: ServerFrame) -> bool {
+        let mut state = self.state.lock();
+        enroute_wire::supports_extensions(self.version)
+            && state.replays.hold_for(replay, frame).is_some_and(|frame| state.push_reply(frame, None))
+    }
+
     fn finish_as_forbidden(&self) {
         let reason = "a subscription of this client holds an event that its access rule does not permit";
         self.finish(Goodbye::Other(ShortText::clip(reason)));

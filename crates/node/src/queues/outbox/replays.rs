@@ -85,6 +85,15 @@ impl ReplayQueues {
     /// Keeps a frame that must not be dropped if earlier events of its replay wait. Otherwise returns it.
     pub(super) fn hold(&mut self, frame: ServerFrame) -> Option<ServerFrame> {
         let queue = address(&frame).and_then(|(name, _)| self.by_name.get_mut(name));
+        Self::hold_in(queue, frame)
+    }
+
+    /// The same for a frame that does not show its replay.
+    pub(super) fn hold_for(&mut self, name: &str, frame: ServerFrame) -> Option<ServerFrame> {
+        Self::hold_in(self.by_name.get_mut(name), frame)
+    }
+
+    fn hold_in(queue: Option<&mut ReplayQueue>, frame: ServerFrame) -> Option<ServerFrame> {
         let Some(queue) = queue.filter(|queue| !queue.is_empty()) else { return Some(frame) };
         queue.held.push_back((queue.last, frame));
         None

@@ -41,6 +41,9 @@ pub enum HealthState {
 impl Health {
     /// The values of [`Problem::kind`] that this release reports. Later releases may add more.
     pub const KINDS: &[&str] = &[
+        "archive_inactive",
+        "archive_recommended",
+        "archive_shortens_retention",
         "broker_unreachable",
         "certificate_expiring",
         "client_id_conflict",

@@ -1,0 +1,68 @@
+//! The problems of an archive, and of a large fleet without one.
+
+use super::Archive;
+use crate::interest::Network;
+use crate::{Problem, Time};
+use std::time::Duration;
+
+/// An estimate of the bytes that an entry takes in the log besides its event.
+const ENTRY_OVERHEAD: usize = 80;
+/// The growth is judged after this time, or once it has used a tenth of the size limit.
+const MIN_OBSERVATION: Duration = Duration::from_secs(3_600);
+/// Older observations lose half their weight at this age.
+const MAX_OBSERVATION: Duration = Duration::from_secs(2 * 86_400);
+/// A hub without an archive suggests one when its feeds track this many positions together.
+const MAX_FEED_POSITIONS: usize = 10_000;
+
+/// The bytes that were archived of the events published since a time.
+#[derive(Debug, Default)]
+pub(super) struct Growth {
+    since: Time,
+    bytes: u64,
+}
+
+impl Growth {
+    pub(super) fn since(since: Time) -> Growth {
+        Growth { since, bytes: 0 }
+    }
+
+    pub(super) fn add(&mut self, bytes: usize, age: Duration, now: Time) {
+        let observed = now.since(self.since);
+        if observed > MAX_OBSERVATION {
+            *self = Growth { since: self.since + observed / 2, bytes: self.bytes / 2 };
+        }
+        if age <= observed {
+            self.bytes += (bytes + ENTRY_OVERHEAD) as u64;
+        }
+    }
+}
+
+impl Archive {
+    /// `feed_positions` counts the positions in other brokers' streams that all feeds track.
+    pub(crate) fn problem(&self, feed_positions: usize, net: &Network) -> Option<Problem> {
+        let Some(config) = net.cx.config_ext.archive else {
+            let cause = format!(
+                "the leaves of this hub track {feed_positions} positions in each other's streams, so a restart is slow"
+            );
+            let remedy =
+                "set `archive = true` at all hubs, and size their retention for the durable events of all leaves";
+            return (feed_positions >= MAX_FEED_POSITIONS).then(|| Problem::new("archive_recommended", cause, remedy));
+        };
+        if !self.is_active {
+            let remedy = "it needs a working log, an invitation without filters, and all replicas at this release";
+            return Some(Problem::new("archive_inactive", "`archive` is set, but this broker cannot archive", remedy));
+        }
+        let (observed, bytes) = (net.cx.now.since(self.growth.since), self.growth.bytes);
+        let is_known = observed >= MIN_OBSERVATION || bytes > config.retention_size / 10;
+        let rate = bytes as f64 / observed.as_secs_f64().max(1.0);
+        let needed = rate * config.retention_age.as_secs_f64();
+        (is_known && needed > config.retention_size as f64).then(|| {
+            let hours = config.retention_size as f64 / rate / 3_600.0;
+            Problem::new(
+                "archive_shortens_retention",
+                format!("at its recent rate, the archive fills the log in {hours:.1} hours, which is less than `retention_age`"),
+                format!("raise `retention_size` above {} GiB, or lower `retention_age`", (needed / f64::from(1 << 30)).ceil()),
+            )
+        })
+    }
+}

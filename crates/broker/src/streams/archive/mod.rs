@@ -1,0 +1,237 @@
+//! The archive: a hub's copy of the durable streams of all leaves, in its own log.
+//!
+//! 1. Leaves remain the sources. A hub fetches from its own leaves after its **head** for each, and [follows](follow)
+//!    the other archiving hubs. An entry at or below the head is dropped, so each stream is stored once and in order.
+//! 2. A source is **covered** if its events reach the archive. All others are **direct**: core brokers, leaves that
+//!    keep unwanted events, leaves below a hub without an archive, and leaves whose positions no longer ascend.
+//! 3. Readers see only stored entries. A position in the log therefore stands for a position in every stream.
+//! 4. A **bookmark** has such a position for each hub. A reader at the end of this archive has also passed all that has
+//!    been copied from the others, so its bookmark is valid there too.
+//! 5. The archive is **settled** once it has caught up with the reachable hubs after a start. Until then it asks no
+//!    leaf, so a lost disk is refilled without using the uplinks.
+
+mod follow;
+mod health;
+mod serve;
+
+use super::journal::{Entry, Journal, LogRecord, OnCommit};
+use crate::context::{Context, Timer};
+use crate::envelope::{Age, ArchiveEntry, EntryKind};
+use crate::interest::Network;
+use crate::{BrokerId, Position, Time};
+use enroute_filter::Event;
+use follow::Following;
+use health::Growth;
+use serve::Follower;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// The memory for the latest entries.
+const MAX_TAIL_BYTES: usize = 2 << 20;
+/// An empty archive waits this long to hear of other hubs.
+const DISCOVERY_TIME: Duration = Duration::from_secs(1);
+/// The archive counts as settled when no hub has sent a page for this long.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+const SETTLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(crate) struct Archive {
+    is_active: bool,
+    /// The time of the activation or of a later page, until the archive is settled.
+    unsettled_since: Option<Time>,
+    covered: BTreeSet<BrokerId>,
+    direct: BTreeSet<BrokerId>,
+    unstored: VecDeque<Item>,
+    /// The stored heads of the sources that have unstored entries.
+    stored_heads: BTreeMap<BrokerId, Position>,
+    tail: Tail,
+    hubs: BTreeMap<BrokerId, Hub>,
+    /// The number of pages sent.
+    rounds: u64,
+    growth: Growth,
+}
+
+/// Another hub with an archive.
+#[derive(Debug, Default)]
+struct Hub {
+    following: Following,
+    follower: Follower,
+}
+
+/// An entry with its place in the log.
+#[derive(Clone, Debug)]
+pub(crate) struct Item {
+    pub(crate) at: Position,
+    stored: Time,
+    pub(crate) entry: ArchiveEntry,
+    pub(crate) event: Option<Event>,
+}
+
+/// The latest stored entries.
+#[derive(Debug, Default)]
+struct Tail {
+    /// The position of the entry before them, and a running time after which none is missing.
+    after: (Position, Time),
+    items: VecDeque<Item>,
+    bytes: usize,
+}
+
+impl Item {
+    pub(crate) fn of(Entry { at, record, event, .. }: Entry) -> Option<Item> {
+        let LogRecord::Archived { entry, stored } = record else { return None };
+        Some(Item { at, stored, entry: *entry, event })
+    }
+
+    pub(crate) fn age(&self, journal: &Journal, cx: &Context) -> Age {
+        let (Age { running, downtime }, here) = (self.entry.age, cx.uptime().since(self.stored));
+        let down_here = journal.age_with_downtime(self.at, self.stored, cx).saturating_sub(here);
+        Age { running: running.saturating_add(here), downtime: downtime.saturating_add(down_here) }
+    }
+
+    fn bytes(&self) -> usize {
+        size_of::<Item>() + self.event.as_ref().map_or(0, |event| event.as_bytes().len())
+    }
+}
+
+/// Whether this broker is configured and able to archive.
+pub(crate) fn is_archiving(journal: &Journal, net: &Network) -> bool {
+    net.cx.config_ext.archive.is_some()
+        && !net.cx.config.leaf
+        && journal.records_lineage(&net.cx)
+        && !net.interest.is_restricted(net.cx.identity.id)
+}
+
+impl Archive {
+    /// The archive of a recovered log. It can be read even if it is never activated.
+    pub(super) fn open(journal: &Journal, cx: &Context) -> Archive {
+        let after = (journal.archive().entries.last, cx.uptime());
+        Archive { tail: Tail { after, ..Tail::default() }, ..Archive::default() }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    pub(super) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
+        (self.is_active, self.unsettled_since) = (is_active, is_active.then_some(cx.now));
+        self.growth = Growth::since(cx.now);
+        cx.timers.set(Timer::SettleArchive, Some(cx.now));
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.unsettled_since.is_none()
+    }
+
+    /// Settles the archive, or schedules the next attempt. Returns whether it is settled.
+    pub(super) fn try_settle(&mut self, net: &mut Network) -> bool {
+        let Some(waited) = self.unsettled_since.map(|since| net.cx.now.since(since)) else { return true };
+        let is_behind =
+            |(id, hub): (&BrokerId, &Hub)| !hub.following.has_caught_up && net.router.topology().route(*id).is_some();
+        let may_discover = self.last() == Position::default() && self.hubs.is_empty() && waited < DISCOVERY_TIME;
+        if waited < SETTLE_TIMEOUT && (net.router.is_starting() || may_discover || self.hubs.iter().any(is_behind)) {
+            net.cx.timers.set(Timer::SettleArchive, Some(net.cx.now + SETTLE_INTERVAL));
+            return false;
+        }
+        self.unsettled_since = None;
+        true
+    }
+
+    pub(super) fn covers(&self, source: BrokerId) -> bool {
+        self.covered.contains(&source)
+    }
+
+    pub(super) fn direct_sources(&self) -> impl Iterator<Item = BrokerId> {
+        self.direct.iter().copied()
+    }
+
+    pub(super) fn knows(&self, source: BrokerId) -> bool {
+        self.covers(source) || self.direct.contains(&source)
+    }
+
+    /// Classifies a source, and returns whether it has ceased to be covered.
+    pub(super) fn set_covered(&mut self, source: BrokerId, is_covered: bool) -> bool {
+        if is_covered {
+            self.direct.remove(&source);
+            self.covered.insert(source);
+            return false;
+        }
+        self.direct.insert(source);
+        self.covered.remove(&source)
+    }
+
+    /// The position of the last stored entry.
+    pub(super) fn last(&self) -> Position {
+        self.tail.items.back().map_or(self.tail.after.0, |item| item.at)
+    }
+
+    /// The position in a source's stream up to which readers can get it from the archive.
+    pub(super) fn stored_head(&self, source: BrokerId, journal: &Journal) -> Position {
+        self.stored_heads.get(&source).copied().unwrap_or_else(|| journal.archive().head(source).at)
+    }
+
+    /// The entries after a position, if they are all in memory.
+    pub(super) fn in_memory(&self, after: Position) -> Option<impl Iterator<Item = &Item>> {
+        let items = &self.tail.items;
+        (self.tail.after.0 <= after).then(|| items.range(items.partition_point(|item| item.at <= after)..))
+    }
+
+    /// The position before the entries that were stored since a running time, if that is known without a read.
+    pub(super) fn position_at(&self, time: Time) -> Option<Position> {
+        let Tail { after: (after, since), items, .. } = &self.tail;
+        match items.partition_point(|item| item.stored < time) {
+            0 => (*since < time || *after == Position::default()).then_some(*after),
+            index => Some(items[index - 1].at),
+        }
+    }
+
+    /// Appends an entry that continues its source's stream, unless the archive has it.
+    pub(super) fn append(
+        &mut self,
+        mut entry: ArchiveEntry,
+        event: Option<Event>,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        let head = journal.archive().head(entry.source);
+        let (is_new, at) = match entry.kind {
+            EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => (head.at < entry.at, entry.at),
+            EntryKind::Unreachable => (!head.is_given_up, head.at),
+            EntryKind::Diverged => (!head.has_diverged, head.at),
+        };
+        if !is_new || !self.is_active {
+            return;
+        }
+        (entry.previous, entry.at) = (head.at, at);
+        self.stored_heads.entry(entry.source).or_insert(head.at);
+        let (stored, bytes) = (cx.uptime(), event.as_ref().map_or(0, |event| event.as_bytes().len()));
+        self.growth.add(bytes, entry.age.total(), cx.now);
+        let record = LogRecord::Archived { entry: Box::new(entry), stored };
+        journal.append(&record, event.as_ref(), OnCommit::Archived(bytes), cx);
+        self.unstored.push_back(Item {
+            at: journal.last_appended(),
+            stored,
+            entry,
+            event: event.map(|it| it.unshared()),
+        });
+    }
+
+    /// Returns the next entry, which has been stored. The caller passes it to the readers and then commits it.
+    pub(super) fn take_stored(&mut self) -> Option<Item> {
+        self.unstored.pop_front()
+    }
+
+    pub(super) fn commit(&mut self, item: Item, journal: &Journal) {
+        let ArchiveEntry { source, at, .. } = item.entry;
+        match journal.archive().head(source).last == item.at {
+            true => self.stored_heads.remove(&source),
+            false => self.stored_heads.insert(source, at),
+        };
+        let tail = &mut self.tail;
+        tail.bytes += item.bytes();
+        tail.items.push_back(item);
+        while let Some(oldest) = tail.items.pop_front_if(|_| tail.bytes > MAX_TAIL_BYTES) {
+            (tail.bytes, tail.after) = (tail.bytes - oldest.bytes(), (oldest.at, oldest.stored));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The replay that fills the archive from this hub's own leaves, and the classification of sources.
+
+use crate::envelope::reserved::{ARCHIVE_CLIENT, PARTIAL_STREAM_BIT};
+use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Stream};
+use crate::interest::Network;
+use crate::streams::base::Base;
+use crate::streams::journal::OPEN_END;
+use crate::streams::replay::{Key, Progress, Replays, Selection, Target};
+use crate::streams::shared::FOREVER;
+use crate::{BrokerId, EventId, Position};
+use enroute_filter::Filter;
+use std::time::Duration;
+
+fn key() -> Key {
+    (ARCHIVE_CLIENT, "".into())
+}
+
+impl Replays {
+    /// Starts or stops archiving. The caller classifies the sources afterwards.
+    pub(crate) fn set_archiving(&mut self, is_active: bool, base: &mut Base, net: &mut Network) {
+        self.archive.set_active(is_active, &mut net.cx);
+        self.end_replay(&key(), base, net);
+        if is_active {
+            let all = Selection { filter: Filter::always(), since: FOREVER, after: Vec::new() };
+            self.begin_replay(&key(), Target::Archive, all, base, net);
+        }
+    }
+
+    pub(crate) fn on_settle_due(&mut self, base: &mut Base, net: &mut Network) {
+        if self.archive.try_settle(net) {
+            for key in self.replays.keys().cloned().collect::<Vec<_>>() {
+                self.resume_replay(&key, base, net);
+            }
+        }
+    }
+
+    /// Decides whether the archive covers a source, which a broker has offered with a prompt or which is absent.
+    pub(crate) fn classify(
+        &mut self,
+        source: BrokerId,
+        offer: Option<(BrokerId, Position)>,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let (own, head) = (net.cx.identity.id, base.journal.archive().heads.get(&source));
+        if source == own || !self.archive.is_active() && !self.archive.covers(source) {
+            return;
+        }
+        let is_archived = match offer {
+            Some((proxy, prompt)) => {
+                proxy != source
+                    && (proxy == own || self.archive.follows(proxy))
+                    && prompt.number & PARTIAL_STREAM_BIT == 0
+            }
+            None => self.archive.covers(source) || head.is_some() && !self.archive.knows(source),
+        };
+        let is_covered = is_archived && self.archive.is_active() && head.is_none_or(|it| !it.has_diverged);
+        if self.archive.set_covered(source, is_covered)
+            && !base.readers.is_source_retired(source, base.journal, &net.cx)
+        {
+            self.add_replay_source(source, base, net);
+        }
+        let Some(archiver) = self.replays.get_mut(&key()) else { return };
+        let previous = match is_covered && offer.is_some_and(|(proxy, _)| proxy == own) {
+            true => archiver.sources.insert(source, Progress::after(Position::default())),
+            false => archiver.sources.remove(&source),
+        };
+        if let Some(fetch_id) = previous.and_then(|it| it.fetch_id) {
+            self.close_fetch(fetch_id, &mut net.cx);
+            base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
+        }
+    }
+
+    /// Classifies a source by its current offer.
+    pub(crate) fn reclassify(&mut self, source: BrokerId, base: &mut Base, net: &mut Network) {
+        self.classify(source, base.readers.offer_of(source), base, net);
+        self.fetch_for_replay(&key(), source, base, net);
+    }
+
+    /// Archives the position that this broker has read of a leaf that leaves. It may follow the last event.
+    pub(crate) fn archive_last_position(&mut self, source: BrokerId, base: &Base) {
+        let progress = self.replays.get(&key()).and_then(|archiver| archiver.sources.get(&source));
+        if let Some((progress, cursor)) = progress.zip(base.readers.cursors().get(&(source, Stream::Durable)))
+            && progress.is_live
+            && cursor.offset() != progress.passed
+        {
+            self.to_archive.push((ArchiveEntry::new(source, cursor.offset(), EntryKind::Step, Age::default()), None));
+        }
+    }
+
+    /// Records that a source is given up, unless the archive has its stream up to its goodbye.
+    pub(crate) fn archive_absence(&mut self, source: BrokerId, base: &Base) {
+        let head = base.journal.archive().head(source).at;
+        if self.archive.covers(source)
+            && !base.journal.goodbye_of(source).is_some_and(|it| it.is_reached(Stream::Durable, head))
+        {
+            self.to_archive.push((ArchiveEntry::new(source, head, EntryKind::Unreachable, Age::default()), None));
+        }
+    }
+
+    pub(in crate::streams::replay) fn archive_gap(
+        &mut self,
+        after: Position,
+        until: EventId,
+        lost: Option<LostRange>,
+        age: Duration,
+    ) {
+        let ascends = after <= until.into() && lost.is_none_or(|lost| lost.until != OPEN_END);
+        let kind = match lost {
+            _ if !ascends => EntryKind::Diverged,
+            None if after == Position::default() => EntryKind::Missing,
+            _ => EntryKind::Gap(lost),
+        };
+        self.to_archive.push((ArchiveEntry::new(until.origin, until.into(), kind, Age::uptime(age)), None));
+    }
+
+    /// Appends what the replay has brought, and lets it continue if the disk keeps up.
+    pub(crate) fn fill_archive(&mut self, base: &mut Base, net: &mut Network) {
+        for (mut entry, event) in std::mem::take(&mut self.to_archive) {
+            if entry.age == Age::default() && event.is_some() {
+                entry.age.downtime = base.sources.delay_of((entry.source, Stream::Durable), entry.at);
+            }
+            if !base.journal.archive().head(entry.source).has_diverged {
+                self.archive.append(entry, event, base.journal, &mut net.cx);
+            }
+        }
+        if self.archive.is_active() && !base.journal.is_disk_behind(&net.cx) {
+            self.acknowledge_replay(&key(), Position { incarnation: ARCHIVE_CLIENT.0, number: u64::MAX }, base, net);
+        }
+    }
+
+    /// The number of positions that all feeds track.
+    pub(crate) fn count_feed_positions(&self) -> usize {
+        self.replays.values().filter(|it| it.target.is_feed()).map(|it| it.sources.len()).sum()
+    }
+}

@@ -1,0 +1,263 @@
+//! Replays that read the [archive](crate::streams::archive) instead of asking each leaf.
+//!
+//! 1. A replay [scans](scan) the archive from its bookmark or from its start in time, and then gets each new entry.
+//! 2. At the end of the archive, it has passed every head. It fetches from a direct source after that head.
+//! 3. It keeps a position only for the sources that have delivered to it. That position drops the duplicates between
+//!    the archive and a fetch, and between two hubs.
+//! 4. A replay of the past also asks the covered sources once, for the events that they have not sent yet.
+//! 5. If the archive has lost entries after a [bookmark](bookmarks), the replay gets one gap. A replay without a
+//!    bookmark **detaches** the sources concerned, and fetches from each until it has reached the archive. Every
+//!    replay does that for a range that the archive has never had.
+
+mod archiver;
+mod audit;
+mod bookmarks;
+mod scan;
+
+pub(crate) use audit::Finding;
+
+use super::{Key, Progress, Replay, Replays, Target};
+use crate::capabilities::Capability;
+use crate::common::is_expired;
+use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::envelope::{ArchiveEntry, EntryKind, Stream};
+use crate::interest::Network;
+use crate::streams::archive::{Archive, Item};
+use crate::streams::base::Base;
+use crate::streams::shared::{event_id, gap_of};
+use crate::{BrokerId, Position};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A position in the archive of each hub.
+pub(super) type Bookmark = BTreeMap<BrokerId, Position>;
+
+/// The progress of a replay in the archive.
+#[derive(Debug, Default)]
+pub(super) struct Reading {
+    phase: Phase,
+    /// The position up to which it has scanned. `None` while it still has to find its start in time.
+    at: Option<Position>,
+    /// The bookmark of the request, and the one that the receiver has now.
+    given: Bookmark,
+    sent: Bookmark,
+    /// Whether only a bookmark tells how far the receiver has read.
+    relies_on_bookmark: bool,
+    detached: BTreeSet<BrokerId>,
+    /// Whether it asks the covered sources too.
+    pub(super) asks_all: bool,
+    /// The sources of which the receiver names positions.
+    pub(super) named: BTreeSet<BrokerId>,
+    /// The source of the last event from the archive, and the number of events since the last bookmark.
+    unmarked: Option<(BrokerId, u32)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    New,
+    /// It has to scan, as soon as its window has room.
+    Behind,
+    /// It waits for the read with this number.
+    Reading(u64),
+    Live,
+}
+
+impl Replay {
+    /// Whether the replay gets a source's events from that source.
+    pub(super) fn asks(&self, source: BrokerId, archive: &Archive) -> bool {
+        match (self.target, &self.reading) {
+            (Target::Archive, _) => self.sources.contains_key(&source),
+            (Target::Audit(_), _) => false,
+            (_, None) => true,
+            (_, Some(it)) => it.asks_all || !archive.covers(source) || it.detached.contains(&source),
+        }
+    }
+
+    /// Whether the replay has yet to reach the end of the archive.
+    pub(super) fn is_scanning(&self) -> bool {
+        self.reading.as_ref().is_some_and(|it| it.phase != Phase::Live)
+    }
+}
+
+impl Replays {
+    /// The state of a new replay, if it reads the archive. A bookmark stays valid after the archive is turned off.
+    pub(super) fn begin_reading(&self, key: &Key, target: Target, given: Bookmark, net: &Network) -> Option<Reading> {
+        let is_able = match target {
+            Target::Client => key.0 != RETAINED_CLIENT,
+            Target::Feed(leaf, _) | Target::Relay(leaf, _) => net.supports(leaf, Capability::Bookmarks),
+            Target::Audit(_) => true,
+            Target::Archive => false,
+        };
+        let is_useful = self.archive.is_active() || given.contains_key(&net.cx.identity.id);
+        (is_able && is_useful).then(|| Reading { sent: given.clone(), given, ..Reading::default() })
+    }
+
+    /// The replays that may ask a source.
+    pub(super) fn askers_of(&self, source: BrokerId) -> Vec<Key> {
+        let asks = |key: &&Key| self.replays.get(*key).is_some_and(|it| it.asks(source, &self.archive));
+        match self.archive.covers(source) {
+            true => self.askers.iter().filter(asks).cloned().collect(),
+            false => self.replays.keys().filter(asks).cloned().collect(),
+        }
+    }
+
+    pub(super) fn update_askers(&mut self, key: &Key) {
+        let asks_any = |it: &Reading| it.asks_all || !it.detached.is_empty();
+        match self.replays.get(key).is_some_and(|replay| replay.reading.as_deref().is_none_or(asks_any)) {
+            true => self.askers.insert(key.clone()),
+            false => self.askers.remove(key),
+        };
+    }
+
+    /// Moves a replay to the head of a source that it is about to ask. Returns false if it must not fetch now.
+    pub(super) fn pass_head(&mut self, key: &Key, source: BrokerId, base: &Base, net: &Network) -> bool {
+        let Some(replay) = self.replays.get_mut(key).filter(|it| it.asks(source, &self.archive)) else { return false };
+        let (head, window) = (base.journal.archive().head(source), replay.window_length(net.cx.now));
+        let Some(progress) = replay.sources.get_mut(&source) else { return false };
+        if replay.target == Target::Archive {
+            progress.offset = progress.offset.max(head.at);
+            return self.archive.is_settled();
+        }
+        let Some(reading) = replay.reading.as_ref().filter(|it| !it.detached.contains(&source)) else { return true };
+        if reading.phase != Phase::Live {
+            return source == net.cx.identity.id || net.router.topology().link_state(source).is_some();
+        }
+        let (at, is_covered) = (self.archive.stored_head(source, base.journal), self.archive.covers(source));
+        let applies = match progress.offset == Position::default() {
+            false => !head.has_diverged,
+            true if head.has_diverged => reading.relies_on_bookmark,
+            true => is_covered || reading.relies_on_bookmark || net.cx.uptime().since(head.stored) <= window,
+        };
+        if applies && progress.offset < at {
+            progress.offset = at;
+            if !is_covered {
+                self.send_mark(key, event_id(source, at), Duration::ZERO);
+            }
+        }
+        true
+    }
+
+    /// Lets the archive serve a source again, if a replay's fetches have reached its head.
+    pub(super) fn reattach(&mut self, key: &Key, source: BrokerId, base: &Base) {
+        let Some(Replay { reading: Some(reading), sources, .. }) = self.replays.get_mut(key) else { return };
+        let has_head = |it: &Progress| {
+            it.offset >= self.archive.stored_head(source, base.journal)
+                || base.journal.archive().head(source).has_diverged
+        };
+        if sources.get(&source).is_some_and(has_head) && reading.detached.remove(&source) {
+            self.update_askers(key);
+        }
+    }
+
+    /// Passes a newly stored entry to the replays that have reached the end of the archive, and returns its source.
+    pub(crate) fn on_archived(&mut self, base: &mut Base, net: &mut Network) -> Option<ArchiveEntry> {
+        let item = self.archive.take_stored()?;
+        let keys: Vec<Key> = match &item.event {
+            Some(event) => self.index.matches(event),
+            None if item.entry.kind == EntryKind::Step => Vec::new(),
+            None => self.replays.keys().cloned().collect(),
+        };
+        for key in &keys {
+            let Some(Replay { reading: Some(reading), window, .. }) = self.replays.get_mut(key) else { continue };
+            if reading.phase == Phase::Live {
+                reading.at = Some(self.archive.last());
+                match window.has_room() {
+                    true => self.visit(key, &item, base, net),
+                    false => reading.phase = Phase::Behind,
+                }
+            }
+        }
+        let entry = item.entry;
+        self.archive.commit(item, base.journal);
+        bookmarks::schedule(&mut net.cx);
+        Some(entry)
+    }
+
+    /// Delivers the event or the gap of an entry, unless the replay does not want it or has passed it.
+    fn visit(&mut self, key: &Key, item: &Item, base: &mut Base, net: &mut Network) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let (ArchiveEntry { source, previous, at, kind, via, .. }, index) = (item.entry, base.journal.archive());
+        let is_wanted = item.event.as_ref().map_or(kind != EntryKind::Step, |event| replay.accepts(event));
+        if !is_wanted || replay.target.leaf().is_some_and(|(leaf, _)| leaf == source) {
+            return;
+        }
+        let (age, is_feed) = (item.age(base.journal, &net.cx), replay.target.is_feed());
+        if let Target::Audit(leaf) = replay.target {
+            let elapsed = net.cx.now.since(replay.created);
+            return self.suspect(leaf, source, age.total(), elapsed);
+        }
+        // No wall clock decides what durable subscriptions get.
+        let is_old = if is_feed { age.running } else { age.total() } > replay.window_length(net.cx.now);
+        let Some(reading) = &mut replay.reading else { return };
+        let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::after(Position::default()));
+        let is_read = via.and_then(|via| Some(index.is_read_elsewhere(item.at, via, *reading.given.get(&via.0)?)));
+        let is_ordered =
+            !index.head(source).has_diverged || reading.relies_on_bookmark && progress.offset == Position::default();
+        let is_news = match kind {
+            EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => progress.offset < at,
+            EntryKind::Unreachable => {
+                progress.offset <= at
+                    && !reading.asks_all
+                    && self.archive.covers(source)
+                    && index.head(source).last == item.at
+            }
+            EntryKind::Diverged => false,
+        };
+        if !is_news || !is_ordered || is_read == Some(true) || is_old && progress.is_before_window {
+            return;
+        }
+        if kind == EntryKind::Missing {
+            if reading.detached.insert(source) {
+                progress.offset = progress.offset.max(previous);
+            }
+            replay.sources.insert(source, Progress { is_live: false, ..progress });
+            self.update_askers(key);
+            return self.check_replay_soon(key, &mut net.cx);
+        }
+        // A client gets what the archive has of an absent source, and a feed waits for all of it.
+        let is_detached = reading.detached.contains(&source);
+        let has_hole = is_detached && progress.offset < previous;
+        let is_awaited = if is_feed {
+            !base.journal.is_retired(source)
+        } else {
+            base.readers.is_reachable(source, base.sources, net)
+        };
+        if has_hole && (is_awaited || kind == EntryKind::Unreachable) || is_detached && is_awaited && reading.asks_all {
+            return;
+        }
+        reading.detached.remove(&source);
+        self.mark_before(key, source, base, net);
+        if has_hole {
+            self.report_gap(key, progress.offset, event_id(source, previous), None, age.running, net);
+        }
+        let (before, id) = (progress.offset.max(previous), event_id(source, at));
+        (progress.offset, progress.is_before_window) = (at, false);
+        progress.is_reported &= kind == EntryKind::Unreachable;
+        if let Some(replay) = self.replays.get_mut(key) {
+            replay.sources.insert(source, progress);
+        }
+        match (kind, &item.event) {
+            (EntryKind::Gap(lost), _) => {
+                self.note_backfill_gap(
+                    key.0,
+                    id,
+                    lost.map(|_| gap_of(source, [before, at], lost)),
+                    age.running,
+                    &net.cx,
+                );
+                self.report_gap(key, before, id, lost, age.running, net);
+            }
+            (EntryKind::Unreachable, _) => {
+                self.send_mark(key, id, Duration::ZERO);
+                self.report_unreachable(key, source, net);
+                base.readers.count_outage((source, Stream::Durable), &mut net.cx);
+            }
+            (_, Some(event)) if !is_expired(event, age.total()) => self.deliver(key, id, event, true, age, net),
+            _ => {}
+        }
+        if is_detached {
+            self.update_askers(key);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Brings a replay to the end of the archive, from memory or with filtered reads from the log.
+
+use super::{Finding, Phase};
+use crate::common::PeerFilter;
+use crate::envelope::{Stream, to_bookmark};
+use crate::interest::Network;
+use crate::streams::archive::Item;
+use crate::streams::base::Base;
+use crate::streams::journal::{READ_BYTES, ReadResult};
+use crate::streams::replay::fetch::START_MARGIN;
+use crate::streams::replay::{Key, Progress, Replay, Replays, Target};
+use crate::streams::shared::{FOREVER, before};
+use crate::{After, BrokerId, Position, Time};
+use std::sync::Arc;
+use std::time::Duration;
+
+impl Replay {
+    /// The age of the earliest start of a feed's filters, if each has one.
+    fn earliest_start(&self) -> Option<Duration> {
+        Some(self.starts.earliest(|filter| !filter.conjunctions().is_empty())).filter(|start| *start < FOREVER)
+    }
+
+    /// The age of the oldest entry that the replay needs if it has no bookmark.
+    fn reach(&self, now: Time) -> Duration {
+        self.earliest_start().map_or(self.since, |start| self.since.min(start + START_MARGIN)) + now.since(self.created)
+    }
+}
+
+impl Replays {
+    /// Scans further, if the replay is behind and has room.
+    pub(in crate::streams::replay) fn scan_archive(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        self.begin_scan(key, base, net);
+        let Some(replay) = self.replays.get_mut(key).filter(|it| it.window.has_room()) else { return };
+        let start = before(net.cx.uptime(), replay.reach(net.cx.now));
+        let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::Behind) else { return };
+        reading.at = reading.at.or_else(|| self.archive.position_at(start));
+        let Some(items) = reading.at.and_then(|at| self.archive.in_memory(at)) else {
+            let read =
+                base.journal.start_read(reading.at.map_or(After::Ran(start), After::Position), READ_BYTES, &mut net.cx);
+            reading.phase = Phase::Reading(read);
+            self.scans.insert(read, (key.clone(), self.archive.last()));
+            return;
+        };
+        let items =
+            items.filter(|item| item.event.as_ref().is_none_or(|event| replay.accepts(event))).cloned().collect();
+        if self.visit_all(key, items, self.archive.last(), base, net) {
+            self.end_scan(key, base, net);
+        }
+    }
+
+    /// Chooses the start of a new replay.
+    fn begin_scan(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let (is_new, reach) = (replay.earliest_start().is_some(), replay.reach(net.cx.now));
+        let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::New) else { return };
+        let own = reading.given.get(&net.cx.identity.id).filter(|_| !is_new);
+        reading.at = own.and_then(|at| base.journal.place_of(*at, &net.cx));
+        // An archive that is being refilled does not know yet which of its entries the reader has passed elsewhere.
+        if !self.archive.is_settled() && reading.at.is_none_or(|at| at == Position::default()) {
+            return;
+        }
+        (reading.phase, reading.relies_on_bookmark) = (Phase::Behind, reading.at.is_some());
+        if reading.at.is_none() && !is_new {
+            // A position can precede the start in time. Its source finds it faster than a scan of the whole archive.
+            let lags = |(source, it): &(&BrokerId, &Progress)| {
+                it.offset != Position::default() && it.offset < self.archive.stored_head(**source, base.journal)
+            };
+            let lagging: Vec<BrokerId> = replay.sources.iter().filter(lags).map(|(source, _)| *source).collect();
+            let can_ask = |source: &BrokerId| reading.asks_all && base.readers.is_reachable(*source, base.sources, net);
+            let (asked, absent): (Vec<_>, Vec<_>) = lagging.into_iter().partition(can_ask);
+            reading.detached.extend(asked);
+            reading.at = absent.first().map(|_| Position::default());
+        }
+        let damaged = base.journal.archive().damaged_upto;
+        let may_reach_damage =
+            base.journal.ledger().evicted_upto < damaged && reach >= net.cx.now.since(net.cx.started_at);
+        if reading.at.map_or(may_reach_damage, |at| at < damaged) {
+            self.on_entries_lost(key, damaged, base, net);
+        }
+    }
+
+    /// Visits the entries up to a position while the replay has room, and returns whether it has visited all.
+    fn visit_all(&mut self, key: &Key, items: Vec<Item>, end: Position, base: &mut Base, net: &mut Network) -> bool {
+        for item in items {
+            if !self.replays.get(key).is_some_and(|replay| replay.window.has_room()) {
+                return false;
+            }
+            self.visit(key, &item, base, net);
+            self.move_scan(key, item.at);
+        }
+        self.move_scan(key, end);
+        true
+    }
+
+    fn move_scan(&mut self, key: &Key, at: Position) {
+        if let Some(reading) = self.replays.get_mut(key).and_then(|replay| replay.reading.as_mut()) {
+            reading.at = reading.at.max(Some(at));
+        }
+    }
+
+    /// Makes a replay live, and adds the sources that it has to ask.
+    fn end_scan(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
+        let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
+        reading.phase = Phase::Live;
+        if let Target::Audit(leaf) = *target {
+            return self.findings.push((leaf, Finding::Scanned));
+        }
+        if let Target::Relay(leaf, _) = *target
+            && !reading.asks_all
+        {
+            // A relay must not catch up without the events that have passed this broker, and still await the archive.
+            for ((source, _), read) in
+                base.readers.offsets().filter(|((source, stream), _)| *stream == Stream::Durable && *source != leaf)
+            {
+                let head = self.archive.stored_head(source, base.journal);
+                if head < read && self.archive.covers(source) && reading.detached.insert(source) {
+                    let progress = sources.entry(source).or_insert(Progress::after(Position::default()));
+                    progress.offset = progress.offset.max(head);
+                    self.askers.insert(key.clone());
+                }
+            }
+        }
+        let asked: Vec<BrokerId> = if reading.asks_all || !self.archive.is_active() {
+            base.readers.durable_sources(base.sources, base.journal, &net.cx).collect()
+        } else {
+            let own = base.sources.serves(net.cx.own_stream(Stream::Durable)).then_some(net.cx.identity.id);
+            self.archive
+                .direct_sources()
+                .filter(|it| !base.readers.is_source_retired(*it, base.journal, &net.cx))
+                .chain(own)
+                .collect()
+        };
+        for source in asked.into_iter().filter(|source| target.leaf().is_none_or(|(leaf, _)| leaf != *source)) {
+            sources.entry(source).or_insert(Progress::after(Position::default()));
+        }
+    }
+
+    /// The filter of a read, if that is for a scan.
+    pub(crate) fn filter_of_scan(&self, read: u64) -> Option<Arc<PeerFilter>> {
+        Some(Arc::new(PeerFilter::new(self.replays.get(&self.scans.get(&read)?.0)?.filter.clone())))
+    }
+
+    pub(crate) fn has_scan(&self, read: u64) -> bool {
+        self.scans.contains_key(&read)
+    }
+
+    pub(crate) fn on_read_for_scan(&mut self, read: u64, found: ReadResult, base: &mut Base, net: &mut Network) {
+        let Some((key, last)) = self.scans.remove(&read) else { return };
+        let reading = self.replays.get_mut(&key).and_then(|replay| replay.reading.as_mut());
+        let Some(reading) = reading.filter(|it| it.phase == Phase::Reading(read)) else { return };
+        reading.phase = Phase::Behind;
+        let Some(end) = found.end(last) else { return self.check_replay_soon(&key, &mut net.cx) };
+        if let Some((until, _)) = found.lost {
+            if base.journal.archive().entries.may_lie_between(reading.at.unwrap_or_default(), until) {
+                self.on_entries_lost(&key, until, base, net);
+            }
+            self.move_scan(&key, until);
+        }
+        self.visit_all(&key, found.entries.into_iter().filter_map(Item::of).collect(), end, base, net);
+        self.resume_replay(&key, base, net);
+    }
+
+    /// Handles the loss of entries between a replay's position and `until`.
+    fn on_entries_lost(&mut self, key: &Key, until: Position, base: &mut Base, net: &mut Network) {
+        let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
+        let (own, after) = (net.cx.identity.id, reading.at.unwrap_or_default());
+        if reading.relies_on_bookmark {
+            return self.report_gap(
+                key,
+                to_bookmark(own, after).into(),
+                to_bookmark(own, until),
+                None,
+                Duration::ZERO,
+                net,
+            );
+        }
+        for (&source, head) in
+            base.journal.archive().heads.iter().filter(|(_, it)| it.first <= until && after < it.last)
+        {
+            if let Target::Audit(leaf) = *target {
+                self.findings.push((leaf, Finding::Suspect(source)));
+            } else if target.leaf().is_none_or(|(leaf, _)| leaf != source)
+                && (until < head.last || !base.readers.is_source_retired(source, base.journal, &net.cx))
+                && sources.entry(source).or_insert(Progress::after(Position::default())).offset < head.at
+            {
+                reading.detached.insert(source);
+            }
+        }
+        self.update_askers(key);
+    }
+}

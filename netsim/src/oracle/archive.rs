@@ -1,0 +1,46 @@
+//! The oracle's rule for the events that an archive has lost.
+//!
+//! A reader of an archive may lack an event that its source still has. The oracle accepts that only if the log of a hub
+//! really lost its copy, and the reader was notified of a gap that covers that copy or the event.
+
+use super::loss::{Log, covers};
+use super::reliable::ReliableEvent;
+use enroute_broker::{BrokerId, Gap};
+
+/// The first byte of an entry of the archive.
+pub(super) const ARCHIVED_TAG: u8 = 33;
+
+/// The source of an entry of the archive, and the incarnation of its position.
+fn archived_run(entry: &[u8]) -> Option<(BrokerId, u64)> {
+    let ([source, _, _, incarnation], _): ([u64; 4], _) =
+        bincode::serde::decode_from_slice(entry.strip_prefix(&[ARCHIVED_TAG])?, bincode::config::standard()).ok()?;
+    Some((BrokerId(source), incarnation))
+}
+
+impl Log<'_> {
+    /// The incarnation of a source with which this log's archive ends.
+    pub(super) fn last_archived_run(&self, source: BrokerId) -> Option<u64> {
+        let runs = self.segments.entries().filter_map(|entry| archived_run(&entry.bytes));
+        runs.filter(|(of, _)| *of == source).map(|(_, run)| run).last()
+    }
+}
+
+/// Whether some archive has lost its copy of an event.
+pub(super) fn is_lost_by_archive(event: &ReliableEvent, logs: &[Log<'_>]) -> bool {
+    let mut lost = logs.iter().flat_map(|log| log.losses.entries());
+    lost.any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]) && entry.bytes.ends_with(event.event.as_bytes()))
+}
+
+/// Whether a gap covers a lost copy of an event, or a lost entry of the archive that may have reported its loss.
+pub(super) fn is_reported_by_archive(event: &ReliableEvent, gaps: &[Gap], logs: &[Log<'_>]) -> bool {
+    let source = &logs[event.host];
+    let has_gap = |log: &Log<'_>| {
+        let mut lost =
+            log.losses.entries().filter(|entry| archived_run(&entry.bytes).is_some_and(|it| it.0 == source.broker));
+        lost.any(|entry| gaps.iter().any(|gap| covers(gap, log.broker, entry.at)))
+    };
+    match is_lost_by_archive(event, logs) {
+        true => gaps.iter().any(|gap| event.is_in(gap)) || logs.iter().any(has_gap),
+        false => source.lost(event).is_some() && logs.iter().any(has_gap),
+    }
+}
