@@ -72,7 +72,9 @@ impl World {
                     self.crash(host);
                     self.start(host);
                 }
-                Some(core) => core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run))),
+                Some(core) => {
+                    core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run, false)))
+                }
                 None => {}
             }
         }

@@ -69,7 +69,7 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
             configuration.gateway.check()?;
             configuration.settings.check_ca_file().context("the broker would not start")?;
             configuration.warn_of_relative_data_dir();
-            configuration.check_leaf()?;
+            configuration.warn_of_missing_options();
             match configuration.replicas.is_replicated()? {
                 true => replicas::check(&configuration)?,
                 false => configuration.check_membership()?,
@@ -118,13 +118,17 @@ impl Configuration {
         }
     }
 
-    /// Checks the settings that need a leaf. `keep_unwanted_local` causes only a warning, because release 0.1.2 accepted
-    /// a file that relies on the options of `run`.
-    fn check_leaf(&self) -> Result<(), Failure> {
+    /// Warns of the settings that need others. A file may leave those to the options of `run`.
+    fn warn_of_missing_options(&self) {
         if self.settings.keep_unwanted_local && (self.node.leaf.is_empty() || self.node.data_dir.is_none()) {
             tell(format_args!("warning: with keep_unwanted_local, the broker starts only with `leaf` and `data_dir`"));
         }
-        self.settings.check_site(&self.node).map_err(|error| Failure::new("the broker would not start").because(&error))
+        if self.settings.archive && (!self.node.leaf.is_empty() || self.node.data_dir.is_none()) {
+            tell(format_args!("warning: with archive, the broker starts only with `data_dir` and without `leaf`"));
+        }
+        if let Err(error) = self.settings.check_site(&self.node) {
+            tell(format_args!("warning: {error}"));
+        }
     }
 
     /// Checks the settings that decide who may connect, including those that the data directory holds.
