@@ -457,6 +457,8 @@ impl Replays {
         net: &mut Network,
     ) -> Arc<Filter> {
         let asks_leaves = match target {
+            // The events that leaves have not sent yet reach the clients of a retrieval as new ones.
+            Target::Client if key.0 == RETRIEVAL_CLIENT => false,
             Target::Client => !since.is_zero() || !after.is_empty() || self.is_backfill(key.0),
             Target::Feed(..) | Target::Archive | Target::Audit(_) => false,
             Target::Relay(_, relay) => relay.number & LIVE_RELAY_BIT == 0,

@@ -223,7 +223,7 @@ impl Replays {
         } else {
             base.readers.is_reachable(source, base.sources, net)
         };
-        if has_hole && (is_awaited || kind == EntryKind::Unreachable) || is_detached && is_awaited && reading.asks_all {
+        if has_hole && (is_awaited || kind == EntryKind::Unreachable) || is_detached && is_awaited && !is_feed {
             return;
         }
         reading.detached.remove(&source);

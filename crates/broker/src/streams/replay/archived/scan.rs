@@ -66,7 +66,8 @@ impl Replays {
                 it.offset != Position::default() && it.offset < self.archive.stored_head(**source, base.journal)
             };
             let lagging: Vec<BrokerId> = replay.sources.iter().filter(lags).map(|(source, _)| *source).collect();
-            let can_ask = |source: &BrokerId| reading.asks_all && base.readers.is_reachable(*source, base.sources, net);
+            let can_ask =
+                |source: &BrokerId| !replay.target.is_feed() && base.readers.is_reachable(*source, base.sources, net);
             let (asked, absent): (Vec<_>, Vec<_>) = lagging.into_iter().partition(can_ask);
             reading.detached.extend(asked);
             reading.at = absent.first().map(|_| Position::default());
