@@ -72,6 +72,8 @@ struct Audit {
     positions: BTreeMap<BrokerId, Position>,
     /// The sources that were asked before this broker had read them to their ends.
     asked_early: Vec<Origin>,
+    /// The known sources that are not leaves.
+    core_sources: Vec<Origin>,
     requested_at: Time,
     /// The age of the outage at that time. It can exceed the range of this broker's clock.
     since: Duration,
@@ -149,6 +151,8 @@ impl Auditor {
             }
             None => cursors.keys().copied().filter(|it| it.1 == stream).collect(),
         };
+        let is_core = |it: &Origin| !base.journal.roster_record(it.0).is_some_and(|it| it.entry.is_leaf());
+        let core_sources = candidates.iter().copied().filter(is_core).collect();
         let others = candidates.into_iter().filter(|it| cursors.contains_key(it) && may_have_passed(it));
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
         let audit = Arc::new(Audit {
@@ -160,6 +164,7 @@ impl Auditor {
                 .copied()
                 .filter(|it| base.readers.cursors().get(it).is_some_and(|it| !it.has_caught_up()))
                 .collect(),
+            core_sources,
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
         });
@@ -177,8 +182,8 @@ impl Auditor {
     }
 
     fn hold_while_starting(&mut self, (leaf, stream): Origin, base: &mut Base, net: &mut Network) {
-        let is_unmet = |broker| base.readers.cursors().get(&(broker, stream)).is_some_and(|it| !it.has_caught_up());
-        let may_meet = || net.router.is_starting() || net.router.topology().brokers().any(is_unmet);
+        let is_unmet = |origin| base.readers.cursors().get(origin).is_some_and(|it| !it.has_caught_up());
+        let may_meet = || self.latest.get(&(leaf, stream)).is_some_and(|it| it.audit.core_sources.iter().any(is_unmet));
         if net.cx.now >= net.cx.started_at + DISCOVERY_TIME || !may_meet() {
             return self.count_down(leaf, stream, base.pacer, net);
         }
