@@ -12,9 +12,16 @@ pub(super) const ARCHIVED_TAG: u8 = 33;
 
 /// The source of an entry of the archive, and the incarnation of its position.
 fn archived_run(entry: &[u8]) -> Option<(BrokerId, u64)> {
-    let ([source, _, _, incarnation], _): ([u64; 4], _) =
-        bincode::serde::decode_from_slice(entry.strip_prefix(&[ARCHIVED_TAG])?, bincode::config::standard()).ok()?;
-    Some((BrokerId(source), incarnation))
+    let mut rest = entry.strip_prefix(&[ARCHIVED_TAG])?;
+    let [source, _, _, incarnation] = [(); 4].map(|()| take_number(&mut rest));
+    Some((BrokerId(source?), incarnation?))
+}
+
+/// Reads an integer of the log: one byte, or a byte for its length and then its bytes in little-endian order.
+fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+    let first = *bytes.split_off_first()?;
+    let Some(size) = first.checked_sub(251) else { return Some(first.into()) };
+    Some(bytes.split_off(..2 << size)?.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 impl Log<'_> {

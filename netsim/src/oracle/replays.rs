@@ -58,7 +58,8 @@ struct Replay {
 impl Replay {
     /// Whether an event matches and lies in the window, even by the clock of its source.
     fn wants(&self, event: &ReliableEvent, clock_jumps: &[ClockJump]) -> bool {
-        let jumps = clock_jumps.iter().filter(|jump| jump.host == event.host && jump.at >= event.time);
+        let jumps =
+            clock_jumps.iter().filter(|jump| (jump.host == event.host || jump.has_archive) && jump.at >= event.time);
         let is_live = self.confirmed.is_some_and(|moment| !event.is_older(moment));
         let tolerance = if is_live { Duration::ZERO } else { START_TOLERANCE };
         let error = tolerance + jumps.map(|jump| jump.by).sum::<Duration>();
@@ -72,6 +73,8 @@ pub(crate) struct ClockJump {
     pub(crate) host: usize,
     pub(crate) at: Time,
     pub(crate) by: Duration,
+    /// Whether the broker keeps copies of the events of others, whose ages include its downtime.
+    pub(crate) has_archive: bool,
 }
 
 /// All replays.

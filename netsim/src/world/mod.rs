@@ -390,7 +390,7 @@ impl World {
         let host = self.net.edges[connection.edge].hosts[side];
         // A leaf listens only to its current uplink.
         let (uplink, ignored) = (self.net.edges[connection.edge].uplink, connection.ends[side].state != EndState::Up);
-        let from = self.net.edges[connection.edge].hosts[1 - side];
+        let (edge, from) = (connection.edge, self.net.edges[connection.edge].hosts[1 - side]);
         let other = &mut connection.ends[1 - side];
         let input = match channel {
             Channel::Control => other.control.arrive().map(|message| Input::Message { link, message }),
@@ -407,7 +407,7 @@ impl World {
                 workload.crossed(frame, [from, host]);
             }
             match (uplink, side == 0 && ignored) {
-                (false, _) if self.hosts[host].is_stopping => self.oracle.lost(frame, self.now),
+                _ if self.hosts[host].is_stopping => self.lose_event(edge, 1 - side, frame),
                 (false, _) => self.oracle.arrived(self.hosts[host].id, frame, self.now),
                 (true, false) => self.oracle.leaf_link_arrived(host, frame, self.now),
                 (true, true) => self.oracle.leaf_link_lost(false, self.net.leaves_below(host), frame, self.now),

@@ -98,7 +98,12 @@ impl World {
             core.set_wall_clock(wall_clock, self.now);
         }
         if let Ok(jump_us) = u64::try_from(offset_us - previous_us) {
-            self.oracle.replays.clock_jumps.push(ClockJump { host, at: self.now, by: Duration::from_micros(jump_us) });
+            self.oracle.replays.clock_jumps.push(ClockJump {
+                host,
+                has_archive: self.hosts[host].has_archive,
+                at: self.now,
+                by: Duration::from_micros(jump_us),
+            });
         }
     }
 

@@ -207,7 +207,8 @@ impl Replays {
         if !is_news || !is_ordered || is_read == Some(true) || is_old && progress.is_before_window {
             return;
         }
-        if kind == EntryKind::Missing {
+        // A replay that has read into a deleted range may have all its events.
+        if kind == EntryKind::Missing || kind == EntryKind::Gap(None) && previous < progress.offset {
             if reading.detached.insert(source) {
                 progress.offset = progress.offset.max(previous);
             }
