@@ -80,7 +80,9 @@ impl Journal {
     pub(super) fn drop_retired(&mut self, offsets: &BTreeMap<Origin, Position>, cx: &Context) {
         let Ledger { sources, homes, lineage, .. } = &mut self.ledger;
         sources.retain(|source, seen| !is_retired(*seen, cx) || offsets.contains_key(&(*source, Stream::Durable)));
-        lineage.trails.retain(|source, _| sources.contains_key(source));
+        lineage
+            .trails
+            .retain(|source, _| sources.contains_key(source) || offsets.contains_key(&(*source, Stream::Durable)));
         homes.retain(|_, seen| !is_retired(*seen, cx));
     }
 
