@@ -447,7 +447,7 @@ impl Broker {
                 }
                 self.on_peer_changed(origin);
                 let outdated = self.net.router.link_to_predecessor(&record);
-                self.net.router.flood(&Message::LinkState(record), Some(link), &mut self.net.cx);
+                self.net.router.forward_link_state(&record, link, &mut self.net.cx);
                 if let Some(outdated) = outdated {
                     self.close(outdated, CloseReason::OldIncarnation);
                 }

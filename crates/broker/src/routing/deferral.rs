@@ -1,24 +1,44 @@
-//! Defers the changes of a link state that do not affect reachability, so that several share one flood.
+//! Defers the changes of a link state so that several share one flood, and omits needless copies.
 //!
 //! A flood crosses every link of the network, and many brokers that join together each gain several links and correct
 //! their costs many times. This broker routes by its own link state too, so it agrees with the others meanwhile.
 //!
-//! 1. Nothing is deferred in a network of up to [`SMALL_NETWORK`] core brokers.
+//! 1. Nothing is deferred or omitted in a network of up to [`SMALL_NETWORK`] core brokers.
 //! 2. A further link to a reachable broker waits for [`LINK_DELAY`], and a corrected cost for [`COST_DELAY`].
 //! 3. Any other change is listed immediately, and takes the deferred ones with it.
+//! 4. A starting broker floods when its start phase ends, or after [`START_DELAY`]. A link state without links is not
+//!    forwarded, because it offers no route and a newer one follows the sync.
+//! 5. A link state is not forwarded to its origin's neighbours. They receive it directly, and if their link fails first,
+//!    the origin floods a newer one without that link.
 
 use super::Router;
 use super::flood::announceable;
+use super::link_states::length;
 use crate::context::{Context, Timer};
-use crate::{LONG_WAY, LinkEnd};
+use crate::{BrokerId, LONG_WAY, LinkEnd, LinkState, Time};
 use std::time::Duration;
 
 const SMALL_NETWORK: usize = 32;
-const LINK_DELAY: Duration = Duration::from_secs(2);
+const LINK_DELAY: Duration = Duration::from_secs(5);
 /// A new link's cost can fall for this long.
 const COST_DELAY: Duration = Duration::from_secs(60);
+const START_DELAY: Duration = Duration::from_secs(1);
 
 impl Router {
+    /// The time at which a new version of this broker's link state is flooded.
+    pub(super) fn flood_due(&self, cx: &Context) -> Time {
+        if self.starting && self.topology.len() > SMALL_NETWORK {
+            return cx.now + START_DELAY;
+        }
+        self.flooded_at.map_or(cx.now, |at| at + cx.config.coalesce)
+    }
+
+    /// Whether another broker's link state need not be forwarded to a neighbour.
+    pub(super) fn can_omit(&self, record: &LinkState, neighbour: BrokerId) -> bool {
+        let is_direct = || self.topology.link_state(neighbour).is_some_and(|other| length(record, other).is_some());
+        self.topology.len() > SMALL_NETWORK && (record.links.is_empty() || is_direct())
+    }
+
     /// Returns whether the current changes of the links can wait, and schedules them if so.
     pub(super) fn defer_links(&self, cx: &mut Context) -> bool {
         let can_wait = self.topology.len() > SMALL_NETWORK && self.has_only_improvements(cx);

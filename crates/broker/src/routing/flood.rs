@@ -57,11 +57,11 @@ impl Router {
             return;
         }
         self.renew_link_state(cx);
-        match self.flooded_at {
-            Some(at) if cx.now < at + cx.config.coalesce => {
-                cx.timers.start(Timer::FloodLinkState, at + cx.config.coalesce);
+        match self.flood_due(cx) {
+            due if due > cx.now => {
+                cx.timers.start(Timer::FloodLinkState, due);
             }
-            Some(_) | None => self.flood_link_state(cx),
+            _ => self.flood_link_state(cx),
         }
     }
 
@@ -70,6 +70,15 @@ impl Router {
         self.flooded_at = Some(cx.now);
         if let Some(record) = self.topology.link_state(cx.identity.id).cloned() {
             self.flood(&Message::LinkState(record), None, cx);
+        }
+    }
+
+    /// Floods another broker's link state to the neighbours that need it from this broker.
+    pub(crate) fn forward_link_state(&mut self, record: &Arc<LinkState>, from: LinkId, cx: &mut Context) {
+        let onward =
+            self.links.iter().filter(|(id, link)| *id != from && !self.can_omit(record, link.neighbour.broker));
+        for link in onward.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.send(link, Message::LinkState(record.clone()), cx);
         }
     }
 

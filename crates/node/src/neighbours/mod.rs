@@ -141,7 +141,8 @@ impl NeighbourSelector {
             scope: AddressScope::Machine,
             failed_hosts: VecDeque::new(),
         };
-        mesh.measure_later(now);
+        // New links may list inflated costs for a minute, and any member would then seem nearer.
+        mesh.measure_later(now + MEASURE_INTERVAL);
         mesh
     }
 

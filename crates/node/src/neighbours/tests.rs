@@ -224,7 +224,7 @@ fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
     fixture.mesh.chosen = BTreeMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
     fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32)]);
     fixture.decide();
-    fixture.now += 2 * MEASURE_INTERVAL;
+    fixture.now += 3 * MEASURE_INTERVAL;
     let (_, actions) = fixture.decide();
     assert_eq!(actions, [Action::Dial(ids[3], Purpose::Measure)]);
     fixture.dialled(&actions);

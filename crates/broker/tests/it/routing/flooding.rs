@@ -43,7 +43,7 @@ fn a_large_network_floods_new_links_together_unless_one_is_needed() {
         world.advance(SECOND / 2);
     }
     assert_eq!(listed_costs(&mut world, line[0], line[5]).len(), 1);
-    world.advance(2 * SECOND);
+    world.advance(5 * SECOND);
     assert_eq!(listed_costs(&mut world, line[0], line[5]).len(), 3);
 
     world.link(line[0], line[39]);
@@ -51,6 +51,41 @@ fn a_large_network_floods_new_links_together_unless_one_is_needed() {
     world.cut(line[29], line[30]);
     assert_eq!(listed_costs(&mut world, line[0], line[35]).len(), 4);
     assert_eq!(listed_costs(&mut world, line[39], line[5]).len(), 2);
+}
+
+#[test]
+fn a_newcomer_costs_a_large_network_its_own_flood_and_that_of_its_neighbour() {
+    let mut world = World::new();
+    let line = world.line(40);
+    world.advance(10 * SECOND);
+    let received = |world: &mut World| world.status(line[39]).links[0].control_received;
+    let before = received(&mut world);
+    let start_nonce = world.nonce(BrokerId::of_peer("newcomer"));
+    let newcomer = world.start_as(Identity { start_nonce, ..identity("newcomer", 1) }, Config::default());
+    world.link(newcomer, line[0]);
+    world.input(newcomer, Input::PeersTried);
+    world.advance(10 * SECOND);
+    assert_eq!(listed_costs(&mut world, newcomer, line[39]).len(), 1);
+    assert_eq!(received(&mut world) - before, 2);
+}
+
+#[test]
+fn the_neighbours_of_a_broker_do_not_send_its_link_state_to_each_other() {
+    let mut world = World::new();
+    let line = world.line(40);
+    world.link(line[0], line[2]);
+    world.advance(10 * SECOND);
+    let received = |world: &mut World| world.status(line[1]).links.iter().map(|it| it.control_received).sum::<u64>();
+    let before = received(&mut world);
+    world.input(line[0], Input::Addresses(vec!["new".into()]));
+    world.advance(SECOND);
+    assert_eq!(received(&mut world) - before, 1);
+
+    // The direct copy is lost with its link.
+    world.input(line[0], Input::Addresses(vec!["newer".into()]));
+    world.cut(line[0], line[1]);
+    world.advance(SECOND);
+    assert_eq!(world.broker(line[1]).link_state(line[0]).unwrap().addresses, ["newer"]);
 }
 
 #[test]

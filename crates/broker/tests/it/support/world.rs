@@ -113,7 +113,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    fn nonce(&self, broker: BrokerId) -> u64 {
+    pub(crate) fn nonce(&self, broker: BrokerId) -> u64 {
         let incarnation = self.incarnations.get(&broker).copied().unwrap_or(0);
         match (self.replicated.contains(&broker), self.is_extended) {
             (true, _) => replicated_start_nonce(incarnation as u16),
