@@ -150,7 +150,7 @@ impl Default for Config {
             names_per_client: 1 << 20,
             clients: 65_536,
             links: 1_024,
-            leaves: 4_096,
+            leaves: 16_384,
             leaf_table: 65_536,
             brokers: 65_536,
             filters_per_broker: 4 << 20,

@@ -313,9 +313,10 @@ impl Interests {
                 continue;
             };
             missing.remove(&broker);
-            let missing = missing.clone();
             self.waits.unindex(broker, number);
-            if self.can_confirm(&missing, router, cx) {
+            if let Condition::Propagated { missing, .. } = &self.waits.waits[&number].condition
+                && self.can_confirm(missing, router, cx)
+            {
                 self.finish_wait(number, router, cx);
             }
         }

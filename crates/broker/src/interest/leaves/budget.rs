@@ -1,12 +1,15 @@
 //! Limits what the filters of others cost a metered leaf.
 //!
 //! Filters save uploads, but only the leaf knows how many. The parent therefore sends a match-all filter once the real
-//! ones have used up an allowance, and returns to them once unwanted uploads have cost more than they would.
+//! ones have used up an allowance, and returns to them once unwanted uploads have cost more than they would. A large
+//! fleet gets no initial allowance, because its filters would use that up again on each connection.
 
 use crate::AnnouncedFilter;
 
 /// The bytes that either choice may cost before the other one is tried.
 const ALLOWANCE: usize = 8_000;
+/// The most leaves at one parent that get the initial allowance.
+const SMALL_FLEET: usize = 32;
 /// The approximate size of a step without filters, including its acknowledgement.
 const STEP_OVERHEAD: usize = 100;
 /// The approximate size of a frame without its event.
@@ -21,11 +24,13 @@ pub(super) struct Budget {
     wasted: usize,
     /// The value of `wasted` above which the filters are measured again.
     review_at: usize,
+    /// Whether unwanted uploads have paid for the current allowance.
+    is_earned: bool,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget { left: ALLOWANCE, wasted: 0, review_at: ALLOWANCE }
+        Budget { left: ALLOWANCE, wasted: 0, review_at: ALLOWANCE, is_earned: false }
     }
 }
 
@@ -34,6 +39,18 @@ pub(super) fn step_size<'a>(filters: impl IntoIterator<Item = &'a AnnouncedFilte
 }
 
 impl Budget {
+    /// Withdraws the initial allowance if the parent has many leaves.
+    pub(super) fn adapt_to(&mut self, leaves: usize) {
+        if leaves > SMALL_FLEET && !self.is_earned {
+            self.left = 0;
+        }
+    }
+
+    /// The number of leading filters that the rest of the allowance could pay for.
+    pub(super) fn room_for<'a>(&self, filters: impl Iterator<Item = &'a AnnouncedFilter>) -> usize {
+        filters.scan(self.left, |left, filter| left.checked_sub(filter.0.len()).map(|rest| *left = rest)).count()
+    }
+
     /// Pays for a step. Returns false if it is too large, as are all further ones until a review succeeds.
     pub(super) fn spend(&mut self, bytes: usize) -> bool {
         self.left = self.left.saturating_sub(bytes);
@@ -51,7 +68,7 @@ impl Budget {
         self.review_at = full_sync + ALLOWANCE;
         let is_cheaper = self.wasted > self.review_at;
         if is_cheaper {
-            (self.left, self.wasted) = (2 * full_sync + ALLOWANCE, 0);
+            (self.left, self.wasted, self.is_earned) = (2 * full_sync + ALLOWANCE, 0, true);
         }
         is_cheaper
     }

@@ -99,10 +99,9 @@ impl Leaves {
         self.by_link.iter().map(|(&link, leaf)| (link, leaf.id, &leaf.filters))
     }
 
-    /// The quenched leaves whose scope overlaps a filter.
+    /// The quenched leaves whose scope overlaps a filter, unless they have acknowledged a match-all filter.
     pub(crate) fn overlapping_publishers(&self, filter: &Filter) -> impl Iterator<Item = BrokerId> {
-        let concerned = |leaf: &&Leaf| leaf.quenched.is_some() && leaf.scope.overlaps_any(filter);
-        self.by_link.values().filter(concerned).map(|leaf| leaf.id)
+        self.following().filter(|leaf| leaf.scope.overlaps_any(filter)).map(|leaf| leaf.id)
     }
 
     /// Whether a leaf has acknowledged this version of the interest or has no lease. `None` if it is not attached here.
@@ -174,6 +173,7 @@ impl Leaves {
 
     fn remove(&mut self, link: LinkId) -> Option<Leaf> {
         let leaf = self.by_link.remove(&link)?;
+        self.quench.following.remove(&(leaf.id, link));
         if self.link_to(leaf.id) == Some(link) {
             self.attached.remove(&leaf.id);
         }

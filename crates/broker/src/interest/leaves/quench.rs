@@ -8,8 +8,8 @@
 //! A lease can last minutes. A failed leaf must not hold up the control channels of other brokers for that long, so the
 //! parent cancels the lease of a leaf that keeps an acknowledgement waiting for too long, as if its link had failed.
 
-use super::Leaves;
 use super::budget::{Budget, step_size};
+use super::{Leaf, Leaves};
 use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, MATCH_ALL_BIT};
@@ -23,7 +23,7 @@ use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
 use crate::{AnnouncedFilter, BrokerId, Config, Interest, LeafMessage, LinkId, RoutedBody, Time};
 use enroute_covering::RootChange;
 use enroute_filter::Conjunction;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,6 +127,9 @@ struct WaitingAck {
 pub(super) struct Quench {
     /// The filters of all sources. It is `None` while no leaf is quenched.
     wanted: Option<BTreeMap<AnnouncedFilter, WantedFilter>>,
+    /// The quenched leaves, except for those that have acknowledged a match-all filter. Only these are concerned with a
+    /// change of the filters, and a large metered fleet has few of them.
+    pub(super) following: BTreeSet<(BrokerId, LinkId)>,
     /// In ascending order of their versions. One broker has at most [`CHANNEL_WINDOW`] entries, since a correct sender
     /// waits for those before it sends more.
     deferred_acks: VecDeque<WaitingAck>,
@@ -195,19 +198,21 @@ impl Leaves {
         }
     }
 
-    fn send_steps_to_all(&mut self, cx: &mut Context) {
-        for link in self.attached() {
-            self.send_steps(link, cx);
-        }
+    /// See [`Quench::following`].
+    pub(super) fn following(&self) -> impl Iterator<Item = &Leaf> {
+        self.quench.following.iter().filter_map(|(_, link)| self.by_link.get(link))
     }
 
     /// Sends steps to a quenched leaf until none is left or the window is full.
     fn send_steps(&mut self, link: LinkId, cx: &mut Context) {
-        let Quench { wanted: Some(wanted), response_deadlines, .. } = &mut self.quench else { return };
+        let Quench { wanted: Some(wanted), following, response_deadlines, .. } = &mut self.quench else { return };
         let Some(leaf) = self.by_link.get_mut(&link) else { return };
         let (scope, own, table) = (&leaf.scope, &leaf.filters, leaf.table);
         let Some(Quenched { sender, is_match_all, owes_since, .. }) = &mut leaf.quenched else { return };
         let budget = &mut leaf.budget;
+        if let Some(budget) = budget {
+            budget.adapt_to(self.attached.len());
+        }
         let is_too_costly = budget
             .as_mut()
             .zip(sender.ready_changes())
@@ -217,10 +222,17 @@ impl Leaves {
         }
         let number = sender.next_number();
         let step = sender.next_step(number, false, || {
-            let wanted: Vec<_> = of_others(wanted, own, scope).take(table.saturating_add(1)).cloned().collect();
+            let limit =
+                budget.as_ref().map_or(table, |budget| table.min(budget.room_for(of_others(wanted, own, scope))));
+            let wanted: Vec<_> = of_others(wanted, own, scope).take(limit.saturating_add(1)).cloned().collect();
             *is_match_all = wanted.len() > table || budget.as_mut().is_some_and(|it| !it.spend(step_size(&wanted)));
             if *is_match_all { vec![AnnouncedFilter::of(&Conjunction::always())] } else { wanted }
         });
+        if *is_match_all && step.is_none() && sender.all_sent() && sender.in_flight() == 0 {
+            following.remove(&(leaf.id, link));
+        } else {
+            following.insert((leaf.id, link));
+        }
         let Some(step) = step else { return };
         if sender.in_flight() == 0 {
             *owes_since = cx.now;
@@ -235,7 +247,7 @@ impl Leaves {
     }
 
     fn have_all_acked(&self, version: u64, cx: &Context) -> bool {
-        self.by_link.values().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.has_acked(version, cx.now))
+        self.following().filter_map(|leaf| leaf.quenched.as_ref()).all(|it| it.has_acked(version, cx.now))
     }
 }
 
@@ -245,6 +257,7 @@ impl Interests {
         let Some(leaf) = self.leaves.by_link.get_mut(&link) else { return };
         if leaf.scope == ScopeView::Nobody {
             leaf.quenched = None;
+            self.leaves.quench.following.remove(&(leaf.id, link));
             return self.on_quenching_ended(router, cx);
         }
         let quenched = leaf.quenched.get_or_insert_default();
@@ -291,7 +304,9 @@ impl Interests {
             for Quenched { sender, .. } in self.leaves.by_link.values_mut().filter_map(|leaf| leaf.quenched.as_mut()) {
                 sender.request_full_sync(sender.scope_version);
             }
-            self.leaves.send_steps_to_all(cx);
+            for link in self.leaves.attached() {
+                self.leaves.send_steps(link, cx);
+            }
         }
     }
 
@@ -300,6 +315,7 @@ impl Interests {
     pub(crate) fn announce_to_leaves(&mut self, source: Source, change: &RootChange, cx: &mut Context) {
         let version = self.version();
         let Some(wanted) = &mut self.leaves.quench.wanted else { return };
+        let following: Vec<LinkId> = self.leaves.quench.following.iter().map(|&(_, link)| link).collect();
         let added = change.added.iter().map(|conjunction| (conjunction, true));
         for (conjunction, is_added) in added.chain(change.removed.iter().map(|conjunction| (conjunction, false))) {
             let filter = AnnouncedFilter::of(conjunction);
@@ -307,7 +323,8 @@ impl Interests {
             let entry = wanted.entry(filter.clone()).or_insert_with(new);
             let without_it = if is_added { entry.sources } else { entry.sources.saturating_sub(1) };
             entry.sources = without_it + usize::from(is_added);
-            for (_, leaf) in self.leaves.by_link.iter_mut().filter(|(link, _)| source != Source::Leaf(**link)) {
+            for link in following.iter().filter(|link| source != Source::Leaf(**link)) {
+                let Some(leaf) = self.leaves.by_link.get_mut(link) else { continue };
                 let others = without_it - usize::from(leaf.filters.contains(&filter)).min(without_it);
                 let Some(quenched) = leaf.quenched.as_mut().filter(|quenched| !quenched.is_match_all) else { continue };
                 if others == 0 && leaf.scope.overlaps(conjunction) {
@@ -318,7 +335,9 @@ impl Interests {
                 wanted.remove(&filter);
             }
         }
-        self.leaves.send_steps_to_all(cx);
+        for link in following {
+            self.leaves.send_steps(link, cx);
+        }
     }
 
     /// Handles a quenched leaf's acknowledgement of a step.

@@ -145,6 +145,24 @@ fn a_metered_leaf_gets_the_filters_of_others_only_while_they_pay() {
 }
 
 #[test]
+fn a_leaf_of_a_large_fleet_gets_filters_only_after_unwanted_uploads() {
+    let (mut world, hub) = hub();
+    world.config_ext.keep_alive = 60 * SECOND;
+    let leaves: Vec<BrokerId> = (0..33).map(|n| join(&mut world, &format!("leaf{n}"), hub)).collect();
+    publish(&mut world, leaves[0], [0]);
+    for x in [1, 3] {
+        world.await_subscribe(hub, 1, &format!("s{x}"), &format!("x = {x}"));
+    }
+    assert_eq!(filters_at_leaf(&mut world, hub), 1);
+    for _ in 0..300 {
+        world.await_publish(leaves[0], 9, event("x", 2));
+    }
+    world.await_subscribe(hub, 1, "s5", "x = 5");
+    world.await_publish(leaves[0], 9, event("x", 5));
+    assert_eq!((filters_at_leaf(&mut world, hub), world.values(hub, 1)), (3, vec![5]));
+}
+
+#[test]
 fn a_leaf_that_depends_on_the_real_filters_gets_them() {
     let (mut world, hub, _) = metered_site(true);
     assert_eq!(filters_at_leaf(&mut world, hub), 200);
