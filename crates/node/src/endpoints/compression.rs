@@ -9,8 +9,10 @@ use bytes::BytesMut;
 use enroute_session::LinkCompression;
 use enroute_wire::{FrameReader, Kind, LinkFrame, MAX_BLOCK_BYTES, WireError};
 use flate2::{Compress, Decompress, FlushCompress, FlushDecompress, Status};
+use std::cell::RefCell;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Level 9 saves another 9 % of the flights' bytes, in several times the CPU time.
 const LEVEL: u32 = 6;
@@ -22,6 +24,15 @@ const HEADER_BYTES: usize = 112;
 const MAX_EXPECTED_RATIO: usize = 12;
 /// The size of each step of decompression.
 const INFLATE_STEP_BYTES: usize = 16 << 10;
+/// The bytes to which a link without its own context can refer. They are compressed again before each write.
+const HISTORY_BYTES: usize = 2 << 10;
+
+/// Limits the links to leaves that have their own context, because those would take most of a large hub's memory.
+static LEAF_CONTEXTS: Semaphore = Semaphore::const_new(64);
+
+thread_local! {
+    static SHARED_CONTEXT: RefCell<Compress> = RefCell::new(new_deflate());
+}
 
 /// The negotiated mode of a link, and the bytes that went through compression.
 #[derive(Debug)]
@@ -118,9 +129,48 @@ impl HeaderDelta {
     }
 }
 
-/// The sender's context. It takes about 300 KiB.
+fn new_deflate() -> Compress {
+    Compress::new(flate2::Compression::new(LEVEL), false)
+}
+
+fn deflate_block(deflate: &mut Compress, part: &[u8]) -> io::Result<Vec<u8>> {
+    // DEFLATE stores what it cannot compress, so one call always has room for everything.
+    let mut block = Vec::with_capacity(part.len() + part.len() / 8 + 512);
+    let before = deflate.total_in();
+    deflate.compress_vec(part, &mut block, FlushCompress::Sync).map_err(io::Error::other)?;
+    if deflate.total_in() - before != part.len() as u64 || block.len() == block.capacity() {
+        return Err(io::Error::other("a compressed block exceeds its buffer"));
+    }
+    Ok(block)
+}
+
+/// The sender's state of a DEFLATE stream. The receiver cannot tell the two kinds apart.
+enum Context {
+    /// It takes about 300 KiB.
+    Own { deflate: Compress, _permit: Option<SemaphorePermit<'static>> },
+    /// The thread's context is primed with the end of the stream, which the receiver has in its window too.
+    Shared { history: Vec<u8> },
+}
+
+impl Context {
+    fn compress(&mut self, part: &[u8]) -> io::Result<Vec<u8>> {
+        match self {
+            Context::Own { deflate, .. } => deflate_block(deflate, part),
+            Context::Shared { history } => SHARED_CONTEXT.with_borrow_mut(|deflate| {
+                deflate.reset();
+                deflate_block(deflate, history)?;
+                let newest = &part[part.len().saturating_sub(HISTORY_BYTES)..];
+                history.drain(..(history.len() + newest.len()).saturating_sub(HISTORY_BYTES));
+                history.extend_from_slice(newest);
+                deflate_block(deflate, part)
+            }),
+        }
+    }
+}
+
+/// The sending end of a link.
 pub(crate) struct Compressor {
-    deflate: Compress,
+    context: Context,
     headers: HeaderDelta,
     /// The sizes of the last write before and after compression.
     last_sizes: (usize, usize),
@@ -128,8 +178,19 @@ pub(crate) struct Compressor {
 
 impl Compressor {
     pub(crate) fn new() -> Compressor {
-        let deflate = Compress::new(flate2::Compression::new(LEVEL), false);
-        Compressor { deflate, headers: HeaderDelta::new(), last_sizes: (1, 1) }
+        Compressor::with(Context::Own { deflate: new_deflate(), _permit: None })
+    }
+
+    /// Creates the compressor for a link to a leaf broker.
+    pub(crate) fn for_leaf() -> Compressor {
+        Compressor::with(match LEAF_CONTEXTS.try_acquire() {
+            Ok(permit) => Context::Own { deflate: new_deflate(), _permit: Some(permit) },
+            Err(_) => Context::Shared { history: Vec::new() },
+        })
+    }
+
+    fn with(context: Context) -> Compressor {
+        Compressor { context, headers: HeaderDelta::new(), last_sizes: (1, 1) }
     }
 
     /// The number of bytes that will probably compress to `compressed` bytes.
@@ -144,13 +205,7 @@ impl Compressor {
         for part in frames.chunks(MAX_BLOCK_BYTES) {
             let mut part = part.to_vec();
             self.headers.encode(&mut part);
-            // DEFLATE stores what it cannot compress, so one call always has room for everything.
-            let mut block = Vec::with_capacity(part.len() + part.len() / 8 + 512);
-            let before = self.deflate.total_in();
-            self.deflate.compress_vec(&part, &mut block, FlushCompress::Sync).map_err(io::Error::other)?;
-            if self.deflate.total_in() - before != part.len() as u64 || block.len() == block.capacity() {
-                return Err(io::Error::other("a compressed block exceeds its buffer"));
-            }
+            let block = self.context.compress(&part)?;
             LinkFrame::Compressed(block.into()).encode(out);
         }
         self.last_sizes = (frames.len(), (out.len() - start).max(1));
@@ -254,6 +309,23 @@ mod tests {
                 frame(sequence, bytes)
             };
             pair.send(&[event(1), event(2), event(3)]);
+        }
+    }
+
+    #[test]
+    fn links_that_share_a_context_keep_their_own_history() {
+        let new = |_| Pair(Compressor::for_leaf(), Decompressor::new(), FrameReader::new(Traffic::Data));
+        let (mut pairs, mut random) = ((0..67).map(new).collect::<Vec<_>>(), StdRng::seed_from_u64(1));
+        pairs.retain(|pair| matches!(pair.0.context, Context::Shared { .. }));
+        assert!(pairs.len() >= 3);
+        for size in [300, 1_500, 150_000, 700, 2_040, 400] {
+            let events: Vec<Vec<u8>> = pairs.iter().map(|_| (0..size).map(|_| random.random()).collect()).collect();
+            for repetition in 0..3 {
+                for (pair, event) in pairs.iter_mut().zip(&events) {
+                    let bytes = pair.send(&[frame(repetition, event.clone())]);
+                    assert!(repetition == 0 || size > 1_500 || bytes < 60, "{bytes} of {size}");
+                }
+            }
         }
     }
 

@@ -8,6 +8,7 @@ use crate::endpoints::window::Allowance;
 use crate::links::{TaskEnd, finish};
 use crate::queues::event_queue::Fill;
 use bytes::BytesMut;
+use enroute_broker::Role;
 use enroute_wire::LinkFrame;
 use std::io;
 use std::sync::Arc;
@@ -78,7 +79,8 @@ impl<W: AsyncWrite + Unpin> EventWriter<'_, W> {
 
     async fn write_compressed(&mut self, frames: &[u8]) -> io::Result<()> {
         let mut blocks = BytesMut::new();
-        self.compressor.get_or_insert_with(Compressor::new).compress(frames, &mut blocks)?;
+        let new = if self.link.neighbour.role == Role::Leaf { Compressor::for_leaf } else { Compressor::new };
+        self.compressor.get_or_insert_with(new).compress(frames, &mut blocks)?;
         self.link.compression.sent.add(frames.len(), blocks.len());
         self.count_sent(frames.len(), frames.len());
         self.write_with_probe(blocks).await?;
