@@ -43,6 +43,8 @@
 //! On request, it checks that all tables equal those of a fresh build, or that they are empty.
 
 mod experiment;
+#[doc(hidden)]
+pub mod fleet;
 pub mod import;
 mod oracle;
 mod report;

@@ -13,13 +13,15 @@
 //! - The oracle sees the clients' requests and deliveries, but not the links. After a fault, it cannot tell explained
 //!   from unexplained losses until the network has converged again.
 //! - Link traffic is taken from the brokers' status, which is polled before each fault and during convergence.
-//! - Leaf brokers, and steps that inspect brokers or reorder messages, are refused by name.
+//! - Leaf brokers outside a fleet scenario, and steps that inspect brokers or reorder messages, are refused by name.
 //!
 //! [`Network`] and [`Proxy`] can also be used without a scenario. [`replicas`] is a separate run, for a replica set.
 
 mod client;
 mod clock;
 mod faults;
+#[doc(hidden)]
+pub mod fleet;
 mod log;
 mod namespace;
 mod network;

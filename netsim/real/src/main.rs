@@ -1,9 +1,9 @@
 //! The program `netsim-real`, which `netsim real` runs.
 
 use clap::Parser;
-use enroute_netsim::Report;
+use enroute_netsim::fleet::Plan;
 use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
-use enroute_real::{RealError, Settings, Trial, beside, run};
+use enroute_real::{RealError, Settings, Trial, beside, fleet, run};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -31,6 +31,9 @@ struct Arguments {
     /// Override the scenario's random seed.
     #[arg(long)]
     seed: Option<u64>,
+    /// Override the number of leaves in a fleet scenario.
+    #[arg(long)]
+    leaves: Option<usize>,
     /// Print the report as JSON.
     #[arg(long)]
     json: bool,
@@ -72,13 +75,7 @@ async fn main() -> ExitCode {
             Ok(report) => Ok((report.to_string(), report.is_good())),
             Err(error) => Err(error.to_string()),
         },
-        (None, file) => match (arguments.json, real(&file, arguments).await) {
-            (true, Ok(report)) => {
-                Ok((serde_json::to_string_pretty(&report).expect("a report is plain data") + "\n", report.is_good()))
-            }
-            (false, Ok(report)) => Ok((report.to_string(), report.is_good())),
-            (_, Err(error)) => Err(format!("{}: {error}", file.display())),
-        },
+        (None, file) => real(&file, arguments).await.map_err(|error| format!("{}: {error}", file.display())),
     };
     match result {
         Ok((text, is_good)) => {
@@ -93,11 +90,25 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn real(file: &Path, arguments: Arguments) -> Result<Report, RealError> {
+/// Runs a scenario, and returns the text of its report and whether every check has passed.
+async fn real(file: &Path, arguments: Arguments) -> Result<(String, bool), RealError> {
+    let Arguments { enroute, seed, leaves, json, namespaces, keep, .. } = arguments;
+    let program = program(enroute)?;
+    if let Some(plan) = Plan::read(file, leaves, seed)? {
+        if namespaces {
+            return Err(std::io::Error::other("a fleet scenario does not support --namespaces").into());
+        }
+        let report = in_folder(keep, async |folder| fleet::run(&plan, &program, &folder).await).await?;
+        return Ok((render(&report, json), report.is_good()));
+    }
     let trial = Trial::read(file)?;
-    let (program, seed) = (program(arguments.enroute)?, arguments.seed.unwrap_or(trial.seed()));
-    in_folder(arguments.keep, |folder| run(trial, Settings { program, folder, seed, namespaces: arguments.namespaces }))
-        .await
+    let seed = seed.unwrap_or(trial.seed());
+    let report = in_folder(keep, |folder| run(trial, Settings { program, folder, seed, namespaces })).await?;
+    Ok((render(&report, json), report.is_good()))
+}
+
+fn render(report: &(impl ToString + serde::Serialize), json: bool) -> String {
+    if json { serde_json::to_string_pretty(report).expect("a report is plain data") + "\n" } else { report.to_string() }
 }
 
 async fn replicas(arguments: ReplicaArguments) -> Result<ChaosReport, RealError> {

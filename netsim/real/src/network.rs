@@ -127,6 +127,7 @@ impl Network {
                 within: space.within(),
                 clock: None,
                 disk_full: false,
+                settings: toml::Table::new(),
             };
             let front = Proxy::start(Namespace::loopback().outside, Wire::default()).await?;
             let id = String::new();
@@ -342,7 +343,7 @@ impl Network {
         let awake = self.brokers.iter().enumerate().filter(|(_, it)| !it.frozen);
         let running = awake.filter_map(|(place, it)| Some((place, it.process.as_ref()?)));
         let asking = running.map(|(place, process)| async move {
-            let status = timeout(STATUS_TIMEOUT, process.monitor.status()).await;
+            let status = timeout(STATUS_TIMEOUT, process.monitor.as_ref()?.status()).await;
             Some((place, status.ok()?.ok()?))
         });
         let statuses: BTreeMap<usize, NodeStatus> = join_all(asking).await.into_iter().flatten().collect();

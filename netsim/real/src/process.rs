@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// The time limit for a broker's start.
+/// The time limit for a broker's start or stop.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the file size limit act like a full disk: writes fail, and the process survives.
@@ -43,6 +43,8 @@ pub(crate) struct ProcessConfig {
     pub(crate) clock: Option<Clock>,
     /// Whether its disk is full.
     pub(crate) disk_full: bool,
+    /// Further settings. A `gateway` among them must serve MQTT.
+    pub(crate) settings: toml::Table,
 }
 
 /// A running broker. Dropping it kills the process.
@@ -55,8 +57,10 @@ pub(crate) struct Process {
     pub(crate) id: String,
     /// The listening address of this process.
     pub(crate) address: SocketAddr,
-    /// A session that only requests the broker's status.
-    pub(crate) monitor: Client,
+    /// A session that only requests the broker's status. A broker with a gateway has none, because its cost is measured.
+    pub(crate) monitor: Option<Client>,
+    /// The address of its gateway.
+    pub(crate) mqtt: Option<SocketAddr>,
 }
 
 impl Process {
@@ -80,16 +84,35 @@ impl Process {
             child.stdout.take().zip(child.stderr.take()).ok_or_else(|| failed("no output".into()))?;
         let log = Log::keep(stderr, &plan.folder.join("log")).map_err(|error| failed(error.to_string()))?;
         let mut stdout = BufReader::new(stdout);
-        let greeting = timeout(START_TIMEOUT, greeting(&mut stdout)).await.ok().flatten();
-        let Some((id, address)) = greeting else {
+        let has_gateway = plan.settings.contains_key("gateway");
+        let greeting = timeout(START_TIMEOUT, greeting(&mut stdout, has_gateway)).await.ok().flatten();
+        let Some((id, address, mqtt)) = greeting else {
             // The log is complete only after the process has exited.
             let _ = child.kill().await;
             return Err(failed(format!("it printed no listening address. Its log:\n{}", log.end().await)));
         };
         // The monitor reconnects, because the broker may be frozen for longer than the idle timeout.
-        let monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true).connect().await;
-        let monitor = monitor.map_err(|error| failed(error.to_string()))?;
-        Ok(Process { child, log, _stdout: stdout, id, address, monitor })
+        let monitor = Builder::new(multiaddress(address)).software(MONITOR).reconnect(true);
+        let monitor = match has_gateway {
+            true => None,
+            false => Some(monitor.connect().await.map_err(|error| failed(error.to_string()))?),
+        };
+        Ok(Process { child, log, _stdout: stdout, id, address, monitor, mqtt })
+    }
+
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.child.id()
+    }
+
+    /// Stops the broker cleanly and waits until it has exited.
+    pub(crate) async fn stop(mut self) -> io::Result<()> {
+        signal(&self.child, Signal::TERM)?;
+        match timeout(START_TIMEOUT, self.child.wait()).await?? {
+            status if status.success() => Ok(()),
+            status => {
+                Err(io::Error::other(format!("a broker stopped with {status}. Its log:\n{}", self.log.end().await)))
+            }
+        }
     }
 
     /// Stops or resumes the process.
@@ -137,7 +160,7 @@ impl ProcessConfig {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
         let listen = multiaddress(SocketAddr::new(self.host, 0)).to_string();
         let data = self.folder.join("data").to_string_lossy().into_owned();
-        let mut table = toml::Table::new();
+        let mut table = self.settings.clone();
         table.insert("listen".into(), vec![listen].into());
         table.insert("peers".into(), peers.collect::<Vec<_>>().into());
         table.insert("mesh".into(), false.into());
@@ -163,15 +186,22 @@ fn pid(child: &Child) -> io::Result<Pid> {
     id.ok_or_else(|| io::Error::other("the broker exited unexpectedly"))
 }
 
-/// Reads the broker's id and address from the first lines of its output.
-async fn greeting(stdout: &mut BufReader<ChildStdout>) -> Option<(String, SocketAddr)> {
+/// Reads the broker's id, its address and that of its gateway from the first lines of its output.
+async fn greeting(
+    stdout: &mut BufReader<ChildStdout>,
+    has_gateway: bool,
+) -> Option<(String, SocketAddr, Option<SocketAddr>)> {
     let mut lines = stdout.lines();
-    let mut id = None;
+    let (mut id, mut address, mut mqtt) = (None, None, None);
     while let Ok(Some(line)) = lines.next_line().await {
         match line.split_once(' ') {
             Some(("id", word)) => id = Some(word.to_owned()),
-            Some(("listening", address)) => return Some((id?, socket_address(address)?)),
+            Some(("listening", text)) => address = Some(socket_address(text)?),
+            Some(("gateway", url)) => mqtt = url.strip_prefix("mqtt://")?.parse().ok(),
             _ => {}
+        }
+        if let Some(address) = address.filter(|_| mqtt.is_some() == has_gateway) {
+            return Some((id?, address, mqtt));
         }
     }
     None
@@ -219,6 +249,7 @@ mod tests {
             within: Vec::new(),
             clock: None,
             disk_full: false,
+            settings: toml::Table::new(),
         };
         let config: toml::Table = plan.config().parse().expect("TOML");
         assert_eq!(config["peers"][0].as_str(), Some("/ip4/127.0.0.1/tcp/5"));

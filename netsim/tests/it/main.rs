@@ -8,6 +8,7 @@ mod durable;
 mod explore;
 mod failover;
 mod faults;
+mod fleet;
 mod groups;
 mod leaves;
 mod mqtt;

@@ -226,3 +226,25 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
         assert_eq!(*delivery.subscriptions, [std::sync::Arc::from(number.to_string())]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "gateway")]
+async fn a_fleet_of_fifty_delivers_everything_with_the_simulated_traffic() {
+    use enroute_netsim::fleet::{Phase, Plan};
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../netsim/scenarios/fleet/sites.toml");
+    let mut plan = Plan::read(Path::new(path), Some(50), None).expect("a scenario").expect("a fleet");
+    for phase in &mut plan.phases {
+        match phase {
+            Phase::Idle { seconds } => *seconds = 0,
+            Phase::Readings { count, .. } | Phase::Commands { count, .. } => *count = 1,
+            _ => {}
+        }
+    }
+    let scratch = TempDir::new("real-fleet");
+    let report =
+        enroute_real::fleet::run(&plan, &program(), Path::new(&scratch.path("brokers"))).await.expect("it runs");
+    let real = report.real.as_ref().expect("a real run");
+    assert!(report.is_good() && real.phases.len() == 8 && real.deliveries >= 1_000, "{report}");
+    let ratio = real.uplink_bytes() as f64 / report.simulated.uplink_bytes() as f64;
+    assert!((0.7..=1.4).contains(&ratio), "{report}");
+}

@@ -23,6 +23,9 @@ pub(crate) enum Command {
         /// Override the scenario's random seed.
         #[arg(long)]
         seed: Option<u64>,
+        /// Override the number of leaves in a fleet scenario.
+        #[arg(long)]
+        leaves: Option<usize>,
         /// Print the report as JSON.
         #[arg(long)]
         json: bool,

@@ -4,6 +4,7 @@ mod arguments;
 
 use arguments::{Arguments, Command};
 use clap::Parser;
+use enroute_netsim::fleet::{Plan, simulate};
 use enroute_netsim::import::Import;
 use enroute_netsim::{
     Comparison, Difference, Explore, Explored, Extended, Failures, Report, Run, Scenario, ScenarioError, Sweep, Swept,
@@ -30,6 +31,8 @@ enum Failure {
     Write { path: PathBuf, error: std::io::Error },
     #[error("{0}")]
     Explore(ScenarioError),
+    #[error("a fleet scenario does not support --trace, --html or --csv; use --json")]
+    FleetOutput,
     #[error("{}: not a report from `netsim run --json`: {error}", path.display())]
     Report { path: PathBuf, error: serde_json::Error },
     #[error("{}: {error}; build it with `cargo build -p enroute-real -p enroute-cli`", path.display())]
@@ -42,9 +45,15 @@ fn main() -> ExitCode {
             Ok(code) => return code,
             Err(failure) => Err(failure),
         },
-        Command::Run { file, seed, json, trace, html, csv } => {
-            run(file, seed, trace, html, csv).map(|it| print(&it, json, it.report.is_good()))
-        }
+        Command::Run { file, seed, leaves, json, trace, html, csv } => match Plan::read(&file, leaves, seed) {
+            Ok(None) => run(file, seed, trace, html, csv).map(|it| print(&it, json, it.report.is_good())),
+            Ok(Some(_)) if trace.is_some() || html.is_some() || csv.is_some() => Err(Failure::FleetOutput),
+            Ok(Some(plan)) => {
+                let report = simulate(&plan);
+                Ok(print(&report, json, report.is_good()))
+            }
+            Err(error) => Err(Failure::Scenario { path: file, error }),
+        },
         Command::Import { file, delay_us, places, unit } => {
             import(&file, &Import { delay_us, places, unit }).map(|()| true)
         }

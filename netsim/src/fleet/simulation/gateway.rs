@@ -1,0 +1,139 @@
+//! A broker's MQTT gateway and its one client, as the requests that the core receives from them.
+
+use super::{EPOCH, Stimulus};
+use crate::fleet::{Ledger, Publication, name, subscription};
+use crate::world::mqtt::messages::message;
+use enroute_broker::output::Output;
+use enroute_broker::session_delivery::REDELIVERY;
+use enroute_broker::{
+    ClientId, CommandExt, Input, InputExt, Mode, OpenSession, Purpose, Reply, ReplyExt, RequestId, RetainedQuery,
+    SessionChange, SessionCommand, SessionEntry, Time,
+};
+use enroute_filter::{Event, Filter, Limits};
+use std::collections::BTreeMap;
+
+/// The gateway's own connection, which also publishes, and the one that holds the client's session.
+const SHARED: ClientId = ClientId(1);
+const HOLDER: ClientId = ClientId(2);
+
+/// A request whose reply leads to the next step.
+#[derive(Debug)]
+enum Step {
+    Serve,
+    Connect,
+    Subscribe,
+    Publish,
+}
+
+#[derive(Default)]
+pub(super) struct Gateway {
+    broker: usize,
+    last_request: u64,
+    pending: BTreeMap<RequestId, Step>,
+    /// The inputs that the broker has yet to receive.
+    pub(super) outbox: Vec<Stimulus>,
+}
+
+impl Gateway {
+    pub(super) fn start(broker: usize) -> Gateway {
+        let outbox = [SHARED, HOLDER].map(|client| Stimulus::Input(Input::ClientConnected { client })).into();
+        let mut gateway = Gateway { broker, outbox, ..Gateway::default() };
+        gateway.command(SHARED, Some(Step::Serve), CommandExt::KeepRetained);
+        gateway
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.session(None, SessionCommand::Release(SessionChange::default()));
+    }
+
+    pub(super) fn publish(&mut self, Publication { topic, payload, is_retained }: &Publication, now: Time) {
+        let mut content = Event::builder().attribute("mqtt.qos", 1);
+        if *is_retained {
+            let time = (now + EPOCH).0 as i64;
+            content = content.attribute("mqtt.retain", true).attribute("mqtt.at", time);
+        }
+        let base = message(content, topic).expect("the ledger's topics are valid");
+        let fields = crate::read_event(payload).expect("the ledger's payloads are JSON");
+        let event = base.merged(&fields, payload.as_bytes()).expect("the ledger's payloads are small");
+        let (request, purpose) = (self.request(Some(Step::Publish)), Purpose::Event(Mode::Durable));
+        self.outbox.push(Stimulus::Input(Input::PublishAs { client: SHARED, request, purpose, event }));
+    }
+
+    /// Handles a broker's output for a client.
+    pub(super) fn handle(&mut self, output: Output, ledger: &mut Ledger, now: Time) {
+        match output {
+            Output::Reply { reply: Reply::Refused(refusal), .. } => {
+                ledger.complain(self.broker, format!("was refused: {refusal}"));
+            }
+            Output::Reply { request, .. } => self.on_reply(request, false, ledger, now),
+            Output::ReplyExt { request, reply, .. } => {
+                self.on_reply(request, matches!(reply, ReplyExt::Session(state) if state.is_present), ledger, now);
+            }
+            Output::DeliverDurably { at, delivery, tries, .. } => {
+                let Ok(event) = Event::from_bytes(delivery.event, &Limits::default()) else {
+                    return ledger.complain(self.broker, "received an invalid event");
+                };
+                let topic = event.get("topic").and_then(|topic| topic.as_str()).unwrap_or_default();
+                ledger.delivered(self.broker, topic, &event.payload(), tries & REDELIVERY != 0);
+                let mut change = SessionChange::default();
+                change.ack.push(at.number);
+                self.session(None, SessionCommand::Update(change));
+                self.session(None, SessionCommand::Credit(1));
+            }
+            output => ledger.complain(self.broker, format!("has the unexpected output {output:?}")),
+        }
+    }
+
+    fn on_reply(&mut self, request: RequestId, is_session_present: bool, ledger: &mut Ledger, now: Time) {
+        let Some(step) = self.pending.remove(&request) else { return };
+        let pattern = subscription(self.broker);
+        match step {
+            Step::Serve => {
+                self.command(SHARED, None, CommandExt::WatchSessions);
+                let mut options = OpenSession::default();
+                options.change.is_persistent = Some(true);
+                let (name, clock_ms) = (name(self.broker).into(), (now + EPOCH).0 / 1_000);
+                self.session(Some(Step::Connect), SessionCommand::Open { name, options, clock_ms });
+            }
+            Step::Connect => {
+                ledger.connected(self.broker, is_session_present);
+                if !is_session_present {
+                    let mut change = SessionChange::default();
+                    change.put.push((pattern.as_str().into(), SessionEntry::subscription("", filter(&pattern), true)));
+                    self.session(Some(Step::Subscribe), SessionCommand::Update(change));
+                }
+            }
+            Step::Subscribe => {
+                ledger.subscribed(self.broker);
+                self.command(
+                    SHARED,
+                    None,
+                    CommandExt::FindRetained(RetainedQuery::new(filter(&pattern), Some(&pattern))),
+                );
+            }
+            Step::Publish => ledger.acknowledged(self.broker),
+        }
+    }
+
+    fn request(&mut self, step: Option<Step>) -> RequestId {
+        self.last_request += 1;
+        self.pending.extend(step.map(|step| (RequestId(self.last_request), step)));
+        RequestId(self.last_request)
+    }
+
+    fn command(&mut self, client: ClientId, step: Option<Step>, command: CommandExt) {
+        let request = self.request(step);
+        self.outbox.push(Stimulus::Extension(InputExt::Command { client, request, command, readable: None }));
+    }
+
+    fn session(&mut self, step: Option<Step>, command: SessionCommand) {
+        self.command(HOLDER, step, CommandExt::Session { handle: 1, command: Box::new(command) });
+    }
+}
+
+/// Translates a topic filter that ends in `/#`.
+fn filter(pattern: &str) -> Filter {
+    let levels = pattern.trim_end_matches("/#").split('/').zip(1..);
+    let tests: Vec<String> = levels.map(|(text, level)| format!("topic.l{level} = '{text}'")).collect();
+    Filter::parse(&tests.join(" AND ")).expect("the ledger's topics need no quoting")
+}

@@ -1,0 +1,313 @@
+//! The brokers of a simulated fleet, and their connections. Each leaf dials a hub, and the second hub dials the first.
+
+use super::gateway::Gateway;
+use super::log::Log;
+use super::meter::{Meter, Traffic};
+use super::{EPOCH, Frame, Stimulus};
+use crate::fleet::{HUBS, HubUsage, Ledger, Plan, name};
+use crate::{Random, seeded};
+use enroute_broker::output::Output;
+use enroute_broker::{
+    Broker, BrokerId, CloseReason, Config, Identity, Input, InputExt, LOG_FORMAT, LinkId, Neighbour, Role, RunConfig,
+    Time, extended_start_nonce,
+};
+use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The time that a disk takes for a write or a read.
+const DISK_TIME: Duration = Duration::from_millis(1);
+/// The one-way delay between the hubs.
+const CORE_DELAY: Duration = Duration::from_micros(200);
+/// The daemon's backoff between dials.
+const FIRST_REDIAL_DELAY: Duration = Duration::from_millis(100);
+const MAX_REDIAL_DELAY: Duration = Duration::from_secs(5);
+/// A meter's compression is slow and takes 600 KiB, so a larger fleet is measured on an even sample of its uplinks.
+const MAX_METERS: usize = 100;
+
+pub(super) struct Network<'a> {
+    plan: &'a Plan,
+    random: Random,
+    pub(super) now: Time,
+    pub(super) ledger: Ledger,
+    hosts: Vec<Host>,
+    /// The dialler and the listener of each open connection.
+    links: BTreeMap<LinkId, [usize; 2]>,
+    /// The future tasks by time and number, each with its broker and the incarnation that it is meant for.
+    queue: BTreeMap<(Time, u64), (usize, u64, Task)>,
+    /// The last number of a task or a link.
+    last_number: u64,
+}
+
+#[derive(Default)]
+struct Host {
+    core: Option<Box<Broker>>,
+    incarnation: u64,
+    start_nonce: u64,
+    /// Whether leaves can connect to it.
+    is_reachable: bool,
+    links: BTreeSet<LinkId>,
+    wake_at: Option<Time>,
+    log: Log,
+    gateway: Gateway,
+    meter: Option<Meter>,
+    messages: u64,
+}
+
+enum Task {
+    Feed(Box<Stimulus>),
+    Wake,
+    Write,
+    Dial { backoff: Duration },
+}
+
+/// The actions of a script.
+impl<'a> Network<'a> {
+    pub(super) fn new(plan: &'a Plan) -> Network<'a> {
+        let mut hosts: Vec<Host> = (0..plan.leaves().end).map(|_| Host::default()).collect();
+        for leaf in plan.leaves().step_by(plan.leaves().len().div_ceil(MAX_METERS)) {
+            hosts[leaf].meter = Some(Meter::default());
+        }
+        let (random, ledger, (links, queue)) = (seeded(plan.seed, "fleet"), Ledger::new(plan), Default::default());
+        Network { plan, random, now: Time(0), ledger, hosts, links, queue, last_number: 0 }
+    }
+
+    pub(super) fn start(&mut self, broker: usize) {
+        let (wall_clock, peer_id) = (EPOCH + self.now.since(Time(0)), name(broker));
+        let (incarnation, start_nonce) = (wall_clock.as_millis() as u64, extended_start_nonce(self.random.random()));
+        let identity = Identity {
+            id: BrokerId::of_peer(&peer_id),
+            peer_id: peer_id.into(),
+            incarnation,
+            start_nonce,
+            addresses: Vec::new(),
+            invitation: None,
+            letter_key: None,
+        };
+        let mut core = Broker::new(identity, Config { leaf: broker >= HUBS, ..Config::default() }, self.now);
+        let mut config = self.plan.config(broker);
+        config.run.insert(RunConfig::default()).random = self.random.random();
+        core.configure(config);
+        core.set_latest_incarnation((wall_clock + Duration::from_hours(24)).as_millis() as u64, self.now);
+        core.set_wall_clock(wall_clock, self.now);
+        let host = &mut self.hosts[broker];
+        (host.core, host.incarnation, host.start_nonce) = (Some(Box::new(core)), incarnation, start_nonce);
+        (host.is_reachable, host.wake_at, host.gateway) = (true, None, Gateway::start(broker));
+        let recovered = host.log.recover(self.now);
+        self.ledger.set_running(broker, true);
+        self.feed(broker, Stimulus::Input(Input::Recovered(recovered)));
+        self.feed(broker, Stimulus::Extension(InputExt::LogFormat(LOG_FORMAT)));
+        if broker > 0 {
+            self.dial(broker, FIRST_REDIAL_DELAY);
+        }
+        self.feed_later(broker, self.delay(broker), Input::PeersTried);
+    }
+
+    pub(super) fn disconnect_client(&mut self, broker: usize) {
+        self.hosts[broker].gateway.disconnect();
+        self.submit_requests(broker);
+    }
+
+    pub(super) fn stop(&mut self, broker: usize) {
+        self.feed(broker, Stimulus::Extension(InputExt::Stopping));
+        self.hosts[broker].log.write(self.now);
+        self.kill(broker);
+    }
+
+    pub(super) fn kill(&mut self, broker: usize) {
+        (self.hosts[broker].core, self.hosts[broker].is_reachable) = (None, false);
+        self.ledger.set_running(broker, false);
+        for link in self.hosts[broker].links.clone() {
+            self.close(broker, link);
+        }
+    }
+
+    pub(super) fn wipe(&mut self, broker: usize) {
+        self.hosts[broker].log = Log::default();
+        self.ledger.lose_session(broker);
+    }
+
+    pub(super) fn set_reachable(&mut self, hub: usize, is_reachable: bool) {
+        self.hosts[hub].is_reachable = is_reachable;
+    }
+
+    pub(super) fn publish(&mut self, client: usize, site: usize) {
+        self.hosts[client].gateway.publish(&self.ledger.publish(client, site), self.now);
+        self.submit_requests(client);
+    }
+
+    pub(super) fn run_for(&mut self, span: Duration) {
+        let end = self.now + span;
+        while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
+            let ((at, _), (broker, incarnation, task)) = next.remove_entry();
+            self.now = at;
+            if self.hosts[broker].incarnation == incarnation && self.hosts[broker].core.is_some() {
+                self.run(broker, task);
+            }
+        }
+        self.now = end;
+    }
+
+    /// The traffic of each measured uplink so far.
+    pub(super) fn traffic(&mut self) -> Vec<Traffic> {
+        self.hosts.iter_mut().filter_map(|host| Some(host.meter.as_mut()?.read(self.now))).collect()
+    }
+
+    /// The hubs' resources since the last call.
+    pub(super) fn take_usage(&mut self) -> [HubUsage; HUBS] {
+        std::array::from_fn(|hub| {
+            let Host { log, messages, .. } = &mut self.hosts[hub];
+            HubUsage { log_bytes: log.bytes, messages: Some(std::mem::take(messages)), ..HubUsage::default() }
+        })
+    }
+}
+
+/// The driver of each broker.
+impl Network<'_> {
+    fn schedule(&mut self, broker: usize, after: Duration, task: Task) {
+        self.last_number += 1;
+        self.queue.insert((self.now + after, self.last_number), (broker, self.hosts[broker].incarnation, task));
+    }
+
+    fn feed_later(&mut self, broker: usize, after: Duration, input: Input) {
+        self.schedule(broker, after, Task::Feed(Box::new(Stimulus::Input(input))));
+    }
+
+    fn submit_requests(&mut self, broker: usize) {
+        for request in std::mem::take(&mut self.hosts[broker].gateway.outbox) {
+            self.schedule(broker, Duration::ZERO, Task::Feed(Box::new(request)));
+        }
+    }
+
+    fn run(&mut self, broker: usize, task: Task) {
+        match task {
+            Task::Feed(stimulus) => self.feed(broker, *stimulus),
+            Task::Dial { backoff } => self.dial(broker, backoff),
+            Task::Wake => {
+                if self.hosts[broker].wake_at.take_if(|at| *at == self.now).is_some() {
+                    self.feed(broker, Stimulus::Input(Input::Timer));
+                }
+            }
+            Task::Write => {
+                if let Some(upto) = self.hosts[broker].log.write(self.now) {
+                    self.feed(broker, Stimulus::Input(Input::Stored { upto, is_full: false }));
+                }
+            }
+        }
+    }
+
+    fn feed(&mut self, broker: usize, stimulus: Stimulus) {
+        let (host, mut outputs) = (&mut self.hosts[broker], Vec::new());
+        let Some(core) = &mut host.core else { return };
+        match stimulus {
+            Stimulus::Input(input) => core.process(input, self.now, &mut outputs),
+            Stimulus::Extension(input) => core.process_ext(input, self.now, &mut outputs),
+        }
+        // Time advances even if a timer is always due.
+        let due = core.wake_at().map(|at| at.max(Time(self.now.0 + 1)));
+        if let Some(at) = due.filter(|&at| host.wake_at.is_none_or(|scheduled| at < scheduled)) {
+            host.wake_at = Some(at);
+            self.schedule(broker, at.since(self.now), Task::Wake);
+        }
+        for output in outputs {
+            self.perform(broker, output);
+        }
+        self.submit_requests(broker);
+    }
+
+    fn perform(&mut self, broker: usize, output: Output) {
+        let host = &mut self.hosts[broker];
+        match output {
+            Output::Send { link, message } => self.send(broker, link, Frame::Control(message)),
+            Output::Forward { link, frame } => self.send(broker, link, Frame::Event(frame)),
+            Output::CloseLink { reason: CloseReason::Violation(what), .. } => {
+                self.ledger.complain(broker, format!("reports a protocol violation: {what}"));
+            }
+            Output::CloseLink { link, .. } => self.close(broker, link),
+            Output::Append { at, entry } => {
+                if host.log.append(at, entry, self.now) {
+                    self.schedule(broker, DISK_TIME, Task::Write);
+                }
+            }
+            Output::Fetch { read, after, bytes, filter } => {
+                // A read follows the appends before it.
+                let stored = host.log.write(self.now).map(|upto| Input::Stored { upto, is_full: false });
+                let fetched = host.log.read(after, bytes, filter.as_ref());
+                stored.into_iter().for_each(|stored| self.feed_later(broker, Duration::ZERO, stored));
+                self.feed_later(broker, DISK_TIME, Input::Fetched { read, fetched });
+            }
+            // The ledger notices whether a warning concerns a message.
+            Output::Checkpoint(_) | Output::StoreIncarnation(_) | Output::Warning(_) | Output::Dropped { .. } => {}
+            output => host.gateway.handle(output, &mut self.ledger, self.now),
+        }
+    }
+}
+
+/// Connections.
+impl Network<'_> {
+    fn delay(&self, dialler: usize) -> Duration {
+        if dialler < HUBS { CORE_DELAY } else { self.plan.delay() }
+    }
+
+    fn redial(&mut self, dialler: usize, backoff: Duration) {
+        let after = self.delay(dialler) + backoff.mul_f64(self.random.random_range(0.5..1.0));
+        self.schedule(dialler, after, Task::Dial { backoff: (2 * backoff).min(MAX_REDIAL_DELAY) });
+    }
+
+    fn dial(&mut self, dialler: usize, backoff: Duration) {
+        let (hub, roles) = match dialler < HUBS {
+            true => (self.hosts[0].core.as_ref().map(|_| 0), [Role::Core; 2]),
+            false => ((0..HUBS).find(|&hub| self.hosts[hub].is_reachable), [Role::Parent, Role::Leaf]),
+        };
+        let Some(hub) = hub else { return self.redial(dialler, backoff) };
+        self.last_number += 1;
+        let (link, delay) = (LinkId(self.last_number), self.delay(dialler));
+        self.links.insert(link, [dialler, hub]);
+        if let Some(meter) = &mut self.hosts[dialler].meter {
+            meter.connect(self.now);
+        }
+        for (own, other, role) in [(dialler, hub, roles[0]), (hub, dialler, roles[1])] {
+            let neighbour = Neighbour {
+                broker: BrokerId::of_peer(&name(other)),
+                role,
+                peer_id: name(other).into(),
+                incarnation: self.hosts[other].incarnation,
+                start_nonce: self.hosts[other].start_nonce,
+                told_incarnation: self.hosts[own].incarnation,
+                dialled_by: BrokerId::of_peer(&name(dialler)),
+                dial: link.0,
+                cost: 1,
+            };
+            self.hosts[own].links.insert(link);
+            self.feed_later(own, delay, Input::LinkUp { link, neighbour });
+            self.feed_later(own, delay, Input::RoundTrip { link, took: 2 * delay });
+        }
+    }
+
+    fn send(&mut self, broker: usize, link: LinkId, frame: Frame) {
+        let Some(&ends) = self.links.get(&link) else { return };
+        let side = usize::from(ends[1] == broker);
+        if let Some(meter) = &mut self.hosts[ends[0]].meter {
+            meter.count(side, &frame, self.now);
+        }
+        ends.iter().for_each(|&end| self.hosts[end].messages += 1);
+        let input = match frame {
+            Frame::Control(message) => Input::Message { link, message },
+            Frame::Event(frame) => Input::Event { link, frame },
+        };
+        self.feed_later(ends[1 - side], self.delay(ends[0]), input);
+    }
+
+    /// Closes a connection. The other end notices that after the messages in flight.
+    fn close(&mut self, broker: usize, link: LinkId) {
+        let Some([dialler, hub]) = self.links.remove(&link) else { return };
+        if let Some(meter) = &mut self.hosts[dialler].meter {
+            meter.disconnect(self.now);
+        }
+        self.hosts[dialler].links.remove(&link);
+        self.hosts[hub].links.remove(&link);
+        let other = if broker == hub { dialler } else { hub };
+        self.feed_later(other, self.delay(dialler), Input::LinkDown { link, unsent: Vec::new() });
+        self.redial(dialler, FIRST_REDIAL_DELAY);
+    }
+}
