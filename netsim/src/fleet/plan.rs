@@ -19,6 +19,9 @@ pub struct Plan {
     /// The random seed.
     #[serde(default = "crate::one")]
     pub seed: u64,
+    /// Whether the hubs keep an archive.
+    #[serde(default)]
+    pub(super) archive: bool,
     pub(super) fleet: Sites,
     pub(super) usage: Option<Usage>,
     /// The phases after the sites have joined.
@@ -114,7 +117,7 @@ impl Plan {
         let Sites { client_ids, retained, keep_unwanted_local, .. } = self.fleet;
         let name = super::name(broker);
         let settings = match broker < HUBS {
-            true => serde_json::json!({ "name": name }),
+            true => serde_json::json!({ "name": name, "archive": self.archive }),
             false => serde_json::json!({
                 "name": name,
                 "link_profile": "metered",
@@ -131,6 +134,7 @@ impl Plan {
         let mut config = ConfigExt::default();
         config.name = super::name(broker);
         config.retained.is_kept_from_start = true;
+        config.archive = (self.archive && broker < HUBS).then(Default::default);
         if broker >= HUBS {
             config.keep_alive = KEEP_ALIVE;
             config.client_ids = self.fleet.client_ids;
