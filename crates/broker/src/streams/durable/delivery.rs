@@ -140,16 +140,26 @@ impl Durables {
     /// everything is known exactly, and is corrected too.
     fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], journal: &mut Journal, cx: &mut Context) {
         let Some(consumer) = self.consumers.get(name) else { return };
-        let (next, is_live) = (consumer.oldest(), consumer.is_live);
+        let (next, is_live, offset) = (consumer.oldest(), consumer.is_live, consumer.offset);
         cx.counters_ext.expired += expired.len() as u64;
         let ranges: Vec<_> = expired.iter().map(|at| consumer.acked_range_around(*at)).collect();
         for same in ranges.chunk_by(PartialEq::eq) {
             let record = LogRecord::AckedRange { name: name.clone(), range: same[0], events: same.len() as u64, next };
             journal.append(&record, None, OnCommit::Nothing, cx);
         }
-        let surplus = journal.ledger().subscriptions.get(name).map_or(0, |it| it.waiting.saturating_sub(it.unstored));
+        let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
+        let surplus = subscription.waiting.saturating_sub(subscription.unstored);
         if is_live && next.is_none() && surplus > 0 {
-            let record = LogRecord::AckedRange { name: name.clone(), range: Default::default(), events: surplus, next };
+            // A new filter can match events that the consumer has passed. Unless the cursor passes them too, retention
+            // would subtract them again, and then delete a backlog that seems empty. The cursor must not pass a gap.
+            let cursor = subscription.cursor();
+            let has_gap = cursor < journal.ledger().last_missing || !subscription.details.pending_gaps.is_empty();
+            let range = match cursor < subscription.defined_at {
+                true if has_gap => return,
+                true => (Position::default(), offset),
+                false => Default::default(),
+            };
+            let record = LogRecord::AckedRange { name: name.clone(), range, events: surplus, next };
             journal.append(&record, None, OnCommit::Nothing, cx);
         }
     }

@@ -3,6 +3,7 @@
 mod administration;
 mod archive;
 pub(crate) mod durable;
+mod eviction;
 mod fleet;
 mod gaps;
 mod keys;

@@ -1,0 +1,77 @@
+//! Retention reports the deletion of wanted events, and of nothing else.
+
+use crate::support::*;
+use enroute_broker::*;
+
+fn new_world() -> World {
+    let mut world = World::new();
+    (world.is_extended, world.config_ext.run) = (true, Some(RunConfig::default()));
+    world
+}
+
+fn start(world: &mut World, name: &str) -> BrokerId {
+    let broker = world.start_with_log(name);
+    world.input_ext(broker, InputExt::LogFormat(LOG_FORMAT));
+    broker
+}
+
+/// Ends the current segment, and returns its last position.
+fn seal(world: &mut World, broker: BrokerId) -> Position {
+    world.advance(SETTLE_TIME);
+    let upto = world.disks[&broker].end();
+    world.input(broker, Input::Stored { upto, is_full: true });
+    upto
+}
+
+fn evict(world: &mut World, broker: BrokerId, upto: Position) {
+    world.input_ext(broker, InputExt::RetentionDue { upto, is_over_size: true });
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.disks[&broker].released, upto);
+}
+
+#[test]
+fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
+    let mut world = new_world();
+    let broker = start(&mut world, "a");
+    world.subscribe_durably(broker, 1);
+    world.publish_in(Mode::Durable, broker, -1);
+    let command = DurableCommand::Update {
+        filter: Some(parse("x > -5")),
+        options: Default::default(),
+        change: FilterChange::Safe,
+    };
+    _ = world.call(broker, 2, CommandExt::Durable { name: "all".into(), command });
+    let first = seal(&mut world, broker);
+    world.publish_in(Mode::Durable, broker, -2);
+    let second = seal(&mut world, broker);
+    assert_eq!(world.consumed(broker, 1), [-2]);
+    evict(&mut world, broker, first);
+    assert_eq!(world.gaps(broker, 1), []);
+    evict(&mut world, broker, second);
+    assert_eq!(world.gaps(broker, 1).len(), 1);
+}
+
+#[test]
+fn a_deleted_segment_is_a_gap_only_if_it_had_an_unread_event() {
+    for unread in [0, 1] {
+        let mut world = new_world();
+        let [source, reader] = ["source", "reader"].map(|name| start(&mut world, name));
+        world.link(source, reader);
+        world.subscribe_durably(reader, 1);
+        world.publish_in(Mode::Durable, source, 1);
+        world.advance(SETTLE_TIME);
+        world.cut(source, reader);
+        world.await_command(source, 1, durable_subscription("other", "x < 0"));
+        if unread > 0 {
+            world.publish_in(Mode::Durable, source, 2);
+        }
+        let upto = seal(&mut world, source);
+        world.kill(source);
+        start(&mut world, "source");
+        world.publish_in(Mode::Durable, source, 3);
+        evict(&mut world, source, upto);
+        world.link(source, reader);
+        world.advance(SETTLE_TIME);
+        assert_eq!((world.consumed(reader, 1), world.gaps(reader, 1).len()), (vec![1, 3], unread));
+    }
+}
