@@ -83,6 +83,10 @@ impl Streams {
                     send_verdict(to, net.cx.own_stream(Stream::Durable), *verdict, &mut self.pacer, net)
                 }
                 OnCommit::Milestone(loss) => {
+                    if loss.is_some() {
+                        // The lost branch may have had the first events of the stream.
+                        self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
+                    }
                     if let Some(head) = self.sources.on_milestone(at, outlets!(self), net)
                         && loss.is_some()
                     {
