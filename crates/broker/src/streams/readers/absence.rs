@@ -1,7 +1,7 @@
 //! Decides from the [roster](crate::streams::roster) whether the absence of a source is a gap.
 //!
 //! 1. A stream that has been read up to its source's goodbye lacks nothing. If it is reliable, it has ended.
-//! 2. An absent leaf is awaited without a gap.
+//! 2. An absent leaf with a log is awaited without a gap.
 //! 3. A source that is retired, or has been absent for seven days, is **dismissed**. It is then given up unless rule 1
 //!    applies, and replays no longer expect it. Its cursor stays, so that its return repeats nothing.
 
@@ -55,9 +55,10 @@ impl Readers {
             return false;
         };
         let (is_absent, left) = (!record.is_online(net), record.expected_for(&net.cx));
-        // The reliable events of an earlier incarnation cannot arrive any more.
-        let may_arrive =
-            origin.1 == Stream::Durable || record.entry.incarnation <= cursor.prompt.max(cursor.offset).incarnation;
+        // The reliable events of an earlier incarnation cannot arrive any more. A leaf without a log returns from a
+        // crash with a new key, which would not show that.
+        let may_arrive = origin.1 == Stream::Durable
+            || !record.entry.is_transient && record.entry.incarnation <= cursor.prompt.max(cursor.offset).incarnation;
         cursor.is_dismissed = is_absent && left.is_zero();
         cursor.is_awaited = !left.is_zero() && (is_drained || is_absent && record.entry.is_leaf() && may_arrive);
         if cursor.is_awaited {
