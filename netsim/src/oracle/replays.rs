@@ -88,6 +88,8 @@ pub(crate) struct Replays {
     pub(crate) clock_jumps: Vec<ClockJump>,
     /// The incarnations that have ended with a goodbye.
     pub(crate) goodbyes: BTreeSet<(BrokerId, u64)>,
+    /// The brokers that have said goodbye, and have not been in a settled and connected network since.
+    pub(crate) sleepers: BTreeSet<usize>,
 }
 
 impl Replays {
@@ -166,6 +168,7 @@ impl Replays {
         logs: &[Log<'_>],
         history: &mut History,
     ) {
+        self.sleepers.retain(|&sleeper| !(0..logs.len()).all(|host| joins(sleeper, host)));
         // A broker that has lost all its events may have no stream that others could know.
         let retained = reliable.acknowledged().filter(|(_, event)| logs[event.host].lost(event).is_none());
         let sources: BTreeSet<usize> = retained.map(|(_, event)| event.host).collect();
@@ -333,6 +336,7 @@ impl World {
             return self.complain(format!("connection {} has caught up without a replay", session.0));
         };
         let is_cut_off = replay.gaps[replay.earlier_gaps..].iter().any(|gap| self.reports_no_core(replay.host, gap));
+        let was_away = |host: usize| self.oracle.replays.sleepers.contains(&host);
         let logs: Vec<Log> = (0..self.hosts.len()).map(|host| self.log(host)).collect();
         let is_missing = |(number, event): &(usize, &ReliableEvent)| {
             let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
@@ -349,8 +353,7 @@ impl World {
                 && is_available
                 && !is_reported
                 && !replay.received.contains(number)
-                && !follows_goodbye
-                && !self.is_published_asleep(event, replay.host)
+                && !(was_away(event.host) && (follows_goodbye || self.is_published_asleep(event, replay.host)))
                 && !is_reported_by_archive(event, &replay.gaps, &logs)
         };
         let missing = self.oracle.reliable.acknowledged().find(is_missing).map(|(number, _)| number);

@@ -26,6 +26,7 @@ impl World {
         self.feed_ext(host, InputExt::Stopping);
         let Some(core) = self.hosts[host].core.take() else { return };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
+        self.oracle.replays.sleepers.insert(host);
         self.lose_memory(host, "stop");
         self.disconnect_clients(host);
         self.stop_gateway(host);
