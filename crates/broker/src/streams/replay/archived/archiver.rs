@@ -58,6 +58,10 @@ impl Replays {
         if self.archive.set_covered(source, is_covered)
             && !base.readers.is_source_retired(source, base.journal, &net.cx)
         {
+            // The source has to validate the positions that came from the archive.
+            for progress in self.replays.values_mut().filter_map(|replay| replay.sources.get_mut(&source)) {
+                progress.is_live = false;
+            }
             self.add_replay_source(source, base, net);
         }
         let Some(archiver) = self.replays.get_mut(&key()) else { return };
