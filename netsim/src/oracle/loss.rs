@@ -234,6 +234,13 @@ impl Log<'_> {
         self.segments.readable().any(|entry| stores(&entry.bytes, event) && !is_for_other(&entry.bytes))
     }
 
+    /// Whether a subscription's backfill has stored an event.
+    pub(crate) fn has_backfilled(&self, event: &Event, name: &str) -> bool {
+        self.segments
+            .readable()
+            .any(|entry| stores(&entry.bytes, event) && backfilled_for(&entry.bytes) == Some(name.as_bytes()))
+    }
+
     /// Whether eviction or damage has taken an entry with an event. A lost tail does not count: it is fetched again.
     pub(crate) fn has_discarded(&self, event: &Event) -> bool {
         let is_discarded = |at| self.losses.cause(at).is_some_and(|cause| cause != Cause::Released);

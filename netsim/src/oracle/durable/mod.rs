@@ -292,7 +292,11 @@ impl DurableOracle {
         let is_discarded = |(number, event): &(usize, &ReliableEvent)| {
             let is_waiting =
                 subscription.is_owed(event) && !is_acknowledged(*number) && log.has_for(&event.event, &place.1);
-            is_waiting && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
+            // After a seek, only a backfill's copy of another broker's event counts, and its source may have none.
+            let is_refetched = subscription.backfill.as_ref().is_some_and(|it| event.is_older(it.moment))
+                && event.id.is_some_and(|id| id.origin != log.broker)
+                && !log.has_backfilled(&event.event, &place.1);
+            is_waiting && !is_refetched && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
         };
         reliable.acknowledged().find(is_discarded).map(|(number, _)| number)
     }
@@ -581,7 +585,10 @@ impl Subscription {
             return Some(Excuse::Reported);
         }
         if event.host == home {
-            let excuse = source.excuse(event, &self.gaps, reliable, |_| false);
+            // Retention may have deleted the record of the loss, and reported that instead.
+            let is_replaced = source.lost(event).is_some() && source.reports(event, &[source.broker], &self.gaps);
+            let excuse =
+                source.excuse(event, &self.gaps, reliable, |_| false).or(is_replaced.then_some(Excuse::Reported));
             return excuse.filter(|_| source.lost(event) != Some(Cause::Released));
         }
         let has_lost = |log: &&Log<'_>| {
