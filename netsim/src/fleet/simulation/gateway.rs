@@ -10,6 +10,7 @@ use enroute_broker::{
     SessionChange, SessionCommand, SessionEntry, Time,
 };
 use enroute_filter::{Event, Filter, Limits};
+use enroute_wire::session_name::SessionName;
 use std::collections::BTreeMap;
 
 /// The gateway's own connection, which also publishes, and the one that holds the client's session.
@@ -92,7 +93,8 @@ impl Gateway {
                 self.command(SHARED, None, CommandExt::WatchSessions);
                 let mut options = OpenSession::default();
                 options.change.is_persistent = Some(true);
-                let (name, clock_ms) = (name(self.broker).into(), (now + EPOCH).0 / 1_000);
+                let name = SessionName { user: None, client_id: &name(self.broker), stated_user: None }.encode();
+                let (name, clock_ms) = (name.into(), (now + EPOCH).0 / 1_000);
                 self.session(Some(Step::Connect), SessionCommand::Open { name, options, clock_ms });
             }
             Step::Connect => {
