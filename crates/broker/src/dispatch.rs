@@ -235,7 +235,8 @@ impl Broker {
                 }
             }
             InputExt::LeafTrust { link, is_restricted } => {
-                self.sessions.set_restricted(net.cx.identity.id, PeerKind::Leaf(link), is_restricted)
+                let leaf = net.interest.leaves.incarnation_on(link).map_or(net.cx.identity.id, |(leaf, _)| leaf);
+                self.sessions.set_restricted(leaf, PeerKind::Leaf(link), is_restricted)
             }
             InputExt::Command { client, request, command, readable } => {
                 let admitted = local.clients.admit_client(client, &net.cx);

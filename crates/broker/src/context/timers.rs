@@ -140,6 +140,11 @@ impl<T: Copy + Ord> Timers<T> {
         self.by_time.first().map(|&(at, _)| at)
     }
 
+    /// The latest expiry time.
+    pub(crate) fn last(&self) -> Option<Time> {
+        self.by_time.last().map(|&(at, _)| at)
+    }
+
     /// Starts or reschedules a timer, or cancels it with `None`.
     pub(crate) fn set(&mut self, timer: T, at: Option<Time>) {
         let before = match at {

@@ -260,7 +260,7 @@ impl Sessions {
         let is_successor = streams.journal.is_fenced(&net.cx) && net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
         net.router.failing_over(&net.cx).next().is_some()
             || self.peers.awaits_parent(net.cx.now)
-            || is_successor && !self.former_peers.is_empty()
+            || is_successor && self.former_peers.next().is_some()
     }
 
     /// Releases the lock of a circuit that has ended, or withdraws its request.

@@ -108,6 +108,8 @@ pub(crate) struct Sessions {
     peers: Peers,
     /// The peers through which each home is reachable. The last one is used.
     routes: BTreeMap<BrokerId, Vec<BrokerId>>,
+    /// The same routes, as pairs of a peer and a home.
+    routes_by_peer: BTreeSet<(BrokerId, BrokerId)>,
     absences: Absences,
     circuits: BTreeMap<CircuitId, Circuit>,
     last_circuit: u64,
@@ -120,7 +122,7 @@ pub(crate) struct Sessions {
     /// The clients that wait for sessions to be due.
     watchers: BTreeSet<ClientId>,
     /// After a restart, the peers that have not announced their sessions again, each with the end of the wait.
-    former_peers: BTreeMap<BrokerId, Time>,
+    former_peers: Timers<BrokerId>,
     /// The earliest time for alarms after a restart, until they have begun.
     alarms_from: Option<Time>,
 }
@@ -188,7 +190,7 @@ impl Sessions {
             return;
         }
         let wait = if role == Role::Leaf { FORMER_LEAF_WAIT } else { FORMER_PEER_WAIT };
-        self.former_peers.insert(peer, net.cx.started_at + wait);
+        self.former_peers.set(peer, Some(net.cx.started_at + wait));
     }
 
     pub(crate) fn on_client_disconnected(&mut self, client: ClientId, net: &Network) {
@@ -283,14 +285,10 @@ impl Sessions {
     /// Tells a watcher about the sessions that are due, or schedules the next check.
     fn report_due(&mut self, lower: &mut Layers) {
         let (journal, cx) = (&mut lower.streams.journal, &mut lower.net.cx);
-        let now = cx.now;
-        self.former_peers.retain(|peer, until| {
-            if *until <= now {
-                journal.set_session_peer(*peer, None, cx);
-            }
-            *until > now
-        });
-        let from = self.former_peers.values().copied().chain(self.alarms_from).max().unwrap_or_default();
+        while let Some(peer) = self.former_peers.pop(cx.now) {
+            journal.set_session_peer(peer, None, cx);
+        }
+        let from = self.former_peers.last().max(self.alarms_from).unwrap_or_default();
         self.alarms_from.take_if(|_| cx.now >= from);
         while cx.now >= from
             && lower.streams.durables.sessions.next_alarm(journal, cx) == Some(Duration::ZERO)

@@ -49,10 +49,14 @@ struct Peer {
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     all: BTreeMap<BrokerId, Peer>,
+    /// The core peers and the parent, which are few among the leaves of a hub.
+    upper: BTreeSet<BrokerId>,
     /// The peers whose channels may have packets to send.
     unflushed: BTreeSet<BrokerId>,
     /// Whether the network has changed since the peers were determined.
     is_stale: bool,
+    /// The leaves whose link or rights have changed since then. That concerns no other peer.
+    stale_leaves: BTreeSet<BrokerId>,
     /// The highest number of any epoch so far.
     last_epoch: u64,
     /// The capabilities of the latest parent, which may be gone.
@@ -79,6 +83,15 @@ impl Peer {
 }
 
 impl Peers {
+    fn upper(&self) -> impl Iterator<Item = (&BrokerId, &Peer)> {
+        self.upper.iter().filter_map(|id| self.all.get_key_value(id))
+    }
+
+    fn remove(&mut self, id: BrokerId) {
+        self.all.remove(&id);
+        self.upper.remove(&id);
+    }
+
     fn channel(&mut self, peer: BrokerId) -> Option<&mut Channel> {
         let channel = self.all.get_mut(&peer)?.channel.as_mut()?;
         self.unflushed.insert(peer);
@@ -117,8 +130,10 @@ impl Peers {
     /// Sends a message to the parent, or to all other core brokers.
     pub(super) fn send_upwards(&mut self, message: &SessionMessage) {
         let mut encoded = None;
-        for (id, peer) in self.all.iter_mut().filter(|(_, peer)| !peer.is_leaf()) {
-            if let Some(channel) = peer.channel.as_mut().filter(|channel| channel.is_up) {
+        for id in &self.upper {
+            if let Some(channel) =
+                self.all.get_mut(id).and_then(|peer| peer.channel.as_mut()).filter(|channel| channel.is_up)
+            {
                 channel.send(encoded.get_or_insert_with(|| message.to_bytes()));
                 self.unflushed.insert(*id);
             }
@@ -134,9 +149,9 @@ impl Peers {
         self.all.get(&peer).filter(|peer| peer.is_synced).map(|peer| peer.capabilities & MERGES_SESSIONS != 0)
     }
 
-    /// The peers of a kind that can be asked now.
+    /// The core peers, or the parent, that can be asked now.
     pub(super) fn responsive(&self, kind: PeerKind) -> impl Iterator<Item = BrokerId> {
-        let peers = self.all.iter().filter(move |(_, peer)| peer.kind == kind && peer.is_up() && peer.is_responsive());
+        let peers = self.upper().filter(move |(_, peer)| peer.kind == kind && peer.is_up() && peer.is_responsive());
         peers.map(|(id, _)| *id)
     }
 
@@ -144,12 +159,12 @@ impl Peers {
     pub(super) fn is_joining(&self, net: &Network) -> bool {
         net.router.is_starting()
             || net.interest.uplink.as_ref().is_some_and(|uplink| uplink.waits_for_path())
-            || self.all.values().any(|peer| !peer.is_leaf() && !peer.is_synced && peer.is_responsive())
+            || self.upper().any(|(_, peer)| !peer.is_synced && peer.is_responsive())
     }
 
     /// Whether every core peer and the parent have announced their sessions and still answer.
     pub(super) fn are_all_heard(&self) -> bool {
-        self.all.values().filter(|peer| !peer.is_leaf()).all(|peer| match &peer.channel {
+        self.upper().all(|(_, peer)| match &peer.channel {
             Some(channel) if channel.is_up => peer.is_synced && peer.is_responsive(),
             Some(channel) => channel.probes >= PROBES_UNTIL_ABSENT,
             None => true,
@@ -175,6 +190,10 @@ impl Peers {
         let mut epoch = Epoch { incarnations: [0; 2], number: self.last_epoch };
         epoch.incarnations[own_end(id, &net.cx)] = net.cx.identity.incarnation;
         let channel = (!self.is_restricted(id, kind)).then(|| Channel::new(epoch));
+        match kind {
+            PeerKind::Leaf(_) => self.upper.remove(&id),
+            PeerKind::Core | PeerKind::Parent => self.upper.insert(id),
+        };
         self.all.insert(
             id,
             Peer { kind, incarnations: incarnations_with(id, net), channel, is_synced: false, capabilities: 0 },
@@ -212,7 +231,7 @@ fn transmit(peer: BrokerId, kind: PeerKind, packet: &Packet, net: &mut Network) 
 }
 
 impl Sessions {
-    /// Routes, the uplink, a leaf or the start phase have changed.
+    /// Routes, the uplink or the start phase have changed.
     pub(crate) fn on_network_changed(&mut self) {
         (self.peers.is_stale, self.is_touched) = (true, true);
     }
@@ -247,15 +266,23 @@ impl Sessions {
             (_, true) => _ = peers.restricted_cores.insert(peer),
             (_, false) => _ = peers.restricted_cores.remove(&peer),
         }
-        self.on_network_changed();
+        if self.is_active && matches!(kind, PeerKind::Leaf(_)) {
+            peers.stale_leaves.insert(peer);
+            self.is_touched = true;
+        } else {
+            self.on_network_changed();
+        }
     }
 
     /// Drops the peers that are gone, and opens channels to new ones.
     pub(super) fn refresh_peers(&mut self, lower: &mut Layers) {
-        if !std::mem::take(&mut self.peers.is_stale) {
+        let mut stale = std::mem::take(&mut self.peers.stale_leaves);
+        if std::mem::take(&mut self.peers.is_stale) {
+            stale = self.peers.all.keys().copied().collect();
+        } else if stale.is_empty() {
             return;
         }
-        for id in self.peers.all.keys().copied().collect::<Vec<_>>() {
+        for id in stale {
             let Some(Peer { kind, incarnations, channel, .. }) = self.peers.all.get(&id) else { continue };
             let (kind, epoch) = (*kind, channel.as_ref().map(|channel| channel.epoch));
             let is_restricted = self.peers.is_restricted(id, kind);
@@ -294,6 +321,9 @@ impl Sessions {
         while let Some((from, message)) = self.inbox.pop_front() {
             self.on_message(from, message, lower);
         }
+        if !self.peers.is_leaf(id) {
+            self.absences.on_routes_changed();
+        }
         let is_parent = |peer: &Peer| peer.kind == PeerKind::Parent && peer.is_synced;
         if self.peers.latest_parent.supports(Capability::Failover) && self.peers.all.get(&id).is_some_and(is_parent) {
             self.peers.parent_awaited_until = lower.net.cx.now + FAILOVER_TIMEOUT;
@@ -303,7 +333,7 @@ impl Sessions {
             self.drop_circuits_through(id, lower);
             // The locks that are granted now must not count an unreachable peer as a silent one.
             if self.peers.all.get(&id).is_some_and(|peer| !is_connected(id, peer.kind, lower.net)) {
-                self.peers.all.remove(&id);
+                self.peers.remove(id);
             }
             self.stop_asking(id, lower);
         }
@@ -312,8 +342,7 @@ impl Sessions {
             Some(Role::Leaf) => lower.streams.journal.set_session_peer(id, None, &mut lower.net.cx),
             _ => {}
         }
-        self.peers.all.remove(&id);
-        self.absences.on_routes_changed();
+        self.peers.remove(id);
         self.timers.set(SessionTimer::Probe(id), None);
     }
 
@@ -393,7 +422,9 @@ impl Sessions {
         let Some(peer) = self.peers.all.get_mut(&from) else { return };
         (peer.is_synced, peer.capabilities) = (true, capabilities);
         let kind = peer.kind;
-        self.absences.on_routes_changed();
+        if !peer.is_leaf() {
+            self.absences.on_routes_changed();
+        }
         self.note_answered(from, kind, lower);
         let role = match kind {
             PeerKind::Core => Role::Core,
@@ -405,13 +436,13 @@ impl Sessions {
 
     /// Stops waiting for a former peer. Any parent speaks for all earlier ones.
     fn note_answered(&mut self, peer: BrokerId, kind: PeerKind, lower: &mut Layers) {
-        self.former_peers.remove(&peer);
+        self.former_peers.set(peer, None);
         if kind == PeerKind::Parent {
             self.peers.parent_awaited_until = Time::default();
             let others =
                 lower.streams.journal.session_peers().iter().filter(|(id, role)| **id != peer && **role != Role::Leaf);
             for other in others.map(|(id, _)| *id).collect::<Vec<_>>() {
-                self.former_peers.remove(&other);
+                self.former_peers.set(other, None);
                 lower.streams.journal.set_session_peer(other, None, &mut lower.net.cx);
             }
         }

@@ -16,13 +16,15 @@ use std::time::Duration;
 
 /// A home is forgotten when it has been unreachable for this many days of one incarnation of this broker.
 const MAX_ABSENCE_DAYS: u64 = 30;
-/// The shortest time between two checks of the absences, while no route changes.
+/// The shortest time between two checks of the absences, while only leaves come and go.
 const ABSENCE_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The homes that are unreachable.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     since: BTreeMap<BrokerId, Time>,
+    /// The homes that have just lost their last route.
+    unrouted: Vec<BrokerId>,
     next_check: Time,
 }
 
@@ -73,13 +75,15 @@ impl Sessions {
             return;
         }
         // A former leaf may have found another parent.
-        if home != from && self.former_peers.remove(&home).is_some() {
+        if home != from && self.former_peers.is_running(home) {
+            self.former_peers.set(home, None);
             lower.streams.journal.set_session_peer(home, None, &mut lower.net.cx);
         }
         self.absences.since.remove(&home);
         let peers = self.routes.entry(home).or_default();
         peers.retain(|peer| *peer != from);
         peers.push(from);
+        self.routes_by_peer.insert((from, home));
         if self.peers.is_leaf(from) {
             self.peers.send_upwards(&listing(home, sessions.clone(), &lower.net.cx));
         }
@@ -116,12 +120,13 @@ impl Sessions {
     pub(super) fn on_home_gone(&mut self, from: BrokerId, home: BrokerId) {
         let Some(peers) = self.routes.get_mut(&home).filter(|peers| peers.contains(&from)) else { return };
         peers.retain(|peer| *peer != from);
+        self.routes_by_peer.remove(&(from, home));
         if self.peers.is_leaf(from) && !peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
             self.peers.send_upwards(&SessionMessage::HomeGone { home });
         }
         if peers.is_empty() {
             self.routes.remove(&home);
-            self.absences.on_routes_changed();
+            self.absences.unrouted.push(home);
         }
     }
 
@@ -129,6 +134,11 @@ impl Sessions {
     /// it precedes all other work.
     pub(super) fn check_absences(&mut self, lower: &mut Layers) {
         let (journal, cx) = (&mut lower.streams.journal, &mut lower.net.cx);
+        while let Some(home) = self.absences.unrouted.pop() {
+            if self.next_hop(home).is_none() && journal.directory().names_at(home).next().is_some() {
+                self.absences.since.entry(home).or_insert(cx.now);
+            }
+        }
         if cx.now < self.absences.next_check {
             return;
         }
@@ -151,8 +161,8 @@ impl Sessions {
     }
 
     pub(super) fn drop_routes_through(&mut self, peer: BrokerId) {
-        let homes = self.routes.iter().filter(|(_, peers)| peers.contains(&peer));
-        for home in homes.map(|(home, _)| *home).collect::<Vec<_>>() {
+        let homes = self.routes_by_peer.range((peer, BrokerId(0))..=(peer, BrokerId(u64::MAX)));
+        for home in homes.map(|(_, home)| *home).collect::<Vec<_>>() {
             self.on_home_gone(peer, home);
         }
     }
