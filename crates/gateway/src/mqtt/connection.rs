@@ -3,7 +3,6 @@
 use super::delivery::Aliases;
 use super::feed::Feed;
 use super::incoming::Incoming;
-use super::losses::retrieval_failed;
 use super::outgoing::Outgoing;
 use super::packet::{Disconnect, Malformed, Packet, Reason};
 use super::service::Service;
@@ -31,7 +30,6 @@ const MAX_PENDING_SUBSCRIBES: usize = 64;
 const MAX_EVENTS_PER_TURN: usize = 4_096;
 /// The timeout used when keep-alive is disabled.
 const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
-const MESSAGES_LOST: &str = "messages were lost while the broker had no uplink";
 
 /// A connected client.
 pub(super) struct Connection {
@@ -139,8 +137,6 @@ impl Connection {
             self.process_ready().await?;
             let (reads, sends, client) = (self.can_read(), self.has_room(), self.feed.client.clone());
             let is_wire_full = self.wire.is_full();
-            // A loss ends a clean session, so the messages that have been retrieved are delivered first.
-            let reports_loss = self.service.is_at_leaf && sends && self.outgoing.in_flight() == 0;
             tokio::select! {
                 biased;
                 is_read = self.wire.transfer(reads) => if is_read.map_err(CloseReason::Lost)? {
@@ -151,9 +147,6 @@ impl Connection {
                 Some(outcome) = self.pending.next(), if !self.pending.is_empty() => self.on_outcome(outcome)?,
                 publish = self.system.next(), if !is_wire_full => self.send(publish),
                 arrival = self.feed.next(), if sends => self.deliver(arrival?),
-                () = retrieval_failed(client.as_ref()), if reports_loss => {
-                    return Err(Malformed::new(Reason::UnspecifiedError, MESSAGES_LOST).into());
-                }
                 () = &mut silence => {
                     // The client is not silent if the gateway has stopped reading because it waits for the broker.
                     if !reads && !self.wire.is_backlogged() {
@@ -164,7 +157,7 @@ impl Connection {
                     }
                     silence.as_mut().reset(self.last_read + idle_timeout);
                 }
-                error = ended_by_rules(client.clone()) => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
+                error = ended_by_rules(client) => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
                 interruption = self.session.interrupted() => return Err(interruption.into()),
                 () = revoked.cancelled() => {}
                 () = stopping.cancelled() => {}

@@ -1,6 +1,6 @@
 //! Events that an MQTT client has missed. MQTT has no packet that reports them, so the log does.
 
-use enroute_session::{Client, ConnectionStatus};
+use enroute_session::ConnectionStatus;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -22,16 +22,4 @@ pub(super) async fn log_losses(mut status: watch::Receiver<ConnectionStatus>, cl
         (dropped, gaps) = (news.lost(), news.gaps());
         tokio::time::sleep(REPORT_INTERVAL).await; // sleep: limits the rate of log lines
     }
-}
-
-/// Waits until a leaf reports that it cannot retrieve all messages of an outage. Cancel safe.
-pub(super) async fn retrieval_failed(client: Option<&Client>) {
-    while let Some(client) = client
-        && let Some(gap) = client.next_gap().await
-    {
-        if gap.after.origin == client.broker() {
-            return;
-        }
-    }
-    std::future::pending().await
 }
