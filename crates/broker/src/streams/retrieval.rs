@@ -1,5 +1,6 @@
 //! The **retrieval** of the MQTT messages with QoS 1 or 2 that plain subscriptions have missed while their leaf had no
-//! path. It serves only the subscriptions that have asked for it, and uses neither the log nor the feed.
+//! path. It serves only the subscriptions that have asked for it, and uses neither the log nor the feed. Durable events
+//! from other protocols count as such messages.
 //!
 //! 1. One replay serves all those subscriptions. It starts when the [audit](super::leaf) finds a missed event, or when
 //!    a new message arrives before the audit has ended. Changes of subscriptions never restart it.
@@ -11,17 +12,18 @@
 use super::base::Base;
 use super::journal::{Journal, retained_topic, stated_time};
 use super::replay::{Key, Replays, Selection};
+use super::shared::event_id;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
 use crate::envelope::is_same_run;
 use crate::envelope::reserved::RETRIEVAL_CLIENT;
-use crate::envelope::reserved::attribute::MQTT_QOS;
+use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::subscribers::Clients;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
-use enroute_filter::{Event, Filter, Limits};
+use enroute_filter::{Event, Filter, Limits, ValueRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -35,6 +37,9 @@ const MAX_REMEMBERED: usize = 16_384;
 pub(super) struct Retrieval {
     /// The last message that was delivered in order from each source, and when.
     positions: BTreeMap<BrokerId, (Position, Time)>,
+    /// For each source, the first message on a path that was delivered before a replay had caught up, and when.
+    /// An audit may still find an earlier one, which can no longer be delivered in order.
+    overtaking: BTreeMap<BrokerId, (Position, Time)>,
     outage: Outage,
     path: Path,
 }
@@ -75,6 +80,17 @@ struct Path {
 
 fn key() -> Key {
     (RETRIEVAL_CLIENT, "missed messages".into())
+}
+
+/// Whether a durable event is retrieved. A retained message with QoS 0 is durable only for the map.
+fn is_retrievable(event: &Event) -> bool {
+    event.get(MQTT_QOS).is_some() || matches!(event.get(MQTT_RETAIN), None | Some(ValueRef::Bool(false)))
+}
+
+/// The filter for [`is_retrievable`].
+fn retrievable() -> Filter {
+    Filter::parse(&format!("{MQTT_QOS} IS NOT NULL OR {MQTT_RETAIN} IS NULL OR {MQTT_RETAIN} = FALSE"))
+        .expect("the filter is a constant")
 }
 
 fn held_size(event: &Event) -> usize {
@@ -126,15 +142,15 @@ impl Retrieval {
 
     /// Handles an audit's finding. `first` is the first missed event, or 0.0 if the audit could not name one.
     pub(super) fn on_missed(&mut self, source: BrokerId, first: Position) {
-        if self.path.released.get(&source) == Some(&true) {
+        let is_named = first != Position::default();
+        let is_overtaken = self.overtaking.get(&source).is_some_and(|(at, _)| first < *at);
+        if is_named && is_overtaken && !self.outage.delivered.contains(&event_id(source, first)) {
+            self.overtaking.remove(&source);
+            self.outage.has_loss = true;
+        } else if self.path.released.get(&source) == Some(&true) {
             return;
         }
-        if first != Position::default() {
-            // A source that the audit has reached late may have delivered later messages already.
-            let is_passed = |(at, time): &(Position, Time)| first < *at && *time > self.path.found_at;
-            self.outage.has_loss |= self.outage.is_idle && self.positions.get(&source).is_some_and(is_passed);
-            self.outage.missed.insert(source);
-        }
+        self.outage.missed.extend(is_named.then_some(source));
         self.outage.is_idle = false;
     }
 
@@ -147,7 +163,7 @@ impl Retrieval {
         clients: &mut Clients,
         net: &Network,
     ) -> BTreeSet<ClientId> {
-        let waiting = event.get(MQTT_QOS).map(|_| clients.retrieving_for(event, net.cx.now)).unwrap_or_default();
+        let waiting = if is_retrievable(event) { clients.retrieving_for(event, net.cx.now) } else { BTreeSet::new() };
         if waiting.is_empty() || self.outage.delivered.contains(&id) {
             return waiting;
         }
@@ -160,6 +176,7 @@ impl Retrieval {
             return waiting;
         }
         if !may_overtake {
+            self.note_overtaking(id, &net.cx);
             self.advance(id, &net.cx);
         }
         if !self.outage.is_idle {
@@ -176,8 +193,7 @@ impl Retrieval {
         clients: &mut Clients,
         cx: &Context,
     ) -> BTreeSet<ClientId> {
-        let (Some(topic), Some(stated), Some(_)) = (retained_topic(event), stated_time(event), event.get(MQTT_QOS))
-        else {
+        let (Some(topic), Some(stated)) = (retained_topic(event), stated_time(event)) else {
             return BTreeSet::new();
         };
         let (waiting, outage) = (clients.retrieving_for(event, local_time(stated, cx)), &mut self.outage);
@@ -189,6 +205,16 @@ impl Retrieval {
         outage.topics.entry(topic.to_owned()).or_default();
         outage.is_idle = false;
         waiting
+    }
+
+    fn note_overtaking(&mut self, id: EventId, cx: &Context) {
+        let is_first = self.overtaking.get(&id.origin).is_none_or(|(_, time)| *time <= self.path.found_at);
+        if is_first && self.path.released.get(&id.origin) != Some(&true) {
+            self.overtaking.insert(id.origin, (id.into(), cx.now));
+        }
+        if self.overtaking.len() > cx.config.brokers {
+            self.overtaking.pop_first();
+        }
     }
 
     fn advance(&mut self, id: EventId, cx: &Context) {
@@ -262,8 +288,7 @@ impl Retrieval {
             return self.finish(clients, base.journal, &mut net.cx);
         };
         let wanted = cover(clients.retrieving().flat_map(|(.., filter)| filter.conjunctions()), MAX_COVER_BYTES);
-        let has_qos = Filter::parse(&format!("{MQTT_QOS} IS NOT NULL")).expect("the filter is a constant");
-        let filter = wanted.and(&has_qos, &Limits::default()).unwrap_or(wanted);
+        let filter = wanted.and(&retrievable(), &Limits::default()).unwrap_or(wanted);
         let start = self.outage.start.max(oldest);
         // Retention may have passed an older position without deleting any message of the outage.
         let recent = self.positions.iter().filter(|(_, (_, time))| *time >= start);
@@ -279,7 +304,7 @@ impl Retrieval {
         if let Some((held, arrived)) = self.outage.held.remove(&id) {
             self.outage.held_bytes -= held_size(&held);
             self.deliver(id, event, arrived, clients, &mut net.cx);
-        } else if !is_local && !is_known && event.get(MQTT_QOS).is_some() {
+        } else if !is_local && !is_known && is_retrievable(event) {
             self.deliver(id, event, net.cx.latest_publish_time(age), clients, &mut net.cx);
         }
     }
@@ -297,6 +322,7 @@ impl Retrieval {
             || overflow.into_iter().any(|(source, at)| !self.has_passed(source, at));
         for (id, (event, arrived)) in std::mem::take(&mut self.outage.held) {
             self.path.released.entry(id.origin).or_default();
+            self.note_overtaking(id, cx);
             self.deliver(id, &event, arrived, clients, cx);
         }
         for (topic, delivered) in &mut self.outage.topics {

@@ -1,5 +1,6 @@
 //! Hubs that keep a copy of their leaves' durable events.
 
+use super::retrieval;
 use crate::support::*;
 use enroute_broker::*;
 
@@ -103,6 +104,30 @@ impl Fleet {
 
     fn problems(&mut self, hub: &str) -> Vec<String> {
         self.world.broker(id(hub)).status_ext().problems.into_iter().map(|it| it.kind).collect()
+    }
+}
+
+#[test]
+fn a_leaf_retrieves_the_mqtt_messages_of_another_leaf() {
+    for hub in ["a", "b"] {
+        let (mut fleet, shop) = (Fleet::new(true), id("shop"));
+        fleet.start_leaf("van", "a");
+        fleet.start_leaf("shop", "a");
+        let world = &mut fleet.world;
+        retrieval::subscribe(world, shop, CONSUMER, "x > 0");
+        world.advance(SETTLE_TIME);
+        retrieval::send(world, id("van"), [1]);
+        world.advance(SECOND);
+        world.cut(shop, id("a"));
+        retrieval::send(world, id("van"), [2, 3]);
+        world.advance(SETTLE_TIME);
+        world.attach(shop, id(hub));
+        for x in 4..=30 {
+            retrieval::send(world, id("van"), [x]);
+            world.advance(DELAY);
+        }
+        world.advance(2 * SETTLE_TIME);
+        assert_eq!((world.values(shop, CONSUMER), world.gaps(shop, CONSUMER)), ((1..=30).collect(), &[][..]));
     }
 }
 

@@ -20,7 +20,7 @@ fn site() -> (World, BrokerId, BrokerId) {
     (world, hub, leaf)
 }
 
-fn subscribe(world: &mut World, leaf: BrokerId, client: u64, filter: &str) {
+pub(super) fn subscribe(world: &mut World, leaf: BrokerId, client: u64, filter: &str) {
     assert_eq!(world.call(leaf, client, CommandExt::FollowRetained), Err(Reply::Stored));
     world.subscribe(leaf, client, "s", filter);
     assert_eq!(world.call(leaf, client, CommandExt::RetrieveMissed { name: "s".into() }), Err(Reply::Stored));
@@ -31,7 +31,7 @@ fn publish(world: &mut World, broker: BrokerId, event: EventBuilder) {
     assert!(matches!(world.answer(broker, 9, request), Reply::Published(_)));
 }
 
-fn send(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
+pub(super) fn send(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
     for x in values {
         publish(world, broker, Event::builder().attribute("x", x).attribute("mqtt.qos", 1));
     }
@@ -52,7 +52,6 @@ fn only_the_subscriptions_that_asked_in_time_get_the_messages() {
     subscribe(&mut world, leaf, 4, "x > 0");
     world.advance(SECOND);
     send(&mut world, hub, [3]);
-    world.publish_in(Mode::Durable, hub, 99);
     world.attach(leaf, hub);
     assert_complete(&mut world, leaf, 3);
     assert_eq!((world.values(leaf, 3), world.gaps(leaf, 3).len(), world.values(leaf, 4)), (vec![], 1, vec![3]));
@@ -139,8 +138,8 @@ fn messages_that_retention_has_deleted_are_a_gap_that_names_the_leaf() {
     assert_eq!(world.gaps(leaf, VALVE).last().map(|gap| gap.after.origin), Some(leaf));
 }
 
-#[test]
-fn the_messages_of_an_absent_site_follow_when_it_returns() {
+/// A site that has received message 2, and has missed message 3 of a van that is now absent.
+fn site_and_absent_van() -> (World, BrokerId, BrokerId, BrokerId) {
     let (mut world, hub, leaf) = site();
     let van = world.start_leaf_with_log("van");
     world.attach(van, hub);
@@ -152,6 +151,61 @@ fn the_messages_of_an_absent_site_follow_when_it_returns() {
     world.cut(van, hub);
     world.attach(leaf, hub);
     assert_complete(&mut world, leaf, 2);
+    (world, hub, leaf, van)
+}
+
+#[test]
+fn durable_events_without_a_qos_are_retrieved_in_order() {
+    let (mut world, hub, leaf) = site();
+    world.cut(leaf, hub);
+    world.publish_in(Mode::Durable, hub, 2);
+    world.attach(leaf, hub);
+    for x in 3..=20 {
+        world.publish_in(Mode::Durable, hub, x);
+        world.advance(DELAY);
+    }
+    assert_complete(&mut world, leaf, 20);
+}
+
+#[test]
+fn a_message_that_is_overtaken_during_a_brief_return_is_reported() {
+    let mut skips = 0;
+    for steps in 1..16 {
+        let (mut world, hub, leaf, van) = site_and_absent_van();
+        send(&mut world, van, [4]);
+        world.attach(van, hub);
+        world.advance(steps * DELAY);
+        world.lose(van, hub);
+        world.cut(van, hub);
+        world.advance(12 * SETTLE_TIME);
+        world.cut(leaf, hub);
+        world.attach(leaf, hub);
+        world.attach(van, hub);
+        world.advance(4 * SETTLE_TIME);
+        if world.values(leaf, VALVE) != [1, 2, 3, 4] {
+            skips += 1;
+            assert_eq!(world.values(leaf, VALVE), [1, 2, 4]);
+            assert!(!world.gaps(leaf, VALVE).is_empty(), "no gap after {steps} steps");
+        }
+    }
+    assert!(skips > 0);
+}
+
+#[test]
+fn an_audit_waits_one_day_for_an_absent_site() {
+    let (mut world, hub, leaf, _) = site_and_absent_van();
+    for (hours, gaps) in [(23, 0), (2, 1), (0, 1)] {
+        world.advance(hours * HOUR);
+        world.cut(leaf, hub);
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+        assert_eq!(world.gaps(leaf, VALVE).len(), gaps);
+    }
+}
+
+#[test]
+fn the_messages_of_an_absent_site_follow_when_it_returns() {
+    let (mut world, hub, leaf, van) = site_and_absent_van();
     send(&mut world, van, [4]);
     world.attach(van, hub);
     assert_complete(&mut world, leaf, 4);
@@ -178,7 +232,7 @@ fn a_new_leaf_and_a_lower_leaf_retrieve_too() {
 
 #[test]
 fn the_latest_retained_message_comes_last() {
-    for (last_qos, expected) in [(1, &[1, 2, 3][..]), (0, &[1, 3, 2, 3])] {
+    for last_qos in [1, 0] {
         let (mut world, hub, leaf) = site();
         world.call(leaf, VALVE, CommandExt::FindRetained(RetainedQuery::new(parse("x > 0"), Some("t")))).unwrap();
         world.cut(leaf, hub);
@@ -190,6 +244,6 @@ fn the_latest_retained_message_comes_last() {
         }
         world.attach(leaf, hub);
         world.advance(SETTLE_TIME);
-        assert_eq!(world.values(leaf, VALVE), expected);
+        assert_eq!(world.values(leaf, VALVE), [1, 2, 3]);
     }
 }
