@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::message::Incoming;
-use crate::route::Route;
+use crate::route::{MAX_RETRY_DELAY, Route};
 use enroute_client::{Client, ClientError, Event, Mode, Refusal, RejectionKind, WireError};
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
@@ -14,7 +14,7 @@ pub(crate) const MAX_BATCH: u16 = 256;
 
 /// A connection to a system that delivers messages, and redelivers those that are not acknowledged.
 pub(crate) trait Source {
-    /// Waits for the next messages.
+    /// Waits for the next messages. This method is cancel safe.
     async fn receive(&mut self) -> Result<Vec<Incoming>, Failure>;
     /// Acknowledges everything that has been received.
     async fn acknowledge(&mut self) -> Result<(), Failure>;
@@ -31,23 +31,28 @@ struct Pending {
 impl Pending {
     /// A message that cannot be imported would block all later ones, so a dead letter reports it instead.
     fn dead_letter(message: Incoming, reason: String, route: &Route<'_>) -> Pending {
-        route.log(format_args!("error: dropped a message on {}: {reason}", message.address));
         let event = message.to_dead_letter(route.name, &route.subscription(), &reason, true);
         Pending { message, event, refusal: Some(reason) }
     }
 
-    /// Returns what to store instead of a refused event: a dead letter, then one without the payload, then nothing.
-    fn replacement(self, error: &ClientError, route: &Route<'_>) -> Option<Pending> {
-        let Some(reason) = &self.refusal else {
-            return Some(Pending::dead_letter(self.message, error.to_string(), route));
-        };
-        if self.event.payload().is_empty() {
-            let address = &self.message.address;
-            route.log(format_args!("error: cannot store the dead letter of a message on {address}: {error}"));
-            return None;
-        }
-        Some(Pending { event: self.message.to_dead_letter(route.name, &route.subscription(), reason, false), ..self })
+    /// Whether no smaller event can stand for the message.
+    fn is_last_resort(&self) -> bool {
+        self.refusal.is_some() && self.event.payload().is_empty()
     }
+
+    /// Returns what to store instead of a refused event: a dead letter, and then one without the payload.
+    fn replacement(self, error: &ClientError, route: &Route<'_>) -> Pending {
+        let Some(reason) = &self.refusal else {
+            return Pending::dead_letter(self.message, error.to_string(), route);
+        };
+        Pending { event: self.message.to_dead_letter(route.name, &route.subscription(), reason, false), ..self }
+    }
+}
+
+/// A message whose dead letter the broker has refused too.
+struct Unstored {
+    message: Incoming,
+    failure: Failure,
 }
 
 /// Returns whether the broker will never store this event, although it may store others.
@@ -94,12 +99,27 @@ async fn forward<S: Source>(
     let mut source = route.connect(&connect).await?;
     route.log("ready");
     let mut hidden = HiddenValues::default();
+    let mut held: Vec<Unstored> = Vec::new();
     loop {
-        let result = match route.unless_stopped(source.receive()).await? {
+        let received = route.unless_stopped(receive(&mut source, !held.is_empty())).await?;
+        let retried = std::mem::take(&mut held).into_iter().map(|it| it.message);
+        let result = match received {
             Ok(messages) => {
-                let batch = messages.into_iter().filter_map(|message| convert(message, route, &mut hidden)).collect();
-                store(batch, route).await?;
-                source.acknowledge().await
+                let batch: Vec<_> = retried.chain(messages).filter_map(|it| convert(it, route, &mut hidden)).collect();
+                let count = batch.len();
+                let mut unstored = store(batch, route).await?;
+                // Only another message's success tells a forbidden message from a mistake in the bridge's right.
+                if count == 0 || unstored.len() < count {
+                    unstored.iter().for_each(|it| route.log(format_args!("error: {}; skipped it", it.failure)));
+                    source.acknowledge().await
+                } else if count <= MAX_BATCH.into() {
+                    route.warn(&unstored[0].failure);
+                    held = unstored;
+                    continue;
+                } else {
+                    // The source redelivers the messages, so they need not stay in memory.
+                    Err(unstored.swap_remove(0).failure)
+                }
             }
             Err(failure) => Err(failure),
         };
@@ -113,6 +133,14 @@ async fn forward<S: Source>(
             }
         }
     }
+}
+
+/// Waits for the next messages, or returns none when it is time to retry the held ones.
+async fn receive(source: &mut impl Source, has_held: bool) -> Result<Vec<Incoming>, Failure> {
+    if !has_held {
+        return source.receive().await;
+    }
+    tokio::time::timeout(MAX_RETRY_DELAY, source.receive()).await.unwrap_or(Ok(Vec::new()))
 }
 
 /// Returns `None` if the message has crossed this bridge before.
@@ -130,8 +158,9 @@ fn convert(message: Incoming, route: &Route<'_>, hidden: &mut HiddenValues) -> O
     Some(Pending { message, event, refusal: None })
 }
 
-/// Returns once the broker has stored every event, or has refused it for good.
-async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Failure> {
+/// Stores each event or its dead letter, and returns the messages for which the broker refuses both.
+async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<Vec<Unstored>, Failure> {
+    let mut unstored = Vec::new();
     while !batch.is_empty() {
         route.unless_stopped(route.client.connected()).await??;
         let mut receipts = Vec::new();
@@ -142,11 +171,20 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Fai
         for (mut pending, result) in std::mem::take(&mut batch).into_iter().zip(join_all(receipts).await) {
             match result {
                 Ok(()) => {
+                    if let Some(reason) = &pending.refusal {
+                        route.log(format_args!("error: dropped a message on {}: {reason}", pending.message.address));
+                    }
                     route.progressed();
                     continue;
                 }
+                Err(error) if concerns_one_event(&error) && pending.is_last_resort() => {
+                    let (address, reason) = (&pending.message.address, pending.refusal.unwrap_or_default());
+                    let text = format!("cannot store the dead letter of a message on {address} ({reason}): {error}");
+                    unstored.push(Unstored { message: pending.message, failure: Failure::temporary(text) });
+                    continue;
+                }
                 Err(error) if concerns_one_event(&error) => {
-                    batch.extend(pending.replacement(&error, route));
+                    batch.push(pending.replacement(&error, route));
                     continue;
                 }
                 // An older broker has no idempotency keys. Delivery is still at-least-once.
@@ -166,7 +204,7 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<(), Fai
             route.back_off(&failure).await?;
         }
     }
-    Ok(())
+    Ok(unstored)
 }
 
 /// Queues an event, and returns a future for the broker's confirmation.

@@ -63,7 +63,7 @@ class Exports(Case):
         self.assertEqual((self.dead(), numbers()), (bad, [n for n in range(30) if n not in bad]))
 
     def export_refused(self, tables: str, received: Callable[[], list[bytes]], padding: int = 0) -> None:
-        """An explicit refusal makes a dead letter even if there is no other traffic."""
+        """An explicit refusal makes a dead letter after a success, even if no traffic follows."""
         self.export(tables, {0, 7, 8, 20}, received, padding)
         self.broker.send([{"n": 30, "to": "bad", "x": "x" * padding}])
         self.bridge.wait_for(lambda: 30 in self.dead(), "the last dead letter")
@@ -103,13 +103,19 @@ class Exports(Case):
         messages = server.subscribe("out/a")
         self.export_refused(table("mqtt", server.url, self.TOPIC), lambda: [it[2] for it in messages()])
 
-    def test_a_forbidden_constant_topic_keeps_the_backlog(self) -> None:
+    def check_backlog_is_kept(self, level: str) -> None:
         server = self.mosquitto()
         self.broker.call("durable", "create", "bridge-b", "n >= 0", "--max-attempts", "1")
         self.broker.send([{"n": 1}, {"n": 2}])
-        bridge = Bridge(self, table("mqtt", server.url, self.TOPIC.replace("{to}", "bad"))).ready()
+        bridge = Bridge(self, table("mqtt", server.url, self.TOPIC.replace("{to}", level))).ready()
         bridge.wait_for(lambda: server.log.read_text().count("Denied PUBLISH") >= 6, "three attempts")
         self.assertEqual(self.broker.show("bridge-b")["dead_letters"], 0)
+
+    def test_a_forbidden_constant_topic_keeps_the_backlog(self) -> None:
+        self.check_backlog_is_kept("bad")
+
+    def test_a_wholly_forbidden_template_keeps_the_backlog(self) -> None:
+        self.check_backlog_is_kept("{n}")
 
     def test_forbidden_subject_in_jetstream(self) -> None:
         self.export_refused(*self.nats())
@@ -118,9 +124,9 @@ class Exports(Case):
         self.export_refused(*self.nats("jetstream = false\n"))
 
     def test_core_nats_reports_each_of_many_forbidden_subjects(self) -> None:
-        server = Nats(self, permissions='publish: { deny: "out.*" }')
+        server = Nats(self, permissions='publish: { deny: "out.*.bad" }')
         self.broker.call("durable", "create", "bridge-b", "n >= 0", "--max-attempts", "1")
-        self.broker.send({"n": n, "to": n} for n in range(600))
+        self.broker.send({"n": n, "to": f"{n}.bad" if n % 11 else "a"} for n in range(661))
         bridge = Bridge(self, table("nats", server.url, "jetstream = false\n" + self.SUBJECT)).ready()
         bridge.wait_for(lambda: self.broker.show("bridge-b")["dead_letters"] == 600, "all dead letters")
 
@@ -177,6 +183,21 @@ class Imports(Case):
         bridge, events = self.start("mqtt", "n IN (0, 2)")
         bridge.wait_for_log("cannot store the dead letter of a message on in/a")
         bridge.wait_for(lambda: [it["attributes"]["n"] for it in events()] == [0, 2], "the other events")
+
+    def check_mistyped_right(self, kind: str) -> None:
+        bridge, events = self.start(kind, "typo >= 0")
+        bridge.wait_for_log("cannot store the dead letter")
+        rules = self.directory / "rules.toml"
+        rules.write_text(rules.read_text().replace("typo", "n"))
+        self.broker.kill()
+        self.broker.start()
+        bridge.wait_for(lambda: {it["attributes"]["n"] for it in events()} == {0, 1, 2}, "the backlog")
+
+    def test_a_mistyped_right_keeps_the_mqtt_backlog(self) -> None:
+        self.check_mistyped_right("mqtt")
+
+    def test_a_mistyped_right_keeps_the_jetstream_backlog(self) -> None:
+        self.check_mistyped_right("nats")
 
     def test_a_bridge_that_may_publish_nothing_exits(self) -> None:
         bridge, _ = self.start("mqtt", "FALSE")

@@ -57,6 +57,8 @@ pub(crate) enum Outcome {
     Delivered,
     /// The destination will never accept this message.
     Rejected(String),
+    /// The server forbids this message's address, and may permit others.
+    Forbidden(Failure),
     /// The cause may be the message or the destination.
     Failed(Failure),
     /// The destination asks for fewer messages, and for none during this time.
@@ -69,7 +71,7 @@ impl Outcome {
     /// The outcome of a message whose address the server forbids. If all events have the same address, that is a
     /// mistake in the configuration, which must not turn the backlog into dead letters.
     pub(crate) fn forbidden(failure: Failure, address: &Template) -> Outcome {
-        if address.is_constant() { Outcome::Failed(failure) } else { Outcome::Rejected(failure.to_string()) }
+        if address.is_constant() { Outcome::Failed(failure) } else { Outcome::Forbidden(failure) }
     }
 }
 
@@ -189,7 +191,11 @@ impl<D: Destination> Forwarder<'_, D> {
     }
 
     fn finish(&mut self, ticket: Ticket, outcome: Outcome) -> Result<(), Failure> {
-        if let Outcome::Failed(failure) | Outcome::Throttled(failure, _) | Outcome::Unavailable(failure) = &outcome {
+        if let Outcome::Forbidden(failure)
+        | Outcome::Failed(failure)
+        | Outcome::Throttled(failure, _)
+        | Outcome::Unavailable(failure) = &outcome
+        {
             self.warn(failure);
         }
         match self.window.finish(ticket, outcome, Instant::now()) {

@@ -1,7 +1,7 @@
 //! Runs a window against models of destinations, in simulated time.
 
 use super::Outcome;
-use super::window::{Settled, Window};
+use super::window::{REFUSALS_PER_SUCCESS, Settled, Window};
 use crate::failure::Failure;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -76,6 +76,15 @@ fn rate_limit(rate: f64, burst: f64, retry_after: u64, latency: f64) -> impl FnM
         }
         tokens -= 1.0;
         (Outcome::Delivered, latency)
+    }
+}
+
+#[test]
+fn a_server_that_starts_to_forbid_everything_leaves_the_backlog() {
+    let forbidden = Outcome::Forbidden(Failure::temporary("not authorized"));
+    for (first, rejected) in [(0, 0), (100, REFUSALS_PER_SUCCESS as usize)] {
+        let report = export(8, 1000, 120, |event, time| refuse_if(event >= first && time < 60.0, &forbidden));
+        assert_eq!((report.rejected.len(), report.delivered.len()), (rejected, 1000 - rejected));
     }
 }
 

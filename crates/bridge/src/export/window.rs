@@ -11,6 +11,9 @@ use tokio::time::Instant;
 const DELIVERIES_PER_SLOT: usize = 4;
 /// An event that has been throttled this often lets later ones pass, because the limit may apply only to it.
 const THROTTLES_BEFORE_DEFERRAL: u32 = 3;
+/// The forbidden attempts after a success that are blamed on their events. They suffice to make one dead letter by
+/// default. A longer run suggests that the server's rules have changed.
+pub(super) const REFUSALS_PER_SUCCESS: u32 = 16;
 /// The least time after which an attempt counts as hanging.
 const MIN_OVERDUE: Duration = Duration::from_secs(1);
 
@@ -62,6 +65,8 @@ pub(super) struct Window<T> {
     round_trip: Duration,
     /// The start of the latest attempt that succeeded.
     working_at: Option<Instant>,
+    /// How many more forbidden events are rejected without another success.
+    refusals_left: u32,
     next_sequence: Sequence,
     next_ticket: Ticket,
 }
@@ -90,6 +95,7 @@ impl<T> Window<T> {
             credit: max_in_flight * DELIVERIES_PER_SLOT,
             round_trip: Duration::ZERO,
             working_at: None,
+            refusals_left: 0,
             next_sequence: 0,
             next_ticket: 0,
         }
@@ -149,11 +155,18 @@ impl<T> Window<T> {
                 self.pacer.progressed();
                 return Some(Settled::Rejected(attempt.entry.item, reason));
             }
-            Outcome::Failed(failure) if attempt.follows_success_since(attempt.entry.failing_since) => {
+            Outcome::Forbidden(failure) if self.refusals_left > 0 => {
+                self.refusals_left -= 1;
+                self.pacer.progressed();
+                return Some(Settled::Rejected(attempt.entry.item, failure.to_string()));
+            }
+            Outcome::Forbidden(failure) | Outcome::Failed(failure)
+                if attempt.follows_success_since(attempt.entry.failing_since) =>
+            {
                 return Some(Settled::Rejected(attempt.entry.item, failure.to_string()));
             }
             // An outage must not use up delivery attempts, so the event is retried here instead of being rejected.
-            Outcome::Failed(_) => {
+            Outcome::Forbidden(_) | Outcome::Failed(_) => {
                 attempt.entry.failing_since.get_or_insert(attempt.sent);
                 self.failed.entries.push(attempt.entry);
             }
@@ -171,6 +184,10 @@ impl<T> Window<T> {
     pub(super) fn restart(&mut self, now: Instant) {
         self.credit = DELIVERIES_PER_SLOT;
         self.pacer.pause_until(now + MIN_PAUSE);
+        if !self.in_flight.is_empty() {
+            // A failed event may have caused the disconnect, so an interrupted one has its turn before the next retry.
+            (self.failed.slots, self.failed.retry_at) = (self.failed.slots.max(self.failed.entries.len() + 1), None);
+        }
         for attempt in std::mem::take(&mut self.in_flight).into_values() {
             self.pacer.back_off(now);
             self.round_trip = self.round_trip.max(now - attempt.sent);
@@ -230,6 +247,7 @@ impl<T> Window<T> {
         self.pacer.progressed();
         self.credit = (self.credit + 1).min(self.max_in_flight * DELIVERIES_PER_SLOT);
         self.round_trip = now - sent;
+        self.refusals_left = REFUSALS_PER_SUCCESS;
         self.working_at = self.working_at.max(Some(sent));
         let earlier = self.failed.entries.extract_if(.., |entry| entry.failing_since <= self.working_at);
         self.ready.extend(earlier.map(|entry| (entry.sequence, entry)));

@@ -21,6 +21,8 @@ pub(crate) struct Exporter<'a> {
     /// The packet ids in use.
     tickets: HashMap<NonZeroU16, Ticket>,
     next_id: NonZeroU16,
+    /// Whether the latest PUBACK forbade its message. Mosquitto 2.0.11 then closes the connection.
+    follows_refusal: bool,
 }
 
 impl Mqtt {
@@ -37,6 +39,7 @@ impl Mqtt {
             unconfirmed: Unconfirmed::new(),
             tickets: HashMap::new(),
             next_id: NonZeroU16::MIN,
+            follows_refusal: false,
         })
     }
 }
@@ -70,6 +73,7 @@ impl Destination for Exporter<'_> {
                 && let Some(ticket) = self.tickets.remove(&ack.packet_id)
             {
                 self.unconfirmed.answer(ticket);
+                self.follows_refusal = ack.reason_code == PublishAckReason::NotAuthorized;
                 return Ok((ticket, outcome_of(&ack, self.topic)));
             }
         }
@@ -92,6 +96,7 @@ impl Exporter<'_> {
         let outcome = match cause {
             Cause::InvalidPacket => Some(Outcome::Rejected(failure.to_string())),
             Cause::NotAuthorized => Some(Outcome::forbidden(failure.clone(), self.topic)),
+            Cause::Unknown if self.follows_refusal => None,
             Cause::Unknown => Some(Outcome::Failed(failure.clone())),
             Cause::Outage => None,
         };

@@ -20,6 +20,8 @@ pub(crate) struct Importer<'a> {
     /// The messages that `receive` has yet to return.
     received: Vec<Incoming>,
     unacknowledged: Vec<NonZeroU16>,
+    /// How many of those `receive` has already returned or skipped.
+    returned: usize,
 }
 
 impl Mqtt {
@@ -42,7 +44,8 @@ impl Mqtt {
             tokio::time::sleep(RESPONSE_TIMEOUT).await; // sleep: the timeout
             activity.silence(ping_interval * 2 / 3).await;
         };
-        let mut importer = Importer { connection, topics, received: Vec::new(), unacknowledged: Vec::new() };
+        let mut importer =
+            Importer { connection, topics, received: Vec::new(), unacknowledged: Vec::new(), returned: 0 };
         let granted = tokio::select! {
             granted = importer.subscribe() => granted?,
             () = timeout => return Err(Failure::temporary("the MQTT server sent no SUBACK")),
@@ -103,7 +106,7 @@ impl Importer<'_> {
 
 impl Source for Importer<'_> {
     async fn receive(&mut self) -> Result<Vec<Incoming>, Failure> {
-        while self.received.is_empty() && self.unacknowledged.is_empty() {
+        while self.received.is_empty() && self.unacknowledged.len() == self.returned {
             let packet = self.connection.next().await?;
             self.accept(packet);
         }
@@ -112,10 +115,12 @@ impl Source for Importer<'_> {
         {
             self.accept(packet);
         }
+        self.returned = self.unacknowledged.len();
         Ok(std::mem::take(&mut self.received))
     }
 
     async fn acknowledge(&mut self) -> Result<(), Failure> {
+        self.returned = 0;
         for packet_id in self.unacknowledged.drain(..) {
             self.connection.send(Packet::PublishAck(PublishAck { packet_id, ..PublishAck::default() }));
         }
