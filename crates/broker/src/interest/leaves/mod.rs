@@ -4,6 +4,7 @@ mod attach;
 mod budget;
 mod inbound;
 mod quench;
+mod source_links;
 
 pub(crate) use inbound::LeafUpdate;
 pub(crate) use quench::DeferredAck;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use enroute_filter::Filter;
 use quench::{Quench, Quenched};
 use smallvec::smallvec;
+use source_links::SourceLinks;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -62,7 +64,7 @@ pub(crate) struct Leaves {
     garbage: VecDeque<(LinkId, FilterSet)>,
     quench: Quench,
     /// The link that leads to each leaf broker below that has streams, at any depth.
-    pub(crate) sources: BTreeMap<BrokerId, LinkId>,
+    pub(crate) sources: SourceLinks,
 }
 
 impl Leaf {
@@ -206,7 +208,7 @@ impl Leaves {
 
     /// The link that leads to a leaf with streams.
     pub(crate) fn link_to_source(&self, leaf: BrokerId) -> Option<LinkId> {
-        self.sources.get(&leaf).copied()
+        self.sources.link_to(leaf)
     }
 
     /// The scope of the link that leads to a leaf with streams, unless it is empty.

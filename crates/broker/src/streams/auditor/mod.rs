@@ -54,6 +54,8 @@ pub(crate) struct Auditor {
     gaps: Vec<(Stream, Gap, Time)>,
     /// The sources in whose durable streams this broker has had gaps.
     lossy: BTreeSet<BrokerId>,
+    /// The sources that a request has named, or that a search of the archive has found, for any audit.
+    suspected: BTreeSet<BrokerId>,
     /// The audits that stay open during [`DISCOVERY_TIME`], each under a number of its own.
     held: BTreeMap<u64, Origin>,
 }
@@ -149,10 +151,13 @@ impl Auditor {
         let suspects: Option<BTreeSet<_>> =
             archive.map(|_| request.after.iter().map(|it| it.0).chain(self.lossy.iter().copied()).collect());
         let cursors = base.readers.cursors();
+        self.suspected
+            .extend(suspects.iter().flatten().filter(|it| archive.is_some_and(|archive| archive.knows(**it))));
         let candidates: BTreeSet<Origin> = match archive.zip(suspects.as_ref()) {
             Some((archive, suspects)) => {
                 archive.direct_sources().chain(suspects.iter().copied()).map(|it| (it, stream)).collect()
             }
+            None if stream == Stream::Reliable => base.readers.reliable_streams().collect(),
             None => cursors.keys().copied().filter(|it| it.1 == stream).collect(),
         };
         let is_core = |it: &Origin| !base.journal.roster_record(it.0).is_some_and(|it| it.entry.is_leaf());
@@ -211,6 +216,7 @@ impl Auditor {
         };
         let Finding::Suspect(source) = finding else { return self.count_down(leaf, Stream::Durable, base.pacer, net) };
         let origin = (source, Stream::Durable);
+        self.suspected.insert(source);
         // Any other source is asked when this broker has caught up with it.
         let may_have_passed = |it: &Cursor| it.is_active_since(audit.start()) || it.has_caught_up();
         if source != leaf
@@ -254,6 +260,9 @@ impl Auditor {
         base: &mut Base,
         net: &mut Network,
     ) {
+        if is_covered && !self.suspected.contains(&origin.0) {
+            return;
+        }
         // A first fetch brings the recent events, unless an earlier run has stored a position.
         let may_lack = |audit: &Audit| {
             audit.start() <= net.cx.started_at

@@ -161,7 +161,7 @@ impl Streams {
         let StreamEnvelope { stream, named, message } = envelope;
         // The limit keeps forged leaf ids from using up memory.
         let links = &net.interest.leaves.sources;
-        let is_too_many = links.len() >= net.cx.config.brokers && !links.contains_key(&leaf);
+        let is_too_many = links.len() >= net.cx.config.brokers && links.link_to(leaf).is_none();
         if of_core || is_too_many || net.interest.leaves.control_capable_leaf(link).is_none() {
             net.cx.counters.strays += 1;
             return;
@@ -259,9 +259,7 @@ impl Streams {
 
     /// Ends the streams of all leaf brokers that were reached over a link that has closed.
     pub(crate) fn end_leaf_streams(&mut self, link: LinkId, net: &mut Network) {
-        let links = net.interest.leaves.sources.iter();
-        let leaves: Vec<BrokerId> = links.filter(|(_, by)| **by == link).map(|(leaf, _)| *leaf).collect();
-        for leaf in leaves {
+        for leaf in net.interest.leaves.sources.leaves_on(link) {
             self.stop_proxy(leaf, net);
             let away = StreamMessage::ProxyEnded { prompt: Position::default() };
             net.interest.send_stream_message_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
@@ -269,7 +267,7 @@ impl Streams {
     }
 
     fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
-        net.interest.leaves.sources.remove(&leaf);
+        net.interest.leaves.sources.remove(leaf);
         self.roster.on_leaf_gone(leaf, &mut self.journal, net);
         self.leaf_streams.forget_leaf(leaf);
         self.replays.end_standby(leaf);

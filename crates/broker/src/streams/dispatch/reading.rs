@@ -1,13 +1,14 @@
 //! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
 
 use super::Streams;
-use crate::context::Context;
+use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, Verdict, is_same_run};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::Arrival;
+use crate::streams::journal::CURSOR_STORE_INTERVAL;
 use crate::streams::readers::{FollowUp, GivenUp, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
@@ -161,7 +162,8 @@ impl Streams {
         }
         if first.ever && self.durables.has_durable_subscriptions() {
             // Without a stored position, a crash would make this broker fetch all events of the source.
-            self.readers.store_cursors(&mut self.journal, &mut net.cx);
+            self.readers.store_cursors_of(origin.0, &mut self.journal, &mut net.cx);
+            net.cx.timers.start(Timer::StoreOffsets, net.cx.now + CURSOR_STORE_INTERVAL);
         }
     }
 

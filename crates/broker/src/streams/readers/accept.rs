@@ -104,6 +104,7 @@ impl Readers {
         net: &mut Network,
     ) -> Prompted {
         let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
+        self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
         let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
         cursor.given_up_at = net.cx.uptime();
         (cursor.is_awaited, cursor.is_dismissed) = (false, false);

@@ -40,6 +40,8 @@ const MIN_PACED_ACK_BYTES: usize = 16 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Readers {
     cursors: BTreeMap<Origin, Cursor>,
+    /// The sources that have had a reliable stream.
+    reliable: BTreeSet<BrokerId>,
     /// The streams of leaf brokers, indexed by their proxies.
     by_proxy: BTreeSet<(BrokerId, Origin)>,
     /// The number of the last fetch of a replay or an audit.
@@ -51,9 +53,14 @@ impl Readers {
         &self.cursors
     }
 
+    pub(super) fn reliable_streams(&self) -> impl Iterator<Item = Origin> {
+        self.reliable.iter().map(|source| (*source, Stream::Reliable))
+    }
+
     /// Sets the cursors to the positions that were recovered from the log.
     pub(super) fn restore_cursors(&mut self, journal: &Journal) {
         for (origin, offset) in &journal.ledger().offsets {
+            self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
             self.cursors
                 .insert(*origin, Cursor { is_dismissed: journal.is_retired(origin.0), ..Cursor::after(*offset) });
         }

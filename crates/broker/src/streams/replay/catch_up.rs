@@ -75,6 +75,7 @@ impl Replays {
                 reading.asks_all &= is_backfill;
             }
         }
+        self.behind.remove(key);
         self.update_askers(key);
         self.send_bookmark(key, None, base, net);
         match target {

@@ -82,6 +82,8 @@ pub(crate) struct Replays {
     replays: BTreeMap<Key, Replay>,
     /// The replays to check when [`Timer::CheckReplays`] fires.
     waiting: BTreeSet<Key>,
+    /// The replays that have not caught up.
+    behind: BTreeSet<Key>,
     /// The pending fetches, by number.
     fetches: BTreeMap<u64, (Key, BrokerId)>,
     /// The messages of feeds and relays that go to their outboxes at the end of the current input.
@@ -253,8 +255,7 @@ impl Replays {
 
     /// Checks the replays that have not caught up, because a source may have become unreachable.
     pub(super) fn check_replays_soon(&mut self, cx: &mut Context) {
-        let behind = self.replays.iter().filter(|(_, replay)| !replay.is_caught_up);
-        let keys: Vec<Key> = behind.map(|(key, _)| key.clone()).collect();
+        let keys = self.behind.clone();
         for key in keys {
             self.check_replay_soon(&key, cx);
         }
@@ -533,6 +534,7 @@ impl Replays {
             downtime: Duration::ZERO,
             dropped: 0,
         };
+        self.behind.extend((!replay.is_caught_up).then(|| key.clone()));
         if let Some(replaced) = self.replays.insert(key.clone(), replay) {
             self.discard_replay(key, replaced, base, net);
         }
@@ -634,6 +636,7 @@ impl Replays {
         }
         self.discard_replay(key, replay, base, net);
         self.askers.remove(key);
+        self.behind.remove(key);
         true
     }
 
