@@ -287,7 +287,8 @@ impl Streams {
         if stream == Stream::Reliable {
             self.replays.report_reliable_gap(gap, latest, cx);
         } else {
-            self.durables.note_rewind(origin, between, &mut self.journal, cx);
+            let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
+            self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
         }
         self.auditor.queue_gap(stream, gap, latest);
         self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);

@@ -12,6 +12,7 @@
 use super::redelivery::ScheduledTask;
 use super::{Durables, Lower};
 use crate::context::Context;
+use crate::envelope::is_same_run;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::output::Output;
@@ -19,6 +20,7 @@ use crate::streams::base::base;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::readers::Readers;
 use crate::streams::replay::{BackfillGap, Selection};
+use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, EventId, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,16 +98,23 @@ impl Durables {
     }
 
     /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
-    /// no longer hide the events below them.
+    /// no longer hide the events below them, unless they are in the run of the source's `prompt`.
     pub(crate) fn note_rewind(
         &mut self,
         source: BrokerId,
         [from, to]: [Position; 2],
+        prompt: Position,
         journal: &mut Journal,
         cx: &mut Context,
     ) {
         if to < from && self.has_durable_subscriptions() {
-            journal.append(&LogRecord::Rewound { source, from, to }, None, OnCommit::Nothing, cx);
+            let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {
+                let last = it.details.backfilled.get(&source).filter(|last| is_same_run(**last, prompt))?;
+                Some(LogRecord::Backfilled { name: name.clone(), id: event_id(source, *last), age: Duration::ZERO })
+            });
+            for record in [LogRecord::Rewound { source, from, to }].into_iter().chain(current).collect::<Vec<_>>() {
+                journal.append(&record, None, OnCommit::Nothing, cx);
+            }
         }
     }
 

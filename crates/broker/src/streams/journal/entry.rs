@@ -71,7 +71,7 @@ pub(crate) enum LogRecord {
     Evicted { upto: Position, losses: Vec<Eviction> },
     /// Events that this one subscription may have wanted are lost.
     GapForOne { name: Arc<str>, gap: Gap },
-    /// An older event was fetched from another broker for one subscription.
+    /// An older event was fetched from another broker for one subscription. Without the event, this restores its position.
     Backfilled { name: Arc<str>, id: EventId, age: Duration },
     /// A subscription has caught up with all other brokers.
     BackfillEnded { name: Arc<str> },
