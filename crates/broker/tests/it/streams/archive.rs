@@ -266,3 +266,18 @@ fn health_warns_before_the_archive_fills_the_log() {
     }
     assert_eq!(fleet.problems("a"), ["archive_shortens_retention"]);
 }
+
+#[test]
+fn retention_is_no_gap_for_a_leaf_that_has_been_idle() {
+    let mut fleet = Fleet::new(true);
+    fleet.start_leaf("van", "a");
+    fleet.start_leaf("shop", "a");
+    fleet.publish("a", -1);
+    assert_eq!(fleet.backlog(), (vec![], 0));
+    fleet.publish("a", -2);
+    fleet.publish("van", -3);
+    fleet.world.advance(HOUR);
+    fleet.expire("a");
+    fleet.world.attach(id("shop"), id("a"));
+    assert_eq!(fleet.backlog(), (vec![], 0));
+}

@@ -3,7 +3,7 @@
 use super::Phase;
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{is_same_run, to_bookmark};
+use crate::envelope::{Stream, is_same_run, to_bookmark};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Replay, Replays, Target};
@@ -43,6 +43,22 @@ impl Replays {
         };
         for key in self.replays.iter().filter(|(_, it)| is_stale(it)).map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.send_bookmark(&key, None, base, net);
+            self.pass_idle_sources(&key, base, net);
+        }
+    }
+
+    /// Moves a feed past the events of core brokers that it did not want, so that their deletion is no gap for it.
+    fn pass_idle_sources(&mut self, key: &Key, base: &Base, net: &Network) {
+        for (source, at) in self.replay_positions(key, base.readers, base.journal, &net.cx) {
+            let is_own = source == net.cx.identity.id;
+            let at = if is_own { at.min(base.sources.head((source, Stream::Durable))) } else { at };
+            let feed = self.replays.get_mut(key).filter(|it| matches!(it.target, Target::Feed(..)));
+            if let Some(progress) = feed.and_then(|it| it.sources.get_mut(&source)).filter(|it| it.offset < at)
+                && (is_own || net.router.topology().route(source).is_some())
+            {
+                progress.offset = at;
+                self.send_mark(key, event_id(source, at), Duration::ZERO);
+            }
         }
     }
 
