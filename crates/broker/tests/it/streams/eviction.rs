@@ -34,7 +34,10 @@ fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
     let mut world = new_world();
     let broker = start(&mut world, "a");
     world.subscribe_durably(broker, 1);
+    world.disconnect(broker, 1);
     world.publish_in(Mode::Durable, broker, -1);
+    world.subscribe_durably(broker, 1);
+    world.advance(SECOND);
     let command = DurableCommand::Update {
         filter: Some(parse("x > -5")),
         options: Default::default(),
