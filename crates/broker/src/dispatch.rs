@@ -2,21 +2,22 @@
 //!
 //! All consequences of a change that crosses layers are listed here, in their order.
 
+mod leaves;
+
 use crate::broker::Broker;
 use crate::capabilities::Capabilities;
 use crate::common::CleanupBudget;
+use crate::common::IS_BARE_LEAF;
 use crate::context::Timer;
 use crate::envelope::is_control;
-use crate::interest::{DeferredAck, LeafUpdate, Network, Requester, Uplink};
+use crate::interest::{DeferredAck, Network, Uplink};
 use crate::retained::Find;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
 use crate::sessions::{Layers, PeerKind, Sessions};
-use crate::streams::check_key;
 use crate::{
-    BrokerId, CloseReason, CommandExt, Detach, EventFrame, Input, InputExt, LeafMessage, LinkId, LinkState, MAX_PATH,
-    Message, Neighbour, Payload, Purpose, Role, ScopeRecord,
+    BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, Message, Neighbour, Payload,
+    Purpose, Role, ScopeRecord,
 };
-use enroute_filter::Filter;
 use std::sync::Arc;
 
 impl Broker {
@@ -46,6 +47,8 @@ impl Broker {
             Input::Command { client, request, command } => self.on_command(client, request, command),
             Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
+            Input::Recovered(_) | Input::Stored { .. } | Input::Fetched { .. } | Input::StorageFailed { .. }
+                if IS_BARE_LEAF => {}
             Input::Recovered(recovered) => {
                 self.streams.on_recovered(recovered, &mut self.net);
                 self.sessions.on_recovered(&mut self.streams, &mut self.net);
@@ -92,6 +95,9 @@ impl Broker {
     /// Passes the outputs of this input that are meant for the retrieval or the map of retained messages to those.
     #[inline]
     fn settle_internal_clients(&mut self, first_output: usize) {
+        if IS_BARE_LEAF {
+            return;
+        }
         while self.streams.run_retrieval(first_output, &mut self.local, &mut self.net)
             || self.streams.durables.retained.keeps_retained()
                 && self.retained.settle(first_output, &mut self.streams, &mut self.local, &mut self.net)
@@ -219,6 +225,11 @@ impl Broker {
         self.on_timers();
         let Broker { net, local, streams, retained, .. } = self;
         match input {
+            InputExt::Stopping => streams.on_stopping(net),
+            InputExt::Command { client, request, .. } if IS_BARE_LEAF => {
+                net.cx.refuse(client, request, crate::Refusal::NothingStored)
+            }
+            _ if IS_BARE_LEAF => {}
             InputExt::Command { client, request, command: CommandExt::KeepRetained, .. } => {
                 retained.activate(streams, local, net);
                 retained.reply_when_caught_up(client, request);
@@ -259,7 +270,6 @@ impl Broker {
             InputExt::LogFormat(format) => streams.on_log_format(format, net),
             InputExt::LogCopy(ends) => streams.durables.on_log_copy(ends, &mut streams.journal, &mut net.cx),
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
-            InputExt::Stopping => streams.on_stopping(net),
         }
         self.settle_all();
         self.settle_internal_clients(first_output);
@@ -364,6 +374,7 @@ impl Broker {
         let broker = neighbour.broker;
         cx.round_trips.add_link(link, neighbour.role);
         match neighbour.role {
+            Role::Core | Role::Leaf if IS_BARE_LEAF => {}
             Role::Core => {
                 if router.on_core_up(link, neighbour, cx) {
                     interest.note_newcomer(broker, router, cx);
@@ -388,11 +399,11 @@ impl Broker {
     #[inline(never)]
     fn on_message(&mut self, link: LinkId, message: Message) {
         let result = match (self.net.router.count_control_received(link), message) {
-            (true, message) => self.on_core_message(link, message),
+            (true, message) if !IS_BARE_LEAF => self.on_core_message(link, message),
             (false, Message::Leaf(message)) if self.net.interest.is_uplink(link) => {
                 self.on_message_from_parent(link, message)
             }
-            (false, Message::Leaf(message)) if self.net.interest.leaves.has_link(link) => {
+            (false, Message::Leaf(message)) if !IS_BARE_LEAF && self.net.interest.leaves.has_link(link) => {
                 self.on_message_from_leaf(link, message)
             }
             _ if self.net.interest.is_uplink(link) || self.net.interest.leaves.has_link(link) => {
@@ -548,6 +559,9 @@ impl Broker {
 
     /// A broker's interest, reachability or start phase may have changed.
     fn on_peer_changed(&mut self, broker: BrokerId) {
+        if IS_BARE_LEAF {
+            return;
+        }
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.prompt(broker, &mut self.net);
         self.streams.state_if_needed(broker, &mut self.net);
@@ -557,6 +571,9 @@ impl Broker {
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
     fn drop_peer_state(&mut self, broker: BrokerId) {
+        if IS_BARE_LEAF {
+            return;
+        }
         self.sessions.on_network_changed();
         self.net.router.drop_channel(broker, &mut self.net.cx);
         self.net.interest.on_channel_dropped(broker);
@@ -565,132 +582,5 @@ impl Broker {
         self.streams.remove_reader(broker);
         self.net.cx.timers.set(Timer::Resync(broker), None);
         self.on_peer_changed(broker);
-    }
-}
-
-/// The consequences of messages between a leaf broker and its parent.
-impl Broker {
-    fn on_message_from_leaf(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        let Network { cx, interest, router } = &mut self.net;
-        interest.leaves.check_leaf_message(link, &message)?;
-        match message {
-            LeafMessage::Attach(attach) => {
-                check_key(link, &mut self.net);
-                if let Some(earlier) = self.net.interest.check_attach(link, &attach, &self.net.cx)? {
-                    self.close_moved(earlier);
-                }
-                if let Some(detach) = self.net.interest.attach_leaf(link, attach, &mut self.net.cx) {
-                    self.on_detach(detach, true);
-                }
-                self.streams.on_leaf_attached(link, &mut self.net);
-            }
-            LeafMessage::Interest(part) => {
-                let Some(update) = interest.on_leaf_interest(link, part, router, cx) else { return Ok(()) };
-                self.apply_leaf_update(&update);
-                if let Some(step) = update.outcome? {
-                    let (requester, filter) = (Requester::Leaf { link, step }, Arc::new(Filter::always()));
-                    self.net.interest.await_propagation(requester, filter, &self.net.router, &mut self.net.cx);
-                }
-            }
-            LeafMessage::Held { step, .. } => interest.on_leaf_ack(link, step, router, cx),
-            LeafMessage::Scope { version, scope } => interest.on_leaf_scope(link, version, &scope, router, cx)?,
-            LeafMessage::Renew { number } => interest.on_renew(link, number, router, cx),
-            LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),
-            LeafMessage::Detach(_) | LeafMessage::Path(_) | LeafMessage::Lease { .. } | LeafMessage::Revoke => {
-                let what = "the leaf sent a message that only a parent may send, or a path that is too long";
-                return Err(CloseReason::Violation(what.into()));
-            }
-        }
-        Ok(())
-    }
-
-    fn apply_leaf_update(&mut self, LeafUpdate { link, changes, added, removed, .. }: &LeafUpdate) {
-        let Broker { net, local, .. } = self;
-        for (conjunction, id) in added {
-            local.clients.index.insert_leaf_filter(*link, *id, conjunction);
-        }
-        for (_, id) in removed {
-            local.clients.index.remove_leaf_filter(*id);
-        }
-        local.groups.update_leaf_members(*link, &changes.added, true, &mut local.requests, net);
-        local.groups.update_leaf_members(*link, &changes.removed, false, &mut local.requests, net);
-    }
-
-    fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
-        let Network { cx, interest, router } = &mut self.net;
-        interest.check_parent_message(&message)?;
-        match message {
-            LeafMessage::Path(path) => {
-                let change = interest.on_path(path, cx)?;
-                self.sessions.on_network_changed();
-                if change.has_attached {
-                    self.end_start();
-                    self.schedule_publish_deadline();
-                }
-                if change.has_path {
-                    self.streams.on_new_path(&mut self.net);
-                    self.retained.on_new_path(&self.streams, &mut self.net);
-                    self.streams.request_audits(&self.local, &mut self.net);
-                    // Requests may have waited for the path.
-                    self.net.interest.view_changed();
-                } else {
-                    self.streams.on_path_lost(&mut self.net);
-                }
-            }
-            LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
-            LeafMessage::Held { step, brokers, missing } => {
-                interest.on_parent_ack(step, brokers, missing, router, cx);
-                self.streams.release_feed_requests(&mut self.net);
-                self.streams.request_audits(&self.local, &mut self.net);
-            }
-            LeafMessage::Lease { number, lasts_us } => {
-                if interest.on_lease(number, lasts_us, router, cx) {
-                    self.streams.send_streams_upstream(&mut self.net);
-                }
-            }
-            LeafMessage::Revoke => interest.on_revoke(cx),
-            LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
-            LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
-                let what = "the parent sent a message that only a leaf may send, or a path that is too long";
-                return Err(CloseReason::Violation(what.into()));
-            }
-        }
-        Ok(())
-    }
-
-    /// A leaf has attached to another parent.
-    fn on_detach(&mut self, detach: Detach, from_below: bool) {
-        if !self.net.router.is_plausible(detach.incarnation, &self.net.cx) {
-            return;
-        }
-        if let Some(link) = self.net.interest.leaves.superseded_link(&detach) {
-            self.close_moved(link);
-        }
-        self.net.interest.forward_detach(detach, from_below, &mut self.net.router, &mut self.net.cx);
-    }
-
-    fn close_moved(&mut self, link: LinkId) {
-        self.close(link, CloseReason::Moved);
-        self.net.interest.leaves.note_moved(link);
-    }
-
-    fn on_leaf_gone(&mut self, link: LinkId) {
-        let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
-        self.retained.on_leaf_gone(leaf.id, link);
-        self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);
-        self.streams.end_leaf_streams(link, &mut self.net);
-        self.streams.on_leaf_detached(leaf.id, &mut self.net);
-        self.streams.resync_streams(leaf.id, &mut self.net);
-        self.collect_garbage();
-        self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);
-    }
-
-    fn on_parent_gone(&mut self) {
-        self.sessions.on_network_changed();
-        self.retained.on_parent_gone();
-        if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
-            self.streams.resync_streams(parent, &mut self.net);
-            self.streams.on_path_lost(&mut self.net);
-        }
     }
 }

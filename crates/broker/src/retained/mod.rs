@@ -17,6 +17,7 @@ mod waste;
 mod withheld;
 
 use crate::capabilities::Capability;
+use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::RetainedMessage;
 use crate::interest::Network;
@@ -94,6 +95,9 @@ impl Retained {
 
     /// Sends the withheld messages that other brokers now want.
     pub(crate) fn send_wanted(&mut self, streams: &Streams, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         if let Some(parent) = withheld_from(&mut self.peers, net) {
             self.withheld.send_wanted(parent, streams.journal.retained(), net);
         }
@@ -163,6 +167,9 @@ impl Retained {
     }
 
     pub(crate) fn on_timer(&mut self, timer: Timer, streams: &mut Streams, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         match timer {
             Timer::StoreRetainedSources | Timer::StoreRetainedSourcesSoon => {
                 self.intake.store_positions(streams, &mut net.cx)
@@ -237,6 +244,9 @@ impl Retained {
 
     /// A core broker's bound has changed.
     pub(crate) fn on_bound(&mut self, broker: BrokerId, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         if let Some(peer) = self.peers.get_mut(&broker).filter(|peer| peer.path == Path::Core) {
             peer.set_readable(net.interest.bounds().of(broker).map(|it| it.subscribe.clone()).into_iter().collect());
             schedule_announcements(Urgency::Urgent, &mut net.cx);
@@ -266,6 +276,9 @@ impl Retained {
 
     /// Starts to synchronise with the parent, if there is one.
     pub(crate) fn on_new_path(&mut self, streams: &Streams, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
         let Some(parent) = parent.filter(|_| streams.durables.retained.keeps_retained()) else { return };
         if net.parent_supports(Capability::RetainedMessages)
@@ -304,6 +317,9 @@ impl Retained {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        if IS_BARE_LEAF {
+            return;
+        }
         let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) else { return };
         let head = streams.journal.retained().head();
         if let Some(message) = self.demand.on_message(message, streams, local, net) {

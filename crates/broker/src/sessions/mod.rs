@@ -36,6 +36,7 @@ mod transfer;
 
 pub(crate) use peers::PeerKind;
 
+use crate::common::IS_BARE_LEAF;
 use crate::context::{Timer, Timers};
 use crate::envelope::session::{CircuitId, SessionMessage};
 use crate::interest::Network;
@@ -194,6 +195,9 @@ impl Sessions {
     }
 
     pub(crate) fn on_client_disconnected(&mut self, client: ClientId, net: &Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         self.watchers.remove(&client);
         self.drop_handles_of(client, net);
     }
@@ -218,6 +222,9 @@ impl Sessions {
 
     /// Does the work that the last input has caused. Returns whether there was any.
     pub(crate) fn run(&mut self, lower: &mut Layers) -> bool {
+        if IS_BARE_LEAF {
+            return false;
+        }
         if !self.is_active {
             return false;
         }

@@ -6,6 +6,7 @@
 use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
 use super::redelivery::ScheduledTask;
 use super::{Durables, ReadPurpose};
+use crate::common::IS_BARE_LEAF;
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
@@ -35,6 +36,9 @@ fn hash_key(event: &Event, key: &str) -> Option<u64> {
 impl Durables {
     /// Delivers as much as the consumers have room for, and reads the log if they need more.
     pub(super) fn dispatch(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         let mut expired = Vec::new();
         while self.deliver_next(name, journal, net) || self.open_next(name, &mut expired, journal, &mut net.cx) {}
         self.correct_backlog(name, &expired, journal, &mut net.cx);

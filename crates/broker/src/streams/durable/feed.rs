@@ -2,6 +2,7 @@
 
 use super::intake::Arrival;
 use super::{Durables, Lower};
+use crate::common::IS_BARE_LEAF;
 use crate::envelope::is_bookmark;
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{LostRange, Stream};
@@ -53,11 +54,17 @@ impl Durables {
     }
 
     pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         lower.leaf_streams.request_feed(&self.wanted(lower.journal), lower.readers, lower.journal, net);
     }
 
     /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
     fn is_next(&self, feed: Position, number: u64, lower: &mut Lower, net: &mut Network) -> bool {
+        if IS_BARE_LEAF {
+            return false;
+        }
         let order = lower.leaf_streams.accept_in_feed(feed, number, &net.cx);
         if order == FeedOrder::Broken {
             self.restart_feed(lower, net);

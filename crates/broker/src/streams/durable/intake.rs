@@ -3,6 +3,7 @@
 use super::Durables;
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::sessions::Body;
+use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
@@ -56,6 +57,9 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> usize {
+        if IS_BARE_LEAF {
+            return 0;
+        }
         let is_durable = stream == Some(Stream::Durable);
         let mut sessions = self.sessions.audience(event, is_durable, latest, journal, cx);
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };

@@ -50,6 +50,7 @@ pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub use summary::{BlockFilter, SummaryBuilder};
 
 use super::shared::FOREVER;
+use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::Origin;
 use crate::output::Output;
@@ -156,6 +157,9 @@ impl Journal {
 
     /// Appends an entry, and applies it to the ledger.
     pub(super) fn append(&mut self, record: &LogRecord, event: Option<&Event>, action: OnCommit, cx: &mut Context) {
+        if IS_BARE_LEAF {
+            return;
+        }
         self.begin_incarnation(cx);
         let at = Position::from(cx.next_event_id());
         self.ledger.apply(at, record, event);

@@ -1,0 +1,142 @@
+//! The consequences of messages between a leaf broker and its parent.
+
+use crate::broker::Broker;
+use crate::common::IS_BARE_LEAF;
+use crate::interest::{LeafUpdate, Network, Requester};
+use crate::sessions::PeerKind;
+use crate::streams::check_key;
+use crate::{CloseReason, Detach, LeafMessage, LinkId, MAX_PATH};
+use enroute_filter::Filter;
+use std::sync::Arc;
+
+impl Broker {
+    pub(super) fn on_message_from_leaf(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
+        let Network { cx, interest, router } = &mut self.net;
+        interest.leaves.check_leaf_message(link, &message)?;
+        match message {
+            LeafMessage::Attach(attach) => {
+                check_key(link, &mut self.net);
+                if let Some(earlier) = self.net.interest.check_attach(link, &attach, &self.net.cx)? {
+                    self.close_moved(earlier);
+                }
+                if let Some(detach) = self.net.interest.attach_leaf(link, attach, &mut self.net.cx) {
+                    self.on_detach(detach, true);
+                }
+                self.streams.on_leaf_attached(link, &mut self.net);
+            }
+            LeafMessage::Interest(part) => {
+                let Some(update) = interest.on_leaf_interest(link, part, router, cx) else { return Ok(()) };
+                self.apply_leaf_update(&update);
+                if let Some(step) = update.outcome? {
+                    let (requester, filter) = (Requester::Leaf { link, step }, Arc::new(Filter::always()));
+                    self.net.interest.await_propagation(requester, filter, &self.net.router, &mut self.net.cx);
+                }
+            }
+            LeafMessage::Held { step, .. } => interest.on_leaf_ack(link, step, router, cx),
+            LeafMessage::Scope { version, scope } => interest.on_leaf_scope(link, version, &scope, router, cx)?,
+            LeafMessage::Renew { number } => interest.on_renew(link, number, router, cx),
+            LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, true),
+            LeafMessage::Detach(_) | LeafMessage::Path(_) | LeafMessage::Lease { .. } | LeafMessage::Revoke => {
+                let what = "the leaf sent a message that only a parent may send, or a path that is too long";
+                return Err(CloseReason::Violation(what.into()));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_leaf_update(&mut self, LeafUpdate { link, changes, added, removed, .. }: &LeafUpdate) {
+        if IS_BARE_LEAF {
+            return;
+        }
+        let Broker { net, local, .. } = self;
+        for (conjunction, id) in added {
+            local.clients.index.insert_leaf_filter(*link, *id, conjunction);
+        }
+        for (_, id) in removed {
+            local.clients.index.remove_leaf_filter(*id);
+        }
+        local.groups.update_leaf_members(*link, &changes.added, true, &mut local.requests, net);
+        local.groups.update_leaf_members(*link, &changes.removed, false, &mut local.requests, net);
+    }
+
+    pub(super) fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
+        let Network { cx, interest, router } = &mut self.net;
+        interest.check_parent_message(&message)?;
+        match message {
+            LeafMessage::Path(path) => {
+                let change = interest.on_path(path, cx)?;
+                self.sessions.on_network_changed();
+                if change.has_attached {
+                    self.end_start();
+                    self.schedule_publish_deadline();
+                }
+                if change.has_path {
+                    self.streams.on_new_path(&mut self.net);
+                    self.retained.on_new_path(&self.streams, &mut self.net);
+                    self.streams.request_audits(&self.local, &mut self.net);
+                    // Requests may have waited for the path.
+                    self.net.interest.view_changed();
+                } else {
+                    self.streams.on_path_lost(&mut self.net);
+                }
+            }
+            LeafMessage::Interest(part) => interest.on_interest_from_parent(link, part, router, cx)?,
+            LeafMessage::Held { step, brokers, missing } => {
+                interest.on_parent_ack(step, brokers, missing, router, cx);
+                self.streams.release_feed_requests(&mut self.net);
+                self.streams.request_audits(&self.local, &mut self.net);
+            }
+            LeafMessage::Lease { number, lasts_us } => {
+                if interest.on_lease(number, lasts_us, router, cx) {
+                    self.streams.send_streams_upstream(&mut self.net);
+                }
+            }
+            LeafMessage::Revoke => interest.on_revoke(cx),
+            LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),
+            LeafMessage::Detach(_) | LeafMessage::Attach(_) | LeafMessage::Scope { .. } | LeafMessage::Renew { .. } => {
+                let what = "the parent sent a message that only a leaf may send, or a path that is too long";
+                return Err(CloseReason::Violation(what.into()));
+            }
+        }
+        Ok(())
+    }
+
+    /// A leaf has attached to another parent.
+    pub(super) fn on_detach(&mut self, detach: Detach, from_below: bool) {
+        if !self.net.router.is_plausible(detach.incarnation, &self.net.cx) {
+            return;
+        }
+        if let Some(link) = self.net.interest.leaves.superseded_link(&detach) {
+            self.close_moved(link);
+        }
+        self.net.interest.forward_detach(detach, from_below, &mut self.net.router, &mut self.net.cx);
+    }
+
+    fn close_moved(&mut self, link: LinkId) {
+        self.close(link, CloseReason::Moved);
+        self.net.interest.leaves.note_moved(link);
+    }
+
+    pub(super) fn on_leaf_gone(&mut self, link: LinkId) {
+        if IS_BARE_LEAF {
+            return;
+        }
+        let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
+        self.retained.on_leaf_gone(leaf.id, link);
+        self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);
+        self.streams.end_leaf_streams(link, &mut self.net);
+        self.streams.on_leaf_detached(leaf.id, &mut self.net);
+        self.streams.resync_streams(leaf.id, &mut self.net);
+        self.collect_garbage();
+        self.net.interest.release_scope(&leaf, &mut self.net.router, &mut self.net.cx);
+    }
+
+    pub(super) fn on_parent_gone(&mut self) {
+        self.sessions.on_network_changed();
+        self.retained.on_parent_gone();
+        if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
+            self.streams.resync_streams(parent, &mut self.net);
+            self.streams.on_path_lost(&mut self.net);
+        }
+    }
+}
