@@ -369,6 +369,10 @@ impl Replays {
     /// Delivers an event ahead of its source's order. It is not marked as durable, because a client that resumed after
     /// it would miss older events.
     fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event, net: &mut Network) {
+        // A backfill stores only the events that come in order.
+        if self.is_backfill(key.0) {
+            return;
+        }
         let Some(replay) = self.replays.get_mut(key) else { return };
         let Some(relay) = &mut replay.relay else { return };
         if relay.offset.get(&id.origin).is_some_and(|offset| Position::from(id) <= *offset) {
