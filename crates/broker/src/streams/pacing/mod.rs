@@ -63,6 +63,11 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
+    /// Whether the receiver has answered a probe.
+    pub(super) fn has_echo(&self) -> bool {
+        self.window.latest().is_some()
+    }
+
     pub(super) fn has_queued(&self, flow: Flow) -> bool {
         self.queues.contains_key(&flow)
     }

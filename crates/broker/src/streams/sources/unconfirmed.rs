@@ -11,6 +11,8 @@ use crate::capabilities::Capability;
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::journal::Journal;
+use crate::streams::pacing::Pacer;
+use crate::streams::shared::core_of;
 
 /// The state of the marker in this process.
 #[derive(Debug, Default)]
@@ -50,9 +52,11 @@ impl Sources {
     }
 
     /// Clears the marker at a stop, unless some broker may not know of the reliable stream.
-    pub(super) fn confirm_reliable_stream(&mut self, journal: &mut Journal, net: &mut Network) {
+    pub(super) fn confirm_reliable_stream(&mut self, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
         let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
         let is_drained = match net.interest.uplink {
+            // Without an echo, the offer may have gone into a dead link.
+            Some(_) if pacer.outbox((core_of(net), Stream::Reliable)).is_some_and(|it| !it.has_echo()) => false,
             Some(_) => net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered(),
             None => {
                 let are_all_here = !self.unconfirmed.has_purged && net.router.topology().unreachable().next().is_none();

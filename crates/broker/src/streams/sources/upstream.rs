@@ -104,7 +104,7 @@ impl Sources {
     pub(crate) fn on_stopping(&mut self, outlets: &mut Outlets, net: &mut Network) {
         self.upstreams[Stream::Reliable as usize].held_until = None;
         self.flush_reliable(outlets, net);
-        self.confirm_reliable_stream(outlets.journal, net);
+        self.confirm_reliable_stream(outlets.pacer, outlets.journal, net);
         // Readers that wanted none of the last events must still reach the positions of the goodbye.
         self.report_skipped_events(self.head(net.cx.own_stream(Stream::Durable)), outlets.pacer, net);
         for stream in Stream::ALL {
