@@ -148,6 +148,8 @@ impl Auditor {
         let may_have_passed = |it: &Origin| {
             base.readers.is_source_reachable(*it, base.sources, net)
                 || base.readers.cursors()[it].is_active_since(start)
+// An earlier run may have read from it, and rule 2 does not apply a second time.
+|| start <= net.cx.started_at && base.readers.cursors()[it].has_caught_up() && base.journal.goodbye_of(it.0).is_none()
         };
         let suspects: Option<BTreeSet<_>> =
             archive.map(|_| request.after.iter().map(|it| it.0).chain(self.lossy.iter().copied()).collect());

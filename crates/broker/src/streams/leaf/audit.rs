@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
 const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
+/// It reaches back at least this much further than the oldest subscription.
+const MIN_TRANSIT_MARGIN: Duration = Duration::from_millis(200);
 /// An audit that would have to continue more often than this reports a gap instead.
 const MAX_CONTINUATIONS: u64 = 256;
 
@@ -172,6 +174,8 @@ impl LeafStreams {
             let start = outage.audited_from(stream, net);
             let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
             let after = recent.map(|(source, at, _)| (*source, *at)).collect();
+            // The source measures from the arrival of its fetch.
+            let oldest = before(oldest, net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
             let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));
             let request = FeedRequest { feed, since, after, filter, starts: Vec::new() };
             // A core broker of release 0.1.1 above that parent ignores the request.
