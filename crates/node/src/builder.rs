@@ -257,7 +257,11 @@ impl NodeBuilder {
         config.keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
         let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
         let access = Access::load(access, bound).map_err(NodeError::Config)?;
-        let storage = data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?;
+        let storage = if FULL_FEATURED {
+            data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?
+        } else {
+            None
+        };
         if FULL_FEATURED && let Some(replicated) = &replicated {
             storage::require_known_entries(&replicated.recovered, &replicated.dir)?;
         }

@@ -293,6 +293,10 @@ impl<'a> RequestReader<'a> {
         self.window.take().await?;
         let (attachments, bytes) = (std::mem::take(&mut self.attachments), std::mem::take(&mut self.attached_bytes));
         match frame {
+            ClientFrameExt::Command { request, .. } if cfg!(enroute_bare_leaf) => {
+                self.authorizer.refuse(request, Refusal::NothingStored);
+                Ok(None)
+            }
             ClientFrameExt::Command { request, .. } if bytes > MAX_ATTACHED_BYTES => {
                 let (what, limit) = ("bytes of one change of a session".into(), MAX_ATTACHED_BYTES as u64);
                 self.authorizer.refuse(request, Refusal::Limit { what, limit });
