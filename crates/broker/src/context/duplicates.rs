@@ -32,6 +32,8 @@ pub(super) struct DuplicateWindow {
     origins: BTreeMap<OriginKey, SeenSequences>,
     by_age: BTreeSet<(Time, OriginKey)>,
     words: usize,
+    /// No origin expires before this time.
+    pub(super) kept_until: Time,
 }
 
 impl DuplicateWindow {
@@ -69,7 +71,7 @@ impl DuplicateWindow {
 
     fn expire_idle(&mut self, now: Time, retention: Duration) {
         while let Some(&(last, key)) = self.by_age.first()
-            && last + retention < now
+            && self.kept_until.max(last + retention) < now
         {
             self.remove(last, key);
         }

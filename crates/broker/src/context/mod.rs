@@ -113,6 +113,12 @@ impl Context {
         }
     }
 
+    /// Lets the window for duplicates outlast a leaf's outage. An event that it has passed up can wait in another leaf's
+    /// buffer for that long, and then come down a new path.
+    pub(crate) fn note_path(&mut self, has_path: bool) {
+        self.duplicates.kept_until = if has_path { self.now + self.config.seen } else { Time(u64::MAX) };
+    }
+
     /// The capabilities that this broker states. It states none if its start nonce shows them all.
     pub(crate) fn stated_capabilities(&self) -> Capabilities {
         self.config_ext.run.map_or(Capabilities::NONE, |_| self.capabilities())

@@ -65,6 +65,7 @@ impl Broker {
         match message {
             LeafMessage::Path(path) => {
                 let change = interest.on_path(path, cx)?;
+                cx.note_path(change.has_path);
                 self.sessions.on_network_changed();
                 if change.has_attached {
                     self.end_start();
@@ -134,6 +135,7 @@ impl Broker {
     pub(super) fn on_parent_gone(&mut self) {
         self.sessions.on_network_changed();
         self.retained.on_parent_gone();
+        self.net.cx.note_path(false);
         if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);
             self.streams.on_path_lost(&mut self.net);
