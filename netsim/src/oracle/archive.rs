@@ -28,7 +28,7 @@ impl Log<'_> {
     /// The incarnation of a source with which this log's archive ends.
     pub(super) fn last_archived_run(&self, source: BrokerId) -> Option<u64> {
         let runs = self.segments.entries().filter_map(|entry| archived_run(&entry.bytes));
-        runs.filter(|(of, _)| *of == source).map(|(_, run)| run).last()
+        runs.filter(|(of, _)| *of == source).map(|(_, run)| run).next_back()
     }
 }
 

@@ -19,7 +19,10 @@ pub(crate) struct Base<'a> {
 /// Borrows a [`Base`] from the fields of a struct. Unlike a method, it leaves the other fields available.
 macro_rules! base {
     ($owners:ident) => {
-        &mut $crate::streams::base::Base {
+        &mut $crate::streams::base::base!(owned $owners)
+    };
+    (owned $owners:ident) => {
+        $crate::streams::base::Base {
             journal: &mut $owners.journal,
             pacer: &mut $owners.pacer,
             sources: &mut $owners.sources,

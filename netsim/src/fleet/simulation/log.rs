@@ -46,7 +46,9 @@ impl Log {
         self.entries.append(&mut self.unwritten);
         for block in self.entries.chunks_exact(BLOCK_ENTRIES).skip(self.summaries.len()) {
             let mut summary = SummaryBuilder::default();
-            block.iter().for_each(|entry| summary.add(&entry.bytes));
+            for entry in block {
+                summary.add(&entry.bytes);
+            }
             self.summaries.push(summary.finish());
         }
         self.written_at = now;

@@ -233,7 +233,9 @@ impl Network<'_> {
                 // A read follows the appends before it.
                 let stored = host.log.write(self.now).map(|upto| Input::Stored { upto, is_full: false });
                 let fetched = host.log.read(after, bytes, filter.as_ref());
-                stored.into_iter().for_each(|stored| self.feed_later(broker, Duration::ZERO, stored));
+                for stored in stored {
+                    self.feed_later(broker, Duration::ZERO, stored);
+                }
                 self.feed_later(broker, DISK_TIME, Input::Fetched { read, fetched });
             }
             // The ledger notices whether a warning concerns a message.
@@ -290,7 +292,9 @@ impl Network<'_> {
         if let Some(meter) = &mut self.hosts[ends[0]].meter {
             meter.count(side, &frame, self.now);
         }
-        ends.iter().for_each(|&end| self.hosts[end].messages += 1);
+        for end in ends {
+            self.hosts[end].messages += 1;
+        }
         let input = match frame {
             Frame::Control(message) => Input::Message { link, message },
             Frame::Event(frame) => Input::Event { link, frame },

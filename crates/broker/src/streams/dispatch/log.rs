@@ -66,7 +66,7 @@ impl Streams {
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);
             // Retention must not overtake the bookmark of an idle reader.
-            self.replays.refresh_bookmarks(self.journal.archive().entries.middle(), base!(self), net);
+            self.replays.refresh_bookmarks(self.journal.archive().entries.middle(), &base!(owned self), net);
         }
     }
 

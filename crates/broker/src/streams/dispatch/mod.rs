@@ -119,7 +119,9 @@ impl Streams {
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
-            Timer::SendBookmarks => self.replays.refresh_bookmarks(self.replays.archive.last(), base!(self), net),
+            Timer::SendBookmarks => {
+                self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net)
+            }
             Timer::RequestFeed => self.durables.restart_feed(lower!(self), net),
             Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
             Timer::RecordContacts => self.durables.record_contacts(lower!(self), net),
@@ -195,7 +197,7 @@ impl Streams {
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt, net) {
-                    self.replays.archive_last_position(theirs.0, base!(self));
+                    self.replays.archive_last_position(theirs.0, &base!(owned self));
                     self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);
                 }

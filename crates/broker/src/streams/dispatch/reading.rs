@@ -216,7 +216,7 @@ impl Streams {
         if origin.1 == Stream::Durable
             && self.readers.cursors().get(&origin).is_some_and(|it| it.is_given_up() || it.is_final())
         {
-            self.replays.archive_absence(origin.0, base!(self));
+            self.replays.archive_absence(origin.0, &base!(owned self));
         }
     }
 
