@@ -77,9 +77,11 @@ impl Broker {
     /// A snapshot of the broker's state. It takes O(links + brokers + their links), plus a few milliseconds for the
     /// predicates of a large forest.
     pub fn status(&mut self) -> Status {
+        let topology = self.net.router.topology();
+        let expected = topology.brokers().filter(|it| topology.route(*it).is_some() || !self.streams.is_retired(*it));
         Status {
-            brokers: self.net.router.topology().brokers().map(|broker| broker_status(broker, &self.net)).collect(),
-            unsigned: self.net.router.topology().unsigned(),
+            brokers: expected.map(|broker| broker_status(broker, &self.net)).collect(),
+            unsigned: topology.unsigned(),
             ..self.own_status()
         }
     }

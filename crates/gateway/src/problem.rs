@@ -146,7 +146,7 @@ const HINTS: [(&str, &str); 10] = [
     ("already_exists", "change the subscription with PATCH, or use another name"),
     ("filter_change", r#"omit the filter to keep the current one, or add "force": true"#),
     ("home_unreachable", "retry when that broker is back"),
-    ("in_use", "stop the subscription's consumers, or wait for the running operation"),
+    ("in_use", "stop the consumers or the broker that the message names, or wait for the running operation"),
     ("key_reused", "use a new Idempotency-Key for each new body"),
     ("nothing_stored", "start the broker with --data-dir"),
     ("not_owner", "use a name that your access rule owns, or ask an administrator"),

@@ -82,7 +82,7 @@ fn table(brokers: &[FleetBroker]) -> Table {
 async fn retire(client: &Client, broker: &str) -> Result<(), Failure> {
     let retired = client.retire_broker(broker).await.context(format!("cannot retire '{broker}'"))?;
     let outcome = match retired.is_drained {
-        true => "everything up to its goodbye has arrived here",
+        true => "it was drained, so subscribers get no gap",
         false => "its last events may not have arrived, so subscribers get a gap",
     };
     tell(format_args!("retired broker {}; {outcome}", retired.id));

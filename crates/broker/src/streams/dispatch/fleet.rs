@@ -17,6 +17,10 @@ impl Streams {
         Listing { roster, readers, sources, journal, net }
     }
 
+    pub(crate) fn is_retired(&self, broker: BrokerId) -> bool {
+        self.journal.is_retired(broker)
+    }
+
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
         if IS_BARE_LEAF {
             return;
@@ -38,7 +42,7 @@ impl Streams {
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
         self.sources.on_stopping(outlets!(self), net);
-        self.replays.refresh_bookmarks(self.replays.archive.last(), base!(self), net);
+        self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = Goodbye {
             incarnation: net.cx.identity.incarnation,
             heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
@@ -114,7 +118,7 @@ impl Streams {
     fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         release_sessions(broker, &mut self.journal, net);
         self.durables.forget_home(broker);
-        self.replays.archive_absence(broker, base!(self));
+        self.replays.archive_absence(broker, &base!(owned self));
         let origins = Stream::ALL.map(|stream| (broker, stream));
         for origin in origins {
             self.on_give_up_due(origin, local, net);

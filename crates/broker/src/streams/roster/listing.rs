@@ -29,7 +29,7 @@ fn parse_id(text: &str) -> Option<BrokerId> {
 impl Listing<'_> {
     fn brokers(&self) -> Result<BTreeSet<BrokerId>, Refusal> {
         if !is_kept(&self.net.cx) {
-            return Err(RejectionKind::Unsupported.refusal("only core brokers keep the roster; connect to one"));
+            return Err(RejectionKind::Unsupported.refusal("only core brokers list the fleet; connect to one"));
         }
         let ledger = self.journal.ledger();
         let stored = ledger.roster.keys().chain(ledger.sources.keys()).chain(ledger.homes.keys());
@@ -113,7 +113,7 @@ impl Listing<'_> {
             }
             [] => found.first().copied().ok_or_else(|| {
                 RejectionKind::InvalidArgument
-                    .refusal(format_args!("the roster has no broker with the name or id '{text}'"))
+                    .refusal(format_args!("the fleet has no broker with the name or id '{text}'"))
             }),
             [one, other, ..] => Err(RejectionKind::InvalidArgument.refusal(format_args!(
                 "several absent brokers are named '{text}', such as {one} and {other}; give an id"

@@ -10,6 +10,8 @@ const REPLAYER: u64 = 3;
 /// The hubs `a` and `b`, and their leaves.
 struct Fleet {
     world: World,
+    /// The last bookmark that a client has received.
+    bookmark: Vec<EventId>,
 }
 
 fn id(name: &str) -> BrokerId {
@@ -18,7 +20,7 @@ fn id(name: &str) -> BrokerId {
 
 impl Fleet {
     fn new(has_archive: bool) -> Fleet {
-        let mut fleet = Fleet { world: World::new() };
+        let mut fleet = Fleet { world: World::new(), bookmark: Vec::new() };
         (fleet.world.is_extended, fleet.world.config_ext.run) = (true, Some(RunConfig::default()));
         fleet.world.config_ext.keep_alive = 60 * SECOND;
         fleet.world.config_ext.archive = has_archive.then(ArchiveConfig::default);
@@ -77,7 +79,10 @@ impl Fleet {
         self.world.advance(2 * SETTLE_TIME);
         let received = (self.world.consumed(id(broker), client), self.world.gaps(id(broker), client).len());
         self.world.disconnect(id(broker), client);
-        self.world.inboxes.remove(&(id(broker), ClientId(client)));
+        let inbox = self.world.inboxes.remove(&(id(broker), ClientId(client)));
+        if let Some(ReplyExt::Bookmark { ids, .. }) = inbox.and_then(|mut it| it.replies_ext.remove(&0)) {
+            self.bookmark = ids;
+        }
         received
     }
 
@@ -212,6 +217,20 @@ fn retiring_a_leaf_is_a_gap_for_a_sleeping_reader_unless_it_has_said_goodbye() {
         fleet.start_leaf("shop", "b");
         assert_eq!(fleet.backlog(), (vec![2], gaps));
     }
+}
+
+#[test]
+fn retiring_an_undrained_leaf_is_one_gap_for_a_replay_that_resumes_across_it() {
+    let mut fleet = Fleet::with_backlog();
+    let resume = |fleet: &mut Fleet| fleet.receive("a", REPLAYER, replay_command(HOUR, fleet.bookmark.clone()));
+    assert_eq!(fleet.replay("a"), (vec![1, 2], 0));
+    fleet.world.kill(id("van"));
+    fleet.world.advance(SECOND);
+    let broker = id("van").to_string().into();
+    fleet.world.call(id("a"), 4, CommandExt::RetireBroker { broker }).expect("it is absent");
+    assert_eq!(resume(&mut fleet), (vec![], 1));
+    assert_eq!(resume(&mut fleet), (vec![], 0));
+    assert_eq!(fleet.replay("a"), (vec![1, 2], 0));
 }
 
 #[test]

@@ -318,6 +318,19 @@ fn a_retirement_on_the_other_side_of_a_partition_is_undone() {
 }
 
 #[test]
+fn a_retired_core_broker_is_not_listed_as_unreachable() {
+    let mut fleet = Fleet::new(Place::Core);
+    let unreachable = |fleet: &mut Fleet| {
+        let status = fleet.world.brokers.get_mut(&id("far")).expect("it runs").status();
+        status.brokers.iter().filter(|it| !it.reachable).count()
+    };
+    fleet.cut("van");
+    assert_eq!(unreachable(&mut fleet), 1);
+    assert_eq!(fleet.retire("hub", "van"), Ok(false));
+    assert_eq!(unreachable(&mut fleet), 0);
+}
+
+#[test]
 fn retiring_frees_the_name_of_a_durable_subscription() {
     let mut fleet = Fleet::new(Place::Core);
     fleet.world.await_command(id("van"), CONSUMER, crate::support::durable_subscription("own", "x > 0"));

@@ -197,8 +197,10 @@ impl Replays {
         let is_news = match kind {
             EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => progress.offset < at,
             EntryKind::Unreachable => {
+                // A replay that asks all sources notices an absence by itself, but does not expect a retired source.
+                let resumes_across_retirement = reading.relies_on_bookmark && base.journal.is_retired(source);
                 progress.offset <= at
-                    && !reading.asks_all
+                    && (!reading.asks_all || resumes_across_retirement)
                     && self.archive.covers(source)
                     && index.head(source).last == item.at
             }
