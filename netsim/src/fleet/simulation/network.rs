@@ -233,7 +233,7 @@ impl Network<'_> {
                 // A read follows the appends before it.
                 let stored = host.log.write(self.now).map(|upto| Input::Stored { upto, is_full: false });
                 let fetched = host.log.read(after, bytes, filter.as_ref());
-                for stored in stored {
+                if let Some(stored) = stored {
                     self.feed_later(broker, Duration::ZERO, stored);
                 }
                 self.feed_later(broker, DISK_TIME, Input::Fetched { read, fetched });
