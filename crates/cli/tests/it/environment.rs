@@ -100,7 +100,9 @@ fn the_variables_in_the_manual_are_valid() {
 #[test]
 fn the_settings_of_a_site_need_a_leaf() {
     for setting in [("RETAINED", "wanted"), ("CLIENT_IDS", "site")] {
-        check(&[setting]).fails("only to a leaf");
-        check(&[setting, ("LEAF", "127.0.0.1:1")]).succeeds();
+        start(&[setting], &["run", "--listen", "127.0.0.1:0"]).end().fails("only to a leaf");
+        // The check only warns, because `--leaf` may be an option of `run`.
+        assert!(check(&[setting]).succeeds().stderr.contains("only to a leaf"));
+        assert!(!check(&[setting, ("LEAF", "127.0.0.1:1")]).succeeds().stderr.contains("only to a leaf"));
     }
 }
