@@ -3,7 +3,9 @@
 use crate::support::{
     address, client, event_with_payload, filter, linked, loopback, number, stalled, start, until, within,
 };
-use enroute_node::{Client, FullLink, Node, NodeBuilder, NodeConfig, SlowSubscriber, Subscribed};
+use enroute_node::{
+    Client, Compression, FullLink, Node, NodeBuilder, NodeConfig, Settings, SlowSubscriber, Subscribed,
+};
 
 /// The limit of client and link queues, which is more than one batch.
 const QUEUE_EVENTS: usize = 300;
@@ -19,7 +21,10 @@ async fn broker(full_link: FullLink, peer: Option<&Node>) -> Node {
         mesh: false,
         ..NodeConfig::default()
     };
-    let builder = Node::builder().config(config).listen(loopback());
+    // On a busy machine the link counts as slow, and all events would fit into its buffers once they are compressed.
+    let mut settings = Settings::default();
+    settings.compression = Some(Compression::Off);
+    let builder = Node::builder().config(config).settings(settings).listen(loopback());
     let builder = peer.map(address).into_iter().fold(builder, NodeBuilder::peer);
     start(builder).await
 }
