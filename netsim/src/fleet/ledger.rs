@@ -3,6 +3,7 @@
 //! 1. Every message has QoS 1, and must be acknowledged.
 //! 2. It must reach each session that had subscribed to it before, unless that session is lost with a disk.
 //! 3. It reaches a session once, intact and in its publisher's order. Only a flagged redelivery may repeat it.
+//! 4. A retained state from before the subscription arrives at most once, but may follow the messages of other topics.
 
 use super::{HUBS, Measurement, Outcome, Plan, name};
 use crate::{Random, seeded};
@@ -48,6 +49,10 @@ struct MessageId {
 }
 
 impl MessageId {
+    fn is_state(self) -> bool {
+        self.publisher == self.site && self.number == 1
+    }
+
     fn recipients(self) -> std::ops::Range<usize> {
         if self.publisher < HUBS { self.site..self.site + 1 } else { 0..HUBS }
     }
@@ -62,6 +67,8 @@ struct Client {
     owed: BTreeSet<MessageId>,
     /// The number of the last message from each publisher.
     last: BTreeMap<usize, u32>,
+    /// The sites whose retained state has arrived.
+    states: BTreeSet<usize>,
 }
 
 impl Client {
@@ -114,7 +121,8 @@ impl Ledger {
     /// Creates the message of an [`Action::Publish`](super::Action::Publish). A device's first one is its retained state.
     pub fn publish(&mut self, publisher: usize, site: usize) -> Publication {
         let number = *self.counts.entry((publisher, site)).and_modify(|count| *count += 1).or_insert(1);
-        let (id, is_retained) = (MessageId { publisher, site, number }, publisher == site && number == 1);
+        let id = MessageId { publisher, site, number };
+        let is_retained = id.is_state();
         let topic = match publisher == site {
             true => format!("up/{}/{}", name(site), if is_retained { "state" } else { "reading" }),
             false => format!("down/{}/{}", name(site), name(publisher)),
@@ -147,9 +155,10 @@ impl Ledger {
             return self.complain(client, format!("received an unexpected message on {topic}: {}", key.1));
         };
         let was_owed = self.clients[client].owed.remove(&id);
+        let is_new_state = id.is_state() && self.clients[client].states.insert(id.site);
         let last = self.clients[client].last.entry(id.publisher).or_default();
-        if id.number > *last {
-            *last = id.number;
+        if id.number > *last || is_new_state && !was_owed {
+            *last = id.number.max(*last);
             self.deliveries += 1;
         } else if is_redelivery && !was_owed {
             self.redeliveries += 1;
@@ -220,6 +229,21 @@ mod tests {
         }
         ledger.time_out();
         ledger.violations.concat()
+    }
+
+    #[test]
+    fn only_a_state_from_before_the_subscription_may_be_late_and_never_doubled() {
+        let mut ledger = Ledger::new(&toml::from_str("[fleet]").expect("a plan"));
+        ledger.subscribed(1);
+        let state = ledger.publish(2, 2);
+        ledger.subscribed(0);
+        let reading = ledger.publish(2, 2);
+        for (client, sent, violations) in
+            [(0, &reading, 0), (0, &state, 0), (0, &state, 1), (1, &reading, 1), (1, &state, 2)]
+        {
+            ledger.delivered(client, &sent.topic, sent.payload.as_bytes(), false);
+            assert_eq!(ledger.violations.len(), violations);
+        }
     }
 
     #[test]
