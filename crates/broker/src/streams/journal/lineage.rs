@@ -203,7 +203,17 @@ impl Positions<'_> {
     /// Compares a reader's trail, and its position `at`, with this log.
     pub(crate) fn examine(self, trail: &Trail, at: Position) -> Findings {
         let (mut shared, mut latest, mut fork, mut seen) = (None, None, None, Vec::new());
-        for position in trail.positions().chain([at]).filter(|position| *position != Position::default()) {
+        // The start of an incarnation belongs to the run in which the reader has continued, which may be another copy's.
+        let is_foreign_start = |start: &Position| {
+            let is_foreign = |it: Position| it.incarnation == start.incarnation && self.shared_part(it).is_none();
+            start.number == 0 && trail.positions().chain([at]).any(is_foreign)
+        };
+        for position in trail
+            .positions()
+            .filter(|it| !is_foreign_start(it))
+            .chain([at])
+            .filter(|position| *position != Position::default())
+        {
             let part = self.shared_part(position);
             (shared, latest) = (part.or(shared), latest.max(part));
             let is_news = |known: Position| shared.is_some_and(|shared| known.incarnation < shared.incarnation);
@@ -283,6 +293,15 @@ mod tests {
         lineage.note_run(20, Run { id: 7, predecessor: at(10, 5), base, is_clock_behind: true });
         let findings = examine(&history(&[at(10, 5), at(20, base + 9)]), &lineage, &[at(10, 5)], at(20, 4));
         assert_eq!((findings.resume, findings.lost_until), (Some(at(10, 5)), Some(OPEN_END)));
+    }
+
+    #[test]
+    fn the_start_of_a_repeated_incarnation_is_not_shared() {
+        let (base, mut lineage) = (7 << 32, Lineage::default());
+        lineage.note_run(20, Run { id: 7, predecessor: at(15, 3), base, is_clock_behind: true });
+        let log = history(&[at(10, 5), at(15, 3), at(20, base + 9)]);
+        let findings = examine(&log, &lineage, &[at(10, 5), at(20, 0)], at(20, 2 * base + 4));
+        assert_eq!(findings.resume, Some(at(10, 5)));
     }
 
     #[test]
