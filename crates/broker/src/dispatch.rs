@@ -74,6 +74,9 @@ impl Broker {
                 self.sessions.set_restricted(broker, PeerKind::Core, bound.is_some());
                 self.net.interest.on_bound(broker, bound, &mut self.net.router);
                 self.retained.on_bound(broker, &mut self.net);
+                if !IS_BARE_LEAF && self.net.interest.is_restricted(broker) {
+                    self.streams.update_followed(broker, &mut self.net);
+                }
             }
             Input::Timer => {}
         }

@@ -5,8 +5,6 @@ use crate::interest::Network;
 use crate::{Problem, Time};
 use std::time::Duration;
 
-/// An estimate of the bytes that an entry takes in the log besides its event.
-const ENTRY_OVERHEAD: usize = 80;
 /// The growth is judged after this time, or once it has used a tenth of the size limit.
 const MIN_OBSERVATION: Duration = Duration::from_secs(3_600);
 /// Older observations lose half their weight at this age.
@@ -14,25 +12,31 @@ const MAX_OBSERVATION: Duration = Duration::from_secs(2 * 86_400);
 /// A hub without an archive suggests one when its feeds track this many positions together.
 const MAX_FEED_POSITIONS: usize = 10_000;
 
-/// The bytes that were archived of the events published since a time.
+/// The bytes by which the log has grown since a time, except for the upload of the leaves' history.
 #[derive(Debug, Default)]
 pub(super) struct Growth {
+    activated: Time,
     since: Time,
     bytes: u64,
+    /// The size of all appends at the last archived entry.
+    appended: Option<u64>,
 }
 
 impl Growth {
     pub(super) fn since(since: Time) -> Growth {
-        Growth { since, bytes: 0 }
+        Growth { activated: since, since, ..Growth::default() }
     }
 
-    pub(super) fn add(&mut self, bytes: usize, age: Duration, now: Time) {
+    /// Counts an archived entry, and the other entries before it. `appended` is the size of all appends so far.
+    pub(super) fn add(&mut self, appended: u64, age: Duration, now: Time) {
         let observed = now.since(self.since);
         if observed > MAX_OBSERVATION {
-            *self = Growth { since: self.since + observed / 2, bytes: self.bytes / 2 };
+            (self.since, self.bytes) = (self.since + observed / 2, self.bytes / 2);
         }
-        if age <= observed {
-            self.bytes += (bytes + ENTRY_OVERHEAD) as u64;
+        if let Some(before) = self.appended.replace(appended)
+            && age <= now.since(self.activated)
+        {
+            self.bytes += appended - before;
         }
     }
 }
@@ -64,5 +68,20 @@ impl Archive {
                 format!("raise `retention_size` above {} GiB, or lower `retention_age`", (needed / f64::from(1 << 30)).ceil()),
             )
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_weekly_upload_counts_but_the_history_does_not() {
+        let (mut growth, day) = (Growth::since(Time::default()), Duration::from_secs(86_400));
+        for days in 1..=30 {
+            growth.add(u64::from(days), 100 * day, Time::default() + days * day);
+        }
+        growth.add(1_030, 7 * day, Time::default() + 30 * day);
+        assert_eq!(growth.bytes, 1_000);
     }
 }

@@ -205,9 +205,10 @@ impl Archive {
         (entry.previous, entry.at) = (head.at, at);
         self.stored_heads.entry(entry.source).or_insert(head.at);
         let (stored, bytes) = (cx.uptime(), event.as_ref().map_or(0, |event| event.as_bytes().len()));
-        self.growth.add(bytes, entry.age.total(), cx.now);
+
         let record = LogRecord::Archived { entry: Box::new(entry), stored };
         journal.append(&record, event.as_ref(), OnCommit::Archived(bytes), cx);
+        self.growth.add(journal.appended_bytes(), entry.age.total(), cx.now);
         self.unstored.push_back(Item {
             at: journal.last_appended(),
             stored,

@@ -145,15 +145,20 @@ impl Auditor {
         }
         let own = Some(net.cx.own_stream(stream)).filter(|own| base.sources.serves(*own));
         let start = before(net.cx.now, request.since);
+        let cursors = base.readers.cursors();
+        // An earlier run may have read from a source, and rule 2 does not apply a second time.
+        let was_read_before = |it: &Origin| {
+            start <= net.cx.started_at && cursors[it].has_caught_up() && base.journal.goodbye_of(it.0).is_none()
+        };
         let may_have_passed = |it: &Origin| {
             base.readers.is_source_reachable(*it, base.sources, net)
-                || base.readers.cursors()[it].is_active_since(start)
-// An earlier run may have read from it, and rule 2 does not apply a second time.
-|| start <= net.cx.started_at && base.readers.cursors()[it].has_caught_up() && base.journal.goodbye_of(it.0).is_none()
+                || cursors[it].is_active_since(start)
+                || was_read_before(it)
         };
-        let suspects: Option<BTreeSet<_>> =
-            archive.map(|_| request.after.iter().map(|it| it.0).chain(self.lossy.iter().copied()).collect());
-        let cursors = base.readers.cursors();
+        let has_recent_gap =
+            |it: &BrokerId| cursors.get(&(*it, stream)).is_none_or(|it| it.lost_since(start).is_some());
+        let lossy = self.lossy.iter().copied().filter(has_recent_gap);
+        let suspects: Option<BTreeSet<_>> = archive.map(|_| request.after.iter().map(|it| it.0).chain(lossy).collect());
         self.suspected
             .extend(suspects.iter().flatten().filter(|it| archive.is_some_and(|archive| archive.knows(**it))));
         let candidates: BTreeSet<Origin> = match archive.zip(suspects.as_ref()) {

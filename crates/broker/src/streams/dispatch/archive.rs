@@ -27,7 +27,7 @@ impl Streams {
     }
 
     /// Follows a hub if the roster says that it archives.
-    pub(super) fn update_followed(&mut self, hub: BrokerId, net: &mut Network) {
+    pub(crate) fn update_followed(&mut self, hub: BrokerId, net: &mut Network) {
         let has_archive = self.journal.roster_record(hub).is_some_and(|it| it.entry.is_archiving);
         self.set_followed(hub, has_archive && !self.journal.is_retired(hub), net);
     }

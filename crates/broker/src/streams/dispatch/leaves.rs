@@ -156,8 +156,10 @@ impl Streams {
         net: &mut Network,
     ) {
         let leaf = frame.id.origin;
-        let of_core =
-            leaf == net.cx.identity.id || net.interest.uplink.is_none() && net.router.topology().route(leaf).is_some();
+        let is_core =
+            |id| id == net.cx.identity.id || net.interest.uplink.is_none() && net.router.topology().route(id).is_some();
+        // The complement of a hub's id is the source of its bookmarks.
+        let of_core = is_core(leaf) || is_core(BrokerId(!leaf.0));
         let StreamEnvelope { stream, named, message } = envelope;
         // The limit keeps forged leaf ids from using up memory.
         let links = &net.interest.leaves.sources;

@@ -69,6 +69,9 @@ pub(super) const READ_BYTES: usize = 1 << 20;
 /// match few events.
 pub(super) const CURSOR_STORE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The bytes that the log adds to each entry.
+const ENTRY_HEADER_BYTES: u64 = 20;
+
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
@@ -87,6 +90,7 @@ pub(crate) struct Journal {
     unstored: VecDeque<(Position, OnCommit)>,
     /// The total size of the events in those entries.
     unstored_bytes: usize,
+    appended_bytes: u64,
     /// The number of the last read.
     last_read: u64,
     /// Whether this incarnation has appended an entry.
@@ -171,7 +175,9 @@ impl Journal {
         self.note_expiry(cx.uptime(), event, cx);
         self.unstored_bytes += action.bytes();
         self.unstored.push_back((at, action));
-        cx.out.push(Output::Append { at, entry: entry::to_bytes(record, event) });
+        let entry = entry::to_bytes(record, event);
+        self.appended_bytes += entry.len() as u64 + ENTRY_HEADER_BYTES;
+        cx.out.push(Output::Append { at, entry });
     }
 
     /// Starts a read from the log, and returns its number.
@@ -236,6 +242,11 @@ impl Journal {
 
     pub(super) fn unstored_bytes(&self) -> usize {
         self.unstored_bytes
+    }
+
+    /// An estimate of the space in the log that this run has used.
+    pub(super) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
     }
 
     pub(super) fn has_log(&self) -> bool {

@@ -125,5 +125,7 @@ fn awaits_returning_source(
     let has_just_started = net.cx.now < net.cx.started_at + FAILOVER_TIMEOUT;
     let is_failing_over =
         || net.cx.now < replay.created + FAILOVER_TIMEOUT && net.router.failing_over(&net.cx).next().is_some();
-    (has_just_started || is_failing_over()) && readers.durable_sources(sources, journal, &net.cx).any(is_missing)
+    (has_just_started || is_failing_over())
+        && replay.sources.keys().copied().any(is_missing)
+        && readers.durable_sources(sources, journal, &net.cx).any(is_missing)
 }

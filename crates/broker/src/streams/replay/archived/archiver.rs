@@ -55,7 +55,8 @@ impl Replays {
             }
             None => self.archive.covers(source) || head.is_some() && !self.archive.knows(source),
         };
-        let is_covered = is_archived && self.archive.is_active() && head.is_none_or(|it| !it.has_diverged);
+        let has_room = base.journal.archive().heads.len() < net.cx.config.brokers;
+        let is_covered = is_archived && self.archive.is_active() && head.map_or(has_room, |it| !it.has_diverged);
         if self.archive.set_covered(source, is_covered)
             && !base.readers.is_source_retired(source, base.journal, &net.cx)
         {
