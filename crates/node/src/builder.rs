@@ -30,6 +30,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
 use libp2p::identity::Keypair;
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, PeerId, Swarm};
 use std::collections::BTreeSet;
@@ -298,11 +299,12 @@ impl NodeBuilder {
         let handles = Box::new(Handles::new(local, access, admission, core_handle, commands, replicated_files.clone()));
         let Handles { local, tasks, .. } = &*handles;
         let (links, clients) = (handles.for_links(), handles.for_clients(core.clients));
+        let mut listeners = Vec::new();
         if FULL_FEATURED {
             if let Some(dir) = local.config.data_dir.as_ref().filter(|_| handles.admission.network().is_some()) {
                 handles.revocations.load(dir)?;
             }
-            listen(&mut swarm, local, is_proxied).await?;
+            listeners = listen(&mut swarm, local, is_proxied).await?;
         }
 
         let started = replicated.as_ref().map_or_else(Instant::now, |storage| storage.started);
@@ -350,7 +352,7 @@ impl NodeBuilder {
                 neighbours::watch(handles.core.clone(), handles.swarm.clone(), tasks.stopping.clone(), file_writer);
             tasks.spawn_critical("the task that chooses neighbours", watch);
         }
-        let swarm_task = tokio::spawn(swarm_task.run(swarm_commands, swarm_stop.clone()).in_current_span());
+        let swarm_task = tokio::spawn(swarm_task.run(listeners, swarm_commands, swarm_stop.clone()).in_current_span());
         let (finished_sender, finished) = watch::channel(None);
         tokio::spawn(supervise(tasks.clone(), swarm_task, swarm_stop, finished_sender).in_current_span());
         tracing::info!(id = %local.broker, name = local.settings.display_name(), peer = %local.peer, incarnation, "broker node started");
@@ -438,15 +440,24 @@ fn identity_of(local: &LocalBroker, incarnation: u64, mac_secret: &[u8; 32]) -> 
     }
 }
 
-/// Listens on every configured address, and returns when all are bound.
-async fn listen(swarm: &mut Swarm<Behaviour>, local: &LocalBroker, is_proxied: bool) -> Result<(), NodeError> {
+/// Listens on every configured address, and returns when all are bound. The result has the listeners that can be
+/// closed without their connections, which excludes those of QUIC and of a replica.
+async fn listen(
+    swarm: &mut Swarm<Behaviour>,
+    local: &LocalBroker,
+    is_proxied: bool,
+) -> Result<Vec<ListenerId>, NodeError> {
     let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
     let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
+    let mut closable = Vec::new();
     for address in &local.config.listen {
         if !is_proxied {
             check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
         }
         let listener = swarm.listen_on(address.clone()).map_err(|error| failed(address, error.to_string()))?;
+        if !is_proxied && address.iter().any(|part| matches!(part, Protocol::Tcp(_))) {
+            closable.push(listener);
+        }
         if lacks_interface(address) {
             tracing::warn!(%address, "no network interface has an address of this family yet");
         } else {
@@ -472,7 +483,7 @@ async fn listen(swarm: &mut Swarm<Behaviour>, local: &LocalBroker, is_proxied: b
             return Err(failed(address, reason));
         }
     }
-    Ok(())
+    Ok(closable)
 }
 
 /// Waits for the stop signal, and then for all tasks to end. The swarm task ends last.

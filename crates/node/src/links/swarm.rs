@@ -13,6 +13,7 @@ use enroute_broker::BrokerId;
 use enroute_session::LinkReason;
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
+use libp2p::core::transport::ListenerId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
@@ -80,8 +81,13 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     }
 
     /// Runs until `stop` is cancelled. That happens after all other tasks have ended, because their streams need the
-    /// swarm.
-    pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<SwarmCommand>, stop: CancellationToken) {
+    /// swarm. The `listeners` close when the shutdown begins, so that no leaf pays for a handshake that is then refused.
+    pub(crate) async fn run(
+        mut self,
+        mut listeners: Vec<ListenerId>,
+        mut commands: mpsc::Receiver<SwarmCommand>,
+        stop: CancellationToken,
+    ) {
         loop {
             if !self.context.tasks.stopping.is_cancelled() {
                 self.dial_due();
@@ -92,6 +98,9 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = commands.recv() => self.on_command(command),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                () = self.context.tasks.stopping.cancelled(), if !listeners.is_empty() => {
+                    listeners.drain(..).for_each(|listener| _ = self.swarm.remove_listener(listener));
+                }
                 () = stop.cancelled() => return,
             }
         }

@@ -150,6 +150,24 @@ async fn a_shutdown_waits_for_the_backlog() {
 }
 
 #[tokio::test]
+async fn a_broker_stops_listening_while_it_still_sends_its_backlog() {
+    let Uplink { hub, leaf: _leaf, valve, publisher: at_leaf, subscriber: at_hub } =
+        Uplink::new(LinkProfile::Metered).await;
+    let Some(Protocol::Tcp(port)) = address(&hub).iter().nth(1).map(Protocol::acquire) else { panic!("not over TCP") };
+    within("subscribe", at_leaf.subscribe("down", filter("n < 0"))).await.unwrap();
+    valve.close(1);
+    for n in -40..0 {
+        within("publish", at_hub.publish(event_with_payload(n, 30_000))).await.unwrap();
+    }
+    let link = async {
+        while TcpStream::connect(("127.0.0.1", port)).await.is_ok() {}
+        valve.open(1);
+    };
+    within("shutdown", futures::future::join(hub.shutdown(), link)).await;
+    assert_eq!(take(&at_leaf, 40).await, Vec::from_iter(-40..0));
+}
+
+#[tokio::test]
 async fn a_shutdown_counts_the_backlog_that_it_cannot_send() {
     let Uplink { hub, leaf, .. } = Uplink::with_backlog().await;
     futures::future::join(leaf.shutdown(), fast_forward(&hub, 40 * SECOND)).await;
