@@ -121,8 +121,12 @@ impl Durables {
 
     /// Excludes the subscriptions with a backfill from a received event, even if it does not match them. After a change
     /// of filter, they would get it from both the log and the backfill.
-    pub(super) fn exclude_backfills(&self, excluded: &mut Vec<Arc<str>>) {
-        if self.has_backfills() {
+    pub(super) fn exclude_backfills(&self, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
+        if self.has_backfills() || !self.interrupted_backfills.is_empty() {
+            let is_due = |name: &&Arc<str>| {
+                journal.ledger().subscriptions.get(*name).is_some_and(|it| it.details.backfill.is_some())
+            };
+            excluded.extend(self.interrupted_backfills.iter().filter(is_due).cloned());
             let running = self.backfills.values().map(|backfill| backfill.name.clone());
             let names: BTreeSet<Arc<str>> = excluded.drain(..).chain(running).collect();
             excluded.extend(names);
@@ -139,12 +143,14 @@ impl Durables {
         let backfilling = journal.ledger().subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
         for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.schedule(cx.now + RESUME_DELAY, &name, ScheduledTask::Backfill, cx);
+            self.interrupted_backfills.push(name);
         }
     }
 
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
     pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, lower: &mut Lower, net: &mut Network) {
+        self.interrupted_backfills.retain(|it| it != name);
         let sources = lower.readers.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
         let positions = sources.map(|((source, _), at)| (source, at)).collect();
         self.start_backfill(

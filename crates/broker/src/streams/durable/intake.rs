@@ -80,7 +80,7 @@ impl Durables {
             return in_memory;
         }
         if is_durable {
-            self.exclude_backfills(&mut excluded);
+            self.exclude_backfills(&mut excluded, journal);
         }
         excluded.append(&mut sessions.excluded);
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.

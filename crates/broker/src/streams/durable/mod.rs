@@ -81,6 +81,8 @@ pub(crate) struct Durables {
     retention: Retention,
     /// The backfills that run.
     backfills: BTreeMap<ClientId, Backfill>,
+    /// The subscriptions whose backfills a restart has interrupted, until they resume.
+    interrupted_backfills: Vec<Arc<str>>,
     pub(crate) sessions: SessionStore,
     adoptions: Adoptions,
     pub(crate) retained: RetainedStore,
