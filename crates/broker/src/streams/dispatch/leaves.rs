@@ -193,6 +193,9 @@ impl Streams {
             }
             return self.forward_upstream(link, frame, stream, &message, local, net);
         }
+        if matches!(message, StreamMessage::Offer { .. } | StreamMessage::Signal(_)) {
+            self.replays.end_earlier_relays(leaf, frame.id.incarnation, base!(self), net);
+        }
         let origin = (leaf, stream);
         if !matches!(message, StreamMessage::ProxyEnded { .. }) {
             self.sources.note_release_of_sender(frame.id, outlets!(self), net);

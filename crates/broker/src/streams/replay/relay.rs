@@ -406,6 +406,14 @@ impl Replays {
         self.resume_replay(&key, base, net);
     }
 
+    /// Ends the relays of a leaf's earlier incarnations. Its new path can replace the old one before that has ended.
+    pub(crate) fn end_earlier_relays(&mut self, leaf: BrokerId, incarnation: u64, base: &mut Base, net: &mut Network) {
+        let is_earlier = |key: &&Key| matches!(self.replays[*key].target, Target::Relay(_, relay) if relay.incarnation < incarnation);
+        for key in self.replays_of(ClientId(leaf.0)).filter(is_earlier).cloned().collect::<Vec<_>>() {
+            self.end_replay(&key, base, net);
+        }
+    }
+
     /// Withdraws a relay's filter once the leaf's own interest covers it. It would draw that leaf's events up the link.
     pub(super) fn withdraw_relay_interest(&mut self, key: &Key, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
