@@ -29,6 +29,16 @@ fn rare_orders_of_faults_break_nothing() {
     }
 }
 
+/// A filter changes during an interrupted backfill, a leaf with a relay restarts on another path, and the messages of a
+/// stalled path arrive after those of the next one.
+#[test]
+fn rare_faults_of_small_fleets_break_nothing() {
+    for seed in [289, 300, 530] {
+        let explored = explore(1, seed, 4);
+        assert!(explored.is_good(), "{explored}");
+    }
+}
+
 /// In these seeds, one event takes longer than a round trip. The path has two slow links, or is cut six times.
 #[test]
 fn large_events_fill_slow_links_and_are_rarely_repeated() {

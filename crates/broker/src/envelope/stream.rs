@@ -320,7 +320,7 @@ pub(crate) enum StreamMessage {
         prompt: Position,
         head: Position,
     },
-    /// The sender of this prompt is no longer the leaf broker's proxy.
+    /// The sender of this prompt is no longer the leaf broker's proxy. The leaf itself then repeats its offers.
     ProxyEnded {
         prompt: Position,
     },

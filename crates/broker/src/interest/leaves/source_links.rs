@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct SourceLinks {
     by_leaf: BTreeMap<BrokerId, LinkId>,
     by_link: BTreeSet<(LinkId, BrokerId)>,
+    /// The previous link of each leaf whose path has not ended there, and whether the leaf has returned from it. Delayed
+    /// messages can move a leaf to a path that it has left.
+    displaced: BTreeMap<BrokerId, (LinkId, bool)>,
 }
 
 impl SourceLinks {
@@ -26,16 +29,25 @@ impl SourceLinks {
     pub(crate) fn insert(&mut self, leaf: BrokerId, link: LinkId) -> Option<LinkId> {
         let earlier = self.link_to(leaf);
         if earlier != Some(link) {
-            self.remove(leaf);
+            let has_returned = self.remove(leaf) == Some(link);
+            self.displaced.extend(earlier.map(|earlier| (leaf, (earlier, has_returned))));
             self.by_leaf.insert(leaf, link);
             self.by_link.insert((link, leaf));
         }
         earlier
     }
 
-    pub(crate) fn remove(&mut self, leaf: BrokerId) {
-        if let Some(link) = self.by_leaf.remove(&leaf) {
-            self.by_link.remove(&(link, leaf));
-        }
+    /// Removes a leaf, and returns the other link on which it may still be.
+    pub(crate) fn remove(&mut self, leaf: BrokerId) -> Option<LinkId> {
+        let link = self.by_leaf.remove(&leaf)?;
+        self.by_link.remove(&(link, leaf));
+        self.displaced.remove(&leaf).map(|(link, _)| link)
+    }
+
+    /// Ends a leaf's previous path. Returns its link if delayed messages of that path have interrupted the current one.
+    pub(crate) fn end_displaced(&mut self, leaf: BrokerId, link: LinkId) -> Option<LinkId> {
+        let &(_, has_returned) = self.displaced.get(&leaf).filter(|it| it.0 == link)?;
+        self.displaced.remove(&leaf);
+        self.link_to(leaf).filter(|_| has_returned)
     }
 }

@@ -96,6 +96,12 @@ impl Streams {
             StreamMessage::FeedGap { feed, number, after, lost, .. } => {
                 self.durables.on_feed_gap((feed, number), after, frame.id, lost, lower!(self), net)
             }
+            StreamMessage::ProxyEnded { prompt }
+                if prompt == Position::default() && net.interest.has_path_to_core() =>
+            {
+                self.on_new_path(net);
+                self.request_audits(local, net);
+            }
             StreamMessage::Fetch { .. } if stream == Stream::Durable => {
                 self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
                 self.sources.send_stream_upstream(stream, outlets!(self), net);
@@ -174,7 +180,10 @@ impl Streams {
             {
                 self.stop_proxy(leaf, net)
             }
-            (StreamMessage::ProxyEnded { .. }, _) => return,
+            (StreamMessage::ProxyEnded { .. }, Some(leaf)) => {
+                return renew_path(leaf, net.interest.leaves.sources.end_displaced(leaf, link), net);
+            }
+            (StreamMessage::ProxyEnded { .. }, None) => return,
             // The answer of a second process with the same key must not take the path from the first.
             (StreamMessage::Signal(Signal::Roster(it)), _) if **it == RosterMessage::DuplicateKey => {}
             _ => {
@@ -272,7 +281,7 @@ impl Streams {
     }
 
     fn stop_proxy(&mut self, leaf: BrokerId, net: &mut Network) {
-        net.interest.leaves.sources.remove(leaf);
+        renew_path(leaf, net.interest.leaves.sources.remove(leaf), net);
         self.roster.on_leaf_gone(leaf, &mut self.journal, net);
         self.leaf_streams.forget_leaf(leaf);
         self.replays.end_standby(leaf);
@@ -283,5 +292,14 @@ impl Streams {
             self.auditor.end_audit(leaf, stream, base!(self), net);
             self.sources.stop_serving((leaf, stream), outlets!(self), net);
         }
+    }
+}
+
+/// Makes a leaf below a link repeat its offers and requests, which the messages of its old path have undone.
+fn renew_path(leaf: BrokerId, link: Option<LinkId>, net: &mut Network) {
+    let leaves = &net.interest.leaves;
+    if let Some(link) = link.filter(|link| leaves.stated(*link).supports(Capability::Roster)) {
+        let body = StreamMessage::ProxyEnded { prompt: Position::default() }.to_bytes(Stream::Durable, Some(leaf));
+        leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
 }
