@@ -12,7 +12,7 @@ use enroute_bench::{
     arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, replay, restart, siege, steps,
     threads, uplink,
 };
-use enroute_bench::{filtering, mqtt, shapes};
+use enroute_bench::{catch_up, fan_out, filtering, mqtt, shapes};
 use enroute_covering::{Budget, MergingConfig};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -48,6 +48,10 @@ enum Command {
     Forward(forward::Options),
     /// Measure MQTT throughput beside rumqttd and Mosquitto
     Mqtt(mqtt::Options),
+    /// Measure the cost of many MQTT and HTTP subscribers beside NATS, Mosquitto and Nchan
+    FanOut(fan_out::Options),
+    /// Measure durable consumers that drain their backlogs together
+    CatchUp(catch_up::Options),
     /// Measure filtered replay and live filtering beside a RabbitMQ stream
     Filtering(filtering::Options),
     /// Measure the throughput and the failover of three replicas beside JetStream
@@ -193,6 +197,8 @@ fn run(command: Command) -> Result<(), String> {
         }
         Command::Forward(options) => forward::run(options),
         Command::Mqtt(options) => mqtt::run(&options),
+        Command::FanOut(options) => fan_out::run(&options),
+        Command::CatchUp(options) => catch_up::run(&options),
         Command::Filtering(options) => filtering::run(&options),
         Command::Replicas(options) => enroute_bench::replicas::run(&options),
         Command::Uplink(options) => uplink::run(&options),

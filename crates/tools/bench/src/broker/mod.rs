@@ -1,6 +1,8 @@
 //! Benchmarks of a single broker.
 
 pub mod arrays;
+pub mod catch_up;
+pub mod fan_out;
 pub mod filtering;
 pub mod json;
 pub mod live;

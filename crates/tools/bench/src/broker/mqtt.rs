@@ -9,7 +9,7 @@ use crate::clock::process_seconds;
 use crate::driver::count;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
-use crate::forward::servers::{data_directory, enroute_command, start_mosquitto, start_rumqttd};
+use crate::forward::servers::{data_directory, start_gateway, start_mosquitto, start_rumqttd};
 use crate::table::{Rates, Sample};
 use enroute_testkit::mqtt::{Client, Connect, Kind, Message, Packet, Version};
 use std::io;
@@ -127,11 +127,7 @@ fn measure(options: &Options) -> Result<(), Failure> {
 fn start(system: System, directory: &Path) -> Result<Process, String> {
     let port = free_port()?;
     match system {
-        System::Enroute => {
-            let mut command = enroute_command(0)?;
-            command.args(["--mqtt", &format!("127.0.0.1:{port}")]);
-            Process::start_listener("Enroute", &mut command, &[port], directory)
-        }
+        System::Enroute => start_gateway("--mqtt", port, directory),
         System::Rumqttd => start_rumqttd(port, directory),
         System::Mosquitto => start_mosquitto("Mosquitto", port, directory),
     }

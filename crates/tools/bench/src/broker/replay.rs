@@ -149,22 +149,13 @@ fn start_broker(program: &Path, data_dir: &Path) -> Result<Process, Failure> {
 /// Runs a client of the broker, and returns its standard output too.
 fn time(client: &mut Command, broker: &Process, label: String, events: usize) -> Result<(Sample, String), Failure> {
     client.args(["--broker", &broker.address]).stdin(Stdio::null());
-    let (cpu_before, begun) = (cpu_time(broker), Instant::now());
+    let (cpu_before, begun) = (broker.cpu_time(), Instant::now());
     let output = client.output()?;
-    let (wall, broker_cpu) = (begun.elapsed(), cpu_time(broker).saturating_sub(cpu_before));
+    let (wall, broker_cpu) = (begun.elapsed(), broker.cpu_time().saturating_sub(cpu_before));
     if !output.status.success() {
         return Err(format!("{label} failed: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
     Ok((Sample { label, events, wall, broker_cpu }, String::from_utf8(output.stdout)?))
-}
-
-/// The CPU time of a process's current threads. The usual counters have a resolution of 10 ms, which is too coarse.
-fn cpu_time(process: &Process) -> Duration {
-    let threads = fs::read_dir(format!("/proc/{}/task", process.id())).into_iter().flatten().flatten();
-    let nanoseconds = |thread: fs::DirEntry| -> Option<u64> {
-        fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()
-    };
-    Duration::from_nanos(threads.filter_map(nanoseconds).sum())
 }
 
 /// `results` has the rounds of each program.

@@ -5,7 +5,7 @@ use crate::driver::cannot_write;
 use crate::forward::input::Events;
 use crate::forward::network::System;
 use crate::forward::role::Role;
-use crate::forward::run::{Plan, measure_all};
+use crate::forward::run::{Method, Plan, measure_with};
 use crate::forward::{enroute, foreign, stream};
 use crate::machine::Circumstances;
 use crate::workload::Workload;
@@ -17,6 +17,8 @@ use std::path::PathBuf;
 pub struct Options {
     #[command(flatten)]
     plan: Plan,
+    #[command(flatten)]
+    method: Method,
     /// Delivery guarantees of Enroute to measure in turn: best-effort, reliable, durable
     #[arg(long, value_delimiter = ',', default_value = "best-effort", value_parser = mode)]
     modes: Vec<System>,
@@ -58,7 +60,7 @@ pub fn run(options: Options) -> Result<(), String> {
     let systems = options.plan.systems.iter().copied().flat_map(in_modes).collect();
     let plan = Plan { systems, seconds: options.plan.seconds.clamp(0.1, 60.0), ..options.plan };
     let circumstances = Circumstances::now();
-    let report = measure_all(&plan)?;
+    let report = measure_with(&plan, options.method)?;
     println!("{circumstances}");
     print!("{report}");
     if let Some(path) = &options.json {

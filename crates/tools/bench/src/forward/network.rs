@@ -4,7 +4,7 @@ use crate::forward::foreign::Reference;
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
 pub use crate::forward::servers::find;
-use crate::forward::servers::{Chain, broker_directory, data_directory, generate_certificate};
+use crate::forward::servers::{Chain, broker_directory, data_directory, generate_certificate, start_enroute};
 use crate::workload::Workload;
 use enroute_testkit::TempDir;
 use serde::Serialize;
@@ -199,6 +199,16 @@ impl Network {
     /// # Errors
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
+        Network::start_as(programs, system, case, false)
+    }
+
+    /// With `is_standalone`, Enroute's brokers are `enroute run` instead of nodes in this program.
+    pub(crate) fn start_as(
+        programs: &Programs,
+        system: System,
+        case: &Case,
+        is_standalone: bool,
+    ) -> Result<Network, String> {
         let data = data_directory(&format!("forward-{}", system.name()))?;
         let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::default());
         for number in 1..=case.brokers {
@@ -211,6 +221,9 @@ impl Network {
             }
             brokers.push(match system.server() {
                 Some(_) => chain.start(&name, system, port, &broker_directory(&data, number)?)?,
+                None if is_standalone && system.is_enroute() => {
+                    start_enroute(&name, port, upstream.as_deref(), system.stores(), &broker_directory(&data, number)?)?
+                }
                 None => {
                     let role = Role::Broker { system: system.name().into(), port, upstream, data_dir };
                     programs.start(&name, system, case, &role)?

@@ -117,6 +117,15 @@ impl Process {
         fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
     }
 
+    /// The CPU time of the current threads. It suits short or idle runs, for which ticks of 10 ms are too coarse.
+    pub(crate) fn cpu_time(&self) -> Duration {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten().flatten();
+        let nanoseconds = |thread: fs::DirEntry| -> Option<u64> {
+            fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()
+        };
+        Duration::from_nanos(threads.filter_map(nanoseconds).sum())
+    }
+
     /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
@@ -124,8 +133,17 @@ impl Process {
 
     /// Bytes of memory in use.
     pub fn resident_bytes(&self) -> u64 {
-        let text = fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap_or_default();
-        let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
-        line.split_whitespace().next().and_then(|kilobytes| kilobytes.parse::<u64>().ok()).unwrap_or(0) * 1024
+        self.counter("status", "VmRSS:") * 1024
+    }
+
+    /// The bytes read from files so far, including those in the page cache.
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.counter("io", "rchar:")
+    }
+
+    fn counter(&self, file: &str, label: &str) -> u64 {
+        let text = fs::read_to_string(format!("/proc/{}/{file}", self.id())).unwrap_or_default();
+        let line = text.lines().find_map(|line| line.strip_prefix(label)).unwrap_or_default();
+        line.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or(0)
     }
 }

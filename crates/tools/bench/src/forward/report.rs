@@ -103,11 +103,17 @@ impl Report {
             write!(f, " of {foreign_clients} clients")?;
         }
         writeln!(f, ", subscribers {subscribers}\n")?;
+        let loads = self.runs.first().map_or(0, |run| run.loads.len());
+        let latencies = match loads {
+            0 => "",
+            1 => " at the given rate (p50, p99, p99.9) |",
+            _ => " at 10 % (p50, p99, p99.9) | at 50 % | at 90 % |",
+        };
         writeln!(
             f,
-            "| system | events/s | MB/s | lost | us alone | at 10 % (p50, p99, p99.9) | at 50 % | at 90 % | s CPU per million events, MB | allocations |"
+            "| system | events/s | MB/s | lost | us alone |{latencies} s CPU per million events, MB | allocations |"
         )?;
-        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | --- | --- |")?;
+        writeln!(f, "| --- |{} --- | --- |", " ---: |".repeat(4 + loads))?;
         let systems: BTreeSet<System> =
             self.runs.iter().filter(|run| run.case == *case).map(|run| run.system).collect();
         for &system in &systems {

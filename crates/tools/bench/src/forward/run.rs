@@ -12,6 +12,7 @@ pub const LOADS: [f64; 3] = [0.1, 0.5, 0.9];
 
 /// Events per second at which no two events are in flight together.
 const IDLE_RATE: f64 = 500.0;
+const MAX_WARM_UP_SECONDS: f64 = 0.5;
 
 /// Parameters of the benchmark. The first values of the lists form the base case, and each further value is measured
 /// with all other parameters at the base.
@@ -52,6 +53,17 @@ pub struct Plan {
     pub workload: Option<Workload>,
 }
 
+/// The options that make a comparison with other systems fair.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(crate) struct Method {
+    /// Measure `enroute run` instead of an embedded node that counts its allocations
+    #[arg(long)]
+    standalone: bool,
+    /// Measure latency at this many deliveries a second in every system, instead of at fractions of its maximum; 0 measures none
+    #[arg(long, value_name = "RATE")]
+    latency_at: Option<u32>,
+}
+
 impl Plan {
     /// The base case, followed by each case that differs from it in one parameter.
     pub fn cases(&self) -> Vec<Case> {
@@ -84,6 +96,10 @@ impl Plan {
 /// # Errors
 /// If a run fails, or the path of the current executable is unknown.
 pub fn measure_all(plan: &Plan) -> Result<Report, String> {
+    measure_with(plan, Method::default())
+}
+
+pub(crate) fn measure_with(plan: &Plan, method: Method) -> Result<Report, String> {
     let own = std::env::current_exe().map_err(|error| format!("where this program stands is not known: {error}"))?;
     let programs = Programs { own, peers: plan.peers.clone(), workload: plan.workload };
     let mut report = Report::default();
@@ -96,9 +112,10 @@ pub fn measure_all(plan: &Plan) -> Result<Report, String> {
                 if !plan.is_installed(system) || !system.takes(&case) {
                     continue;
                 }
-                let started = kept.take().map_or_else(|| Network::start(&programs, system, &case), Ok);
+                let started =
+                    kept.take().map_or_else(|| Network::start_as(&programs, system, &case, method.standalone), Ok);
                 let measured = started.and_then(|mut network| {
-                    let measured = measure(&mut network, system, &case, plan.seconds);
+                    let measured = measure(&mut network, system, &case, plan.seconds, method);
                     *kept = (measured.is_ok() && (case.foreign > 0 || !system.stores())).then_some(network);
                     measured
                 });
@@ -116,13 +133,20 @@ pub fn measure_all(plan: &Plan) -> Result<Report, String> {
 }
 
 /// Measures one run of one system.
-fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> Result<Measured, String> {
+fn measure(
+    network: &mut Network,
+    system: System,
+    case: &Case,
+    seconds: f64,
+    method: Method,
+) -> Result<Measured, String> {
     // Warm up, so that one-off costs such as page faults are not measured.
-    network.publish(seconds, None)?;
+    network.publish(seconds.min(MAX_WARM_UP_SECONDS), None)?;
+    let counts_allocations = system.is_enroute() && !method.standalone;
     let before: Vec<f64> = network.processes().map(|process| process.processor_seconds()).collect();
-    let allocated = if system.is_enroute() { network.allocations()? } else { Vec::new() };
+    let allocated = if counts_allocations { network.allocations()? } else { Vec::new() };
     let (sent, arrived) = network.publish(seconds, None)?;
-    let allocations = if system.is_enroute() { network.allocations()? } else { Vec::new() };
+    let allocations = if counts_allocations { network.allocations()? } else { Vec::new() };
     let events = sent.events.max(1) as f64;
     let processes = network.processes().zip(before).map(|(process, before)| Use {
         name: process.name.clone(),
@@ -146,7 +170,12 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
     // Use the longer of the receiving time and the sending time.
     let events_per_second = arrived.events as f64 / subscribers / arrived.seconds.max(sent.seconds);
     let mut loads = Vec::new();
-    for share in LOADS {
+    let shares = match method.latency_at {
+        None => LOADS.to_vec(),
+        Some(0) => Vec::new(),
+        Some(rate) => vec![f64::from(rate) / subscribers / events_per_second],
+    };
+    for share in shares {
         let rate = events_per_second * share;
         let (sent, arrived) = network.publish(seconds, Some(rate))?;
         loads.push(Load {
@@ -155,9 +184,10 @@ fn measure(network: &mut Network, system: System, case: &Case, seconds: f64) -> 
             latency_microseconds: arrived.latency_microseconds,
         });
     }
-    let (_, alone) = network.publish(seconds, Some(IDLE_RATE))?;
+    let alone_microseconds =
+        if loads.is_empty() { f64::NAN } else { network.publish(seconds, Some(IDLE_RATE))?.1.latency_microseconds[0] };
     Ok(Measured {
-        alone_microseconds: alone.latency_microseconds[0],
+        alone_microseconds,
         system,
         case: *case,
         events_per_second,

@@ -41,6 +41,49 @@ pub(crate) fn enroute_command(port: u16) -> Result<Command, String> {
     Ok(command)
 }
 
+/// Starts `enroute run` as one broker of a chain. It slows the publisher down instead of dropping events, as the other
+/// systems do.
+pub(crate) fn start_enroute(
+    name: &str,
+    port: u16,
+    upstream: Option<&str>,
+    is_durable: bool,
+    directory: &Path,
+) -> Result<Process, String> {
+    let settings =
+        write(directory.join("enroute.toml"), "slow_subscriber = 'block'\nfull_link = 'block'\nmesh = false\n")?;
+    let mut command = enroute_command(port)?;
+    command.arg("--config").arg(settings).args(upstream.into_iter().flat_map(|address| ["--peer", address]));
+    if is_durable {
+        command.arg("--data-dir").arg(directory.join("data"));
+    }
+    let mut broker = Process::start_server(name, &mut command, port, "node started")?;
+    broker.address = format!("/ip4/127.0.0.1/tcp/{port}");
+    Ok(broker)
+}
+
+/// Starts `enroute run` with default settings and one gateway, which `option` names.
+pub(crate) fn start_gateway(option: &str, port: u16, directory: &Path) -> Result<Process, String> {
+    let mut command = enroute_command(0)?;
+    command.args([option, &format!("127.0.0.1:{port}")]);
+    Process::start_listener("Enroute", &mut command, &[port], directory)
+}
+
+/// Starts nginx as a single process, with one channel of Debian's Nchan module at every path.
+pub(crate) fn start_nchan(port: u16, subscribers: usize, directory: &Path) -> Result<Process, String> {
+    let text = format!(
+        "load_module /usr/lib/nginx/modules/ngx_nchan_module.so;\ndaemon off;\nmaster_process off;\npid nginx.pid;\n\
+         events {{ worker_connections {}; }}\nhttp {{\naccess_log off;\nkeepalive_requests 1000000000;\n\
+         server {{\nlisten 127.0.0.1:{port};\n\
+         location / {{ nchan_pubsub; nchan_channel_id all; nchan_subscriber_first_message newest; }}\n}}\n}}\n",
+        // nginx closes idle connections when fewer than a sixteenth are free.
+        subscribers * 9 / 8 + 64
+    );
+    let mut command = Command::new(require("nginx")?);
+    command.args(["-e", "stderr", "-p"]).arg(directory).arg("-c").arg(write(directory.join("nginx.conf"), &text)?);
+    Process::start_listener("Nchan", &mut command, &[port], directory)
+}
+
 /// Finds a program on `PATH` or in `/usr/sbin`, where Debian installs servers.
 pub fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();

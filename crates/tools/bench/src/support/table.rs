@@ -39,7 +39,8 @@ impl Rates {
             let rate = median(runs.iter().map(|run| run.events / run.seconds));
             let microseconds = median(runs.iter().map(|run| run.server_seconds / run.events * 1e6));
             *client_load = client_load.max(median(runs.iter().map(|run| run.client_seconds / run.seconds)));
-            let _ = write!(row, " {} | {} |", rounded(rate), rounded(microseconds));
+            let rates_of_runs = runs.iter().map(|run| run.events / run.seconds);
+            let _ = write!(row, " {} | {} |", with_spread(rates_of_runs), rounded(microseconds));
             rates.push(rate);
         }
         if let Some(best) = rates.iter().skip(1).copied().reduce(f64::max) {
@@ -59,6 +60,13 @@ impl fmt::Display for Rates {
     }
 }
 
+/// Formats the median of some runs, and half their range as a percentage of it.
+pub(crate) fn with_spread(runs: impl Iterator<Item = f64> + Clone) -> String {
+    let range = runs.clone().fold(0.0, f64::max) - runs.clone().fold(f64::INFINITY, f64::min);
+    let middle = median(runs);
+    format!("{} ±{:.0} %", rounded(middle), if middle > 0.0 { range / middle * 50.0 } else { 0.0 })
+}
+
 /// Formats a number that is not negative with three significant digits and thousands separators.
 pub(crate) fn rounded(number: f64) -> String {
     let number: f64 = format!("{number:.2e}").parse().unwrap_or(number);
@@ -76,6 +84,12 @@ pub(crate) fn rounded(number: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_spread_is_half_the_range() {
+        assert_eq!(with_spread([1_300.0, 900.0, 1_000.0].into_iter()), "1,000 ±20 %");
+        assert_eq!(with_spread([0.0].into_iter()), "0 ±0 %");
+    }
 
     #[test]
     fn numbers_have_three_significant_digits() {
