@@ -149,6 +149,7 @@ impl Broker {
         status.widened_filters = (self.net.interest.widened_count() + self.local.clients.index.widened()) as u64;
         self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
+        status.problems.extend(self.local.clients.problem(&self.net.cx));
         status.problems.extend(self.retained.problem(&self.net.cx));
         status.problems.extend(self.sessions.problems(self.net.cx.now));
         self.streams.add_fleet_status(&mut status, &self.net);

@@ -2,9 +2,10 @@
 
 use crate::access::{Behalf, Caller};
 use crate::devices::Devices;
+use crate::policy::SharedPolicy;
 use crate::problem::Problem;
+use crate::quotas::{HttpQuotas, Permit, ReachedLimits, StreamKind, StreamPermit};
 use crate::status::StatusClient;
-use axum::http::StatusCode;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Options};
 use std::collections::HashMap;
@@ -13,17 +14,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of concurrent streams.
-pub(crate) const MAX_STREAMS: usize = 1_000;
 /// Events buffered in a stream's session. It is small because each may be 1 MiB. The broker queues the rest, within its
 /// limits.
 pub(crate) const DELIVERY_WINDOW: usize = 16;
-/// Maximum number of concurrent consumers.
-const MAX_CONSUMERS: usize = 1_000;
 /// Events buffered in the session of a plain consumer, which is also the most that one fetch finds there.
 const CONSUMER_WINDOW: usize = 256;
 /// The time after which the sessions of a user who has not used them are closed.
@@ -47,10 +44,8 @@ struct AppState {
     observer: StatusClient,
     users: parking_lot::Mutex<Users>,
     devices: Devices,
-    /// One permit per open stream.
-    streams: Arc<Semaphore>,
-    /// One permit per consumer.
-    consumer_permits: Arc<Semaphore>,
+    quotas: HttpQuotas,
+    reached_limits: ReachedLimits,
     has_log: OnceCell<bool>,
     stopping: CancellationToken,
 }
@@ -96,19 +91,23 @@ fn shared_options(who: &str) -> Options {
 }
 
 impl App {
-    pub(crate) async fn start(connect: Box<Connect>, stopping: CancellationToken) -> Result<App, ClientError> {
+    pub(crate) async fn start(
+        connect: Box<Connect>,
+        policy: SharedPolicy,
+        stopping: CancellationToken,
+    ) -> Result<App, ClientError> {
         let own = connect(Behalf::Gateway, shared_options("gateway")).await?;
         let observer = StatusClient::new(connect(Behalf::Gateway, shared_options("observer")).await?);
         let users = Users { sessions: HashMap::new(), next_cleanup: Instant::now() + USER_IDLE_TIMEOUT }.into();
-        let (devices, streams) = (Devices::new(), Arc::new(Semaphore::new(MAX_STREAMS)));
+        let reached_limits = ReachedLimits::default();
         let app = App(Arc::new(AppState {
             connect,
             own,
             observer,
             users,
-            devices,
-            streams,
-            consumer_permits: Arc::new(Semaphore::new(MAX_CONSUMERS)),
+            devices: Devices::new(reached_limits.clone()),
+            quotas: HttpQuotas::new(policy, reached_limits.clone()),
+            reached_limits,
             has_log: OnceCell::new(),
             stopping,
         }));
@@ -124,6 +123,14 @@ impl App {
     /// Returns the connected MQTT clients.
     pub(crate) fn devices(&self) -> &Devices {
         &self.0.devices
+    }
+
+    pub(crate) fn quotas(&self) -> &HttpQuotas {
+        &self.0.quotas
+    }
+
+    pub(crate) fn reached_limits(&self) -> &ReachedLimits {
+        &self.0.reached_limits
     }
 
     /// Returns whether the broker has a data directory, and so accepts durable events.
@@ -183,28 +190,19 @@ impl App {
 
     /// Connects a dedicated client for a stream and returns it with the stream's permit. A slow reader then delays no
     /// one else, and the broker's status identifies it.
-    pub(crate) async fn stream(&self, caller: &Caller, agent: &str) -> Result<(Client, OwnedSemaphorePermit), Problem> {
-        let permit = Arc::clone(&self.0.streams).try_acquire_owned().map_err(|_| {
-            let detail = format!("the limit of {MAX_STREAMS} streams is reached");
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_streams", detail)
-                .hint("put several filters on one stream: ?filter=A&filter=B")
-                .with("limit", MAX_STREAMS)
-        })?;
+    pub(crate) async fn stream(
+        &self,
+        caller: &Caller,
+        agent: &str,
+        kind: StreamKind,
+    ) -> Result<(Client, StreamPermit), Problem> {
+        let permit = self.0.quotas.admit_stream(caller.name(), kind)?;
         Ok((self.dedicated(caller, agent, DELIVERY_WINDOW).await?, permit))
     }
 
     /// Connects a dedicated client for a consumer and returns it with the consumer's permit.
-    pub(crate) async fn consumer(
-        &self,
-        caller: &Caller,
-        agent: &str,
-    ) -> Result<(Client, OwnedSemaphorePermit), Problem> {
-        let permit = Arc::clone(&self.0.consumer_permits).try_acquire_owned().map_err(|_| {
-            let detail = format!("the limit of {MAX_CONSUMERS} consumers is reached");
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_consumers", detail)
-                .hint("reuse each consumer for many fetches, and delete it when you are done")
-                .with("limit", MAX_CONSUMERS)
-        })?;
+    pub(crate) async fn consumer(&self, caller: &Caller, agent: &str) -> Result<(Client, Permit), Problem> {
+        let permit = self.0.quotas.admit_consumer()?;
         Ok((self.dedicated(caller, agent, CONSUMER_WINDOW).await?, permit))
     }
 

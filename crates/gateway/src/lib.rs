@@ -34,6 +34,7 @@
 //! | `access.rs`, `token.rs` | tokens and permissions |
 //! | `auth.rs`, `auth_files/` | the authentication of MQTT clients, password files and ACL files |
 //! | `devices/`, `directory/` | the connected MQTT clients; their listing and the `$SYS` topics |
+//! | `quotas/` | the limits on connections, streams and consumers |
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `task.rs` | spawns background tasks |
@@ -58,6 +59,7 @@ mod payload;
 mod policy;
 mod probes;
 mod problem;
+mod quotas;
 mod server;
 mod standby;
 mod status;
@@ -68,7 +70,7 @@ mod topics;
 
 pub use access::Behalf;
 pub use auth_files::passwords::hash_password;
-pub use config::{CertificateName, Listener, MqttLimits};
+pub use config::{CertificateName, HttpLimits, Listener, MqttLimits};
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
 pub use error::GatewayError;
 pub use probes::ReplicaProbes;

@@ -3,7 +3,9 @@
 use crate::access::{Access, Peer};
 use crate::auth_files::acl::AclFile;
 use crate::auth_files::passwords::PasswordFile;
-use crate::config::{DEFAULT_MQTT_ADDRESS, GatewayConfig, Listener, MAIN_LISTENER, MqttLimits, View, check_users};
+use crate::config::{
+    DEFAULT_MQTT_ADDRESS, GatewayConfig, HttpLimits, Listener, MAIN_LISTENER, MqttLimits, View, check_users,
+};
 use crate::error::GatewayError;
 use crate::tls::Tls;
 use std::collections::HashMap;
@@ -19,6 +21,7 @@ pub(crate) struct Policy {
     pub(crate) hosts: Vec<String>,
     pub(crate) views: Vec<View>,
     pub(crate) limits: MqttLimits,
+    pub(crate) http_limits: HttpLimits,
     /// The main listener, and then the others in the order that they had at startup.
     pub(crate) listeners: Vec<ListenerPolicy>,
 }
@@ -88,7 +91,7 @@ impl Policy {
         }
         let version = previous.map_or(0, |previous| previous.version + 1);
         let (hosts, views) = (config.hosts.clone(), config.views.clone());
-        Ok(Policy { version, access, hosts, views, limits: config.limits, listeners })
+        Ok(Policy { version, access, hosts, views, limits: config.limits, http_limits: config.http_limits, listeners })
     }
 
     /// Returns the new settings of each running listener. One that was removed, or whose address or transport has

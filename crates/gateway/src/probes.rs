@@ -6,6 +6,7 @@
 use crate::GatewayError;
 use crate::http::{json, replica_metrics};
 use crate::problem::Problem;
+use crate::quotas::Quota;
 use crate::server::{accept, connections, listen, serve_http};
 use crate::task::{spawn, spawn_until};
 use axum::Router;
@@ -16,7 +17,6 @@ use axum::routing::get;
 use enroute_session::ReplicaStatus;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Maximum concurrent connections. Further ones wait in the listen backlog.
@@ -47,8 +47,9 @@ impl ReplicaProbes {
         let stop = CancellationToken::new();
         let stopping = stop.clone();
         let incoming = connections(listener, enroute_session::descriptors::Kind::Replica);
-        let accept = accept(incoming, Arc::new(Semaphore::new(MAX_CONNECTIONS)), move |stream, _, permit| {
-            spawn(serve_http(stream, router.clone(), stopping.clone(), Some(permit)));
+        let admit = |quota: &Quota| quota.try_take(MAX_CONNECTIONS);
+        let accept = accept(incoming, Quota::default(), admit, move |stream, _, permit| {
+            spawn(serve_http(stream, router.clone(), None, stopping.clone(), Some(permit)));
         });
         spawn_until(stop.clone(), accept);
         Ok(ReplicaProbes { address, _stop: stop.drop_guard() })

@@ -8,15 +8,19 @@ use crate::error::GatewayError;
 use crate::http::{router, websocket_router};
 use crate::mqtt::Mqtt;
 use crate::policy::{Policy, SharedPolicy};
+use crate::quotas::{Permit, Quota};
 use crate::task::spawn_until;
 use crate::tls::Bytestream;
 use axum::{Extension, Router};
+use enroute_protocol::Problem;
 use enroute_session::descriptors::{BUDGET, Kind};
 use enroute_session::{Client, ClientError, DeviceDirectory, Options};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use hyper::Request;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use std::fmt;
@@ -25,12 +29,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Maximum concurrent HTTP connections. Further ones wait in the listen backlog.
-pub(crate) const MAX_HTTP_CONNECTIONS: usize = 2_048;
 /// Time limit for an idle connection, and for receiving a request's headers.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
 /// Maximum size of a request's headers and of a connection's write buffer.
@@ -100,7 +102,7 @@ impl Gateway {
         let (mut http, mqtt): (Vec<Socket>, Vec<Socket>) = sockets.into_iter().partition(|socket| socket.is_http);
         let http = http.pop();
         let stopping = CancellationToken::new();
-        let app = App::start(connect, stopping.clone()).await?;
+        let app = App::start(connect, policy.clone(), stopping.clone()).await?;
         let further = mqtt.iter().filter(|socket| socket.index != MAIN_LISTENER);
         let gateway = Gateway {
             http: http.as_ref().map(|socket| socket.address),
@@ -134,30 +136,35 @@ impl Gateway {
         if self.policy.get().listeners[socket.index].settings.websocket {
             return self.accept_http(socket, websocket_router(self.policy.clone()), Some(mqtt), app);
         }
-        self.accept(socket, app.devices().sockets(), move |stream, peer, permit| {
+        let admitting = app.clone();
+        let admit = move |_: &Quota| admitting.devices().admit_socket();
+        self.accept(socket, app.devices().sockets(), admit, move |stream, peer, permit| {
             let (mqtt, stream) = (mqtt.clone(), app.devices().meter(stream));
             async move { mqtt.serve(stream, peer, permit).await }
         });
     }
 
     fn accept_http(&self, socket: Socket, router: Router, mqtt: Option<Mqtt>, app: App) {
-        let router = router.layer(Extension(mqtt)).layer(Extension(app)).layer(Extension(self.connections.clone()));
+        let router =
+            router.layer(Extension(mqtt)).layer(Extension(app.clone())).layer(Extension(self.connections.clone()));
         let stopping = self.stopping.clone();
-        self.accept(socket, Arc::new(Semaphore::new(MAX_HTTP_CONNECTIONS)), move |stream, peer, permit| {
-            serve_http(stream, router.clone().layer(Extension(peer)), stopping.clone(), Some(permit))
+        let admit = move |quota: &Quota| app.quotas().admit_connection(quota);
+        self.accept(socket, Quota::default(), admit, move |stream, peer, permit| {
+            serve_http(stream, router.clone(), Some(peer), stopping.clone(), Some(permit))
         });
     }
 
-    /// Spawns a task that accepts connections until shutdown, as many at a time as there are permits.
+    /// Spawns a task that accepts connections until shutdown, as far as `admit` allows.
     fn accept<F: Future<Output = ()> + Send + 'static>(
         &self,
         socket: Socket,
-        permits: Arc<Semaphore>,
-        serve: impl Fn(Box<dyn Bytestream>, Peer, OwnedSemaphorePermit) -> F + Send + Sync + 'static,
+        quota: Quota,
+        admit: impl Fn(&Quota) -> Option<Permit> + Send + Sync + 'static,
+        serve: impl Fn(Box<dyn Bytestream>, Peer, Permit) -> F + Send + Sync + 'static,
     ) {
         let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
         let Socket { incoming, index, scheme, .. } = socket;
-        let accept = accept(incoming, permits, move |stream, address, permit| {
+        let accept = accept(incoming, quota, admit, move |stream, address, permit| {
             let (tls, serve) = (policy.get().listeners[index].tls.clone(), Arc::clone(&serve));
             connections.spawn(async move {
                 if let Some((stream, certificate)) = tls.accept(stream, address).await {
@@ -204,6 +211,12 @@ impl Gateway {
     pub fn devices(&self) -> Option<Arc<dyn DeviceDirectory>> {
         self.app.upgrade().filter(|_| self.mqtt.is_some() || !self.listeners.is_empty())?;
         Some(Arc::new(self.directory.clone()))
+    }
+
+    /// The source of the gateway's health problems. Pass it to `Node::report_gateway_problems`.
+    pub fn problem_source(&self) -> Box<dyn Fn() -> Vec<Problem> + Send + Sync> {
+        let reached = self.app.upgrade().map(|app| app.reached_limits().clone()).unwrap_or_default();
+        Box::new(move || reached.problems(Instant::now()))
     }
 
     /// The URL scheme and the address of each of [`GatewayConfig::listeners`].
@@ -368,15 +381,15 @@ pub(crate) fn connections(listener: TcpListener, kind: Kind) -> Incoming {
     }))
 }
 
-/// Passes each connection to `serve`, with its permit.
+/// Passes each connection to `serve`, with its permit. While one waits for that, the others wait in the listen backlog.
 pub(crate) async fn accept(
     mut incoming: Incoming,
-    permits: Arc<Semaphore>,
-    serve: impl Fn(Box<dyn Bytestream>, SocketAddr, OwnedSemaphorePermit),
+    quota: Quota,
+    admit: impl Fn(&Quota) -> Option<Permit>,
+    serve: impl Fn(Box<dyn Bytestream>, SocketAddr, Permit),
 ) {
-    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
-        && let Some((stream, peer)) = incoming.next().await
-    {
+    while let Some((stream, peer)) = incoming.next().await {
+        let permit = quota.wait_for(&admit).await;
         serve(stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()), permit);
     }
 }
@@ -385,12 +398,21 @@ pub(crate) async fn accept(
 pub(crate) async fn serve_http(
     stream: Box<dyn Bytestream>,
     router: Router,
+    peer: Option<Peer>,
     stopping: CancellationToken,
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<Permit>,
 ) {
+    // A layer for the peer would copy all routes for each connection.
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: Request<_>| {
+        if let Some(peer) = &peer {
+            request.extensions_mut().insert(peer.clone());
+        }
+        router.call(request)
+    });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_BUFFER_BYTES);
-    let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).with_upgrades();
+    let connection = http.serve_connection(TokioIo::new(stream), service).with_upgrades();
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = &mut connection => result,

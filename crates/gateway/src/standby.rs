@@ -119,7 +119,7 @@ async fn refuse_http(stream: Box<dyn Bytestream>, reason: &'static str) {
         let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no_leader", reason);
         ([(RETRY_AFTER, "1"), (CONNECTION, "close")], problem)
     };
-    serve_http(stream, Router::new().fallback(respond), CancellationToken::new(), None).await;
+    serve_http(stream, Router::new().fallback(respond), None, CancellationToken::new(), None).await;
 }
 
 /// Answers CONNECT with "server unavailable" (MQTT 3.1.1, section 3.2.2.3; MQTT 5, section 3.2.2.2).

@@ -13,6 +13,7 @@ use crate::membership::expiry;
 use crate::membership::file::Membership;
 use crate::neighbours::{self, peers};
 use crate::node::StopReason;
+use crate::open_files::{MAX_COUNTED_FILES, raise_open_file_limit};
 use crate::security::access::{Access, RuleSource};
 use crate::security::admission::Admission;
 use crate::security::macs::{MacKeys, public_key};
@@ -137,7 +138,8 @@ impl NodeBuilder {
     }
 
     /// Sets the timeouts and limits of the protocol core, for tests and unusual networks. The leaf role, the offline
-    /// buffer and filter merging still come from the [`NodeConfig`].
+    /// buffer and filter merging still come from the [`NodeConfig`]. The default limit on clients grows with the
+    /// open-file limit.
     #[must_use]
     pub fn core(mut self, core: Config) -> NodeBuilder {
         self.core = core;
@@ -247,6 +249,10 @@ impl NodeBuilder {
         if settings.archive && (core.leaf || config.data_dir.is_none() && replicated.is_none()) {
             let reason = "archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it";
             return Err(NodeError::Config(reason.into()));
+        }
+        if core.clients == Config::default().clients {
+            // Each connection to a gateway may become a client, and these must not lock out the others.
+            core.clients += raise_open_file_limit().min(MAX_COUNTED_FILES) as usize;
         }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);

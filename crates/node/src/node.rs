@@ -108,6 +108,11 @@ impl Node {
         *self.handles.status.devices.lock() = Some(directory);
     }
 
+    /// Adds a gateway's problems to the node's health, in place of those of any earlier gateway.
+    pub fn report_gateway_problems(&self, source: Box<dyn Fn() -> Vec<Problem> + Send + Sync>) {
+        *self.handles.problems.of_gateway.lock() = Some(source);
+    }
+
     /// Adds the roles and the lag of this broker's replicas to the status. Only the first call has an effect.
     pub fn report_replicas(&self, status: impl Fn() -> enroute_session::ReplicaSetStatus + Send + Sync + 'static) {
         let _ = self.handles.status.replicas.set(Box::new(status));

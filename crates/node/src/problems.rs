@@ -4,10 +4,14 @@ use enroute_broker::Problem;
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
 
-/// The current problems, at most one of each kind.
-#[derive(Debug, Default)]
+type Source = Box<dyn Fn() -> Vec<Problem> + Send + Sync>;
+
+/// The current problems.
+#[derive(Default)]
 pub(crate) struct Problems {
+    /// At most one of each kind.
     reported: Mutex<Vec<Problem>>,
+    pub(crate) of_gateway: Mutex<Option<Source>>,
     /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
 }
@@ -26,6 +30,8 @@ impl Problems {
     }
 
     pub(crate) fn all(&self) -> Vec<Problem> {
-        self.reported.lock().clone()
+        let mut all = self.reported.lock().clone();
+        all.extend(self.of_gateway.lock().as_ref().map(|source| source()).unwrap_or_default());
+        all
     }
 }

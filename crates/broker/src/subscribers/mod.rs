@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
 use crate::output::{Output, put};
-use crate::{ClientId, Delivery, EventId, LinkId, Refusal, Reply, RequestId, Time};
+use crate::{ClientId, Delivery, EventId, LinkId, Problem, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
@@ -232,6 +232,15 @@ impl Clients {
         }
         self.on_client_connected(client);
         Ok(())
+    }
+
+    /// The problem to report while new clients are refused.
+    pub(crate) fn problem(&self, cx: &Context) -> Option<Problem> {
+        let limit = cx.config.clients;
+        (self.count() >= limit).then(|| {
+            let cause = format!("the broker has reached its limit of {limit} clients");
+            Problem::new("client_limit", cause, "raise the limit of open files, or move clients to other brokers")
+        })
     }
 
     /// Checks the limits for a new or replacing filter, and adds its weight.

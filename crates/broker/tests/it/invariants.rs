@@ -306,7 +306,9 @@ fn limits_are_enforced_and_named_in_the_refusal() {
     // Replacing a subscription does not count as a new name.
     let request = world.subscribe(broker, 1, "s0", "x = 2");
     assert!(matches!(world.reply(broker, 1, request), Some(Reply::InForce { .. })));
+    assert_eq!(world.broker(broker).status_ext().problems, []);
     world.subscribe(broker, 2, "s", "x = 1");
+    assert_eq!(world.broker(broker).status_ext().problems[0].kind, "client_limit");
     let request = world.subscribe(broker, 3, "s", "x = 1");
     assert!(matches!(world.reply(broker, 3, request), Some(Reply::Refused(Refusal::Limit { limit: 2, .. }))));
 }

@@ -1,9 +1,27 @@
-//! The limits of the MQTT server.
+//! The limits of the HTTP server and the MQTT server.
 
 use enroute_session::units;
 use serde::{Deserialize, Deserializer};
 use std::num::{NonZeroU16, NonZeroU64, NonZeroUsize};
 use std::time::Duration;
+
+/// The limits of the HTTP server. A reload applies them to new connections and requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct HttpLimits {
+    /// Maximum connections. Further ones wait. Default: derived from the open-file limit, and at least 2,048.
+    pub max_connections: Option<NonZeroUsize>,
+    /// Maximum streams, including live queries. Default: three quarters of `max_connections` if that is set, or else
+    /// derived from the open-file limit, and at least 1,000.
+    pub max_streams: Option<NonZeroUsize>,
+    /// Maximum streams of one user. All anonymous clients count as one user. Default: only `max_streams` applies.
+    pub max_streams_per_user: Option<NonZeroUsize>,
+    /// Maximum live queries. Default: only `max_streams` applies.
+    pub max_live_queries: Option<NonZeroUsize>,
+    /// Maximum consumers. Default: derived from the open-file limit, and at least 1,000.
+    pub max_consumers: Option<NonZeroUsize>,
+}
 
 /// The limits of the MQTT server. A reload applies them to new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

@@ -3,7 +3,7 @@
 mod limits;
 mod listener;
 
-pub use limits::MqttLimits;
+pub use limits::{HttpLimits, MqttLimits};
 pub use listener::{CertificateName, Listener};
 
 use crate::token::TokenHash;
@@ -57,6 +57,8 @@ pub struct GatewayConfig {
     pub listeners: Vec<Listener>,
     /// The limits of the MQTT server.
     pub limits: MqttLimits,
+    /// The limits of the HTTP server.
+    pub http_limits: HttpLimits,
 }
 
 /// A topic that stands for a filter, for MQTT clients that cannot send one.

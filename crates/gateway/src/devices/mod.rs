@@ -10,6 +10,7 @@ use crate::access::{Caller, Peer};
 use crate::auth::{Credential, Denied, Login, authenticate};
 use crate::auth_files::passwords::Verifier;
 use crate::policy::{Policy, SharedPolicy};
+use crate::quotas::{Permit, Quota, ReachedLimits};
 use crate::tls::Bytestream;
 use counters::{Counter, Counters, Metered};
 use parking_lot::Mutex;
@@ -17,13 +18,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use system::SystemTopics;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 /// Sockets beyond the connection limit, so that a client can be told why it is refused.
 const SPARE_SOCKETS: usize = 1_024;
-/// No process has more sockets. The cap keeps a huge limit from overflowing the semaphore.
-const MAX_SOCKETS: usize = 1 << 26;
+const MAX_CONNECTIONS_SETTING: &str = "gateway.limits.max_connections";
 /// Names are truncated to this many characters in the log.
 const MAX_LOGGED_CHARS: usize = 200;
 
@@ -32,9 +31,11 @@ pub(crate) struct Devices {
     registry: Arc<Mutex<Registry>>,
     counters: Arc<Counters>,
     verifier: Verifier,
-    /// One permit for each open socket, authenticated or not.
-    sockets: Arc<Semaphore>,
-    socket_limit: AtomicUsize,
+    /// The open sockets, authenticated or not.
+    sockets: Quota,
+    /// The highest `max_connections` so far. Clients stay connected when a reload lowers it.
+    highest_limit: AtomicUsize,
+    reached_limits: ReachedLimits,
     pub(crate) system: SystemTopics,
 }
 
@@ -76,19 +77,30 @@ pub(crate) struct Device {
 }
 
 impl Devices {
-    pub(crate) fn new() -> Devices {
+    pub(crate) fn new(reached_limits: ReachedLimits) -> Devices {
         Devices {
             registry: Arc::default(),
             counters: Arc::default(),
             verifier: Verifier::default(),
-            sockets: Arc::new(Semaphore::new(0)),
-            socket_limit: AtomicUsize::new(0),
+            sockets: Quota::default(),
+            highest_limit: AtomicUsize::new(0),
+            reached_limits,
             system: SystemTopics::default(),
         }
     }
 
-    pub(crate) fn sockets(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.sockets)
+    pub(crate) fn sockets(&self) -> Quota {
+        self.sockets.clone()
+    }
+
+    /// Admits a socket whose client is not authenticated yet.
+    pub(crate) fn admit_socket(&self) -> Option<Permit> {
+        let limit = self.highest_limit.load(Ordering::Relaxed);
+        let permit = self.sockets.try_take(limit.saturating_add(SPARE_SOCKETS));
+        if permit.is_none() {
+            self.reached_limits.record(MAX_CONNECTIONS_SETTING, limit);
+        }
+        permit
     }
 
     /// Wraps a connection, so that its bytes are counted.
@@ -103,8 +115,7 @@ impl Devices {
 
     /// Applies a new policy to the connected clients, and disconnects those whom it would not admit.
     pub(crate) fn apply(&self, policy: &Policy) {
-        let limit = policy.limits.max_connections.min(MAX_SOCKETS) + SPARE_SOCKETS;
-        self.sockets.add_permits(limit.saturating_sub(self.socket_limit.fetch_max(limit, Ordering::Relaxed)));
+        self.highest_limit.fetch_max(policy.limits.max_connections, Ordering::Relaxed);
         for entry in self.entries() {
             entry.apply(policy);
         }
@@ -177,10 +188,14 @@ impl Devices {
     fn register(&self, entry: Arc<Entry>, policy: &Policy) -> Result<Device, Denied> {
         let mut registry = self.registry.lock();
         if registry.entries.len() >= policy.limits.max_connections {
+            self.reached_limits.record(MAX_CONNECTIONS_SETTING, policy.limits.max_connections);
             return Err(Denied::Busy("the gateway has reached max_connections"));
         }
         let at_listener = registry.by_listener.entry(entry.peer.listener).or_default();
-        if policy.listener(&entry.peer).settings.max_connections.is_some_and(|limit| *at_listener >= limit.get()) {
+        if let Some(limit) = policy.listener(&entry.peer).settings.max_connections
+            && *at_listener >= limit.get()
+        {
+            self.reached_limits.record("gateway.listeners.max_connections", limit.get());
             return Err(Denied::Busy("the listener has reached max_connections"));
         }
         *at_listener += 1;

@@ -10,6 +10,7 @@ use super::subscribe::{requested_filters, union};
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::app::App;
 use crate::problem::Problem;
+use crate::quotas::{StreamKind, StreamPermit};
 use crate::topics;
 use axum::extract::State;
 use axum::http::header::USER_AGENT;
@@ -22,7 +23,6 @@ use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions};
 use futures::stream::unfold;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 /// The parameters that define a private table.
@@ -51,7 +51,7 @@ pub(crate) async fn live(
         Some(name) => named_table(name, &parameters, &caller)?,
         None => private_table(&parameters, &values, &caller, &mut warnings)?,
     };
-    let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
+    let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::LiveQuery).await?;
     let format = StreamFormat::of(&headers);
     let mut changes = Changes {
         query: client.live(source, query).await?,
@@ -161,7 +161,7 @@ struct Changes {
     /// The reason why the stream has ended early.
     ended: Option<String>,
     is_over: bool,
-    _permit: OwnedSemaphorePermit,
+    _permit: StreamPermit,
 }
 
 impl Changes {

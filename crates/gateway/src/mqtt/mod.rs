@@ -51,11 +51,11 @@ mod wire;
 use crate::access::Peer;
 use crate::app::App;
 use crate::policy::SharedPolicy;
+use crate::quotas::Permit;
 use crate::tls::Bytestream;
 use enroute_session::ClientError;
 use service::Service;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
 use wire::Wire;
 
 /// Serves MQTT clients over any byte stream.
@@ -77,7 +77,7 @@ impl Mqtt {
     }
 
     /// Serves one client until its connection ends. The permit is released when the connection closes.
-    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: Peer, permit: OwnedSemaphorePermit) {
+    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: Peer, permit: Permit) {
         lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from).await;
     }
 }

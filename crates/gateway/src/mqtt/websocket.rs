@@ -35,7 +35,7 @@ pub(crate) async fn upgrade(
         Problem::bad("no_websocket", error.body_text())
             .hint("this endpoint serves MQTT over WebSocket; connect with an MQTT client")
     })?;
-    let Ok(permit) = app.devices().sockets().try_acquire_owned() else {
+    let Some(permit) = app.devices().admit_socket() else {
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_connections", "too many connections"));
     };
     // One WebSocket message may carry several packets.

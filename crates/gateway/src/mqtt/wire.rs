@@ -1,6 +1,7 @@
 //! Buffered packet I/O on a client's connection.
 
 use super::packet::{Codec, EncodeError, Malformed, Packet};
+use crate::quotas::Permit;
 use crate::tls::Bytestream;
 use bytes::{Buf, BytesMut};
 use std::future::poll_fn;
@@ -9,7 +10,6 @@ use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The packet type of PUBLISH, in the upper half of the first byte.
 const PUBLISH_TYPE: u8 = 3;
@@ -33,11 +33,11 @@ pub(super) struct Wire {
     response_bytes: usize,
     /// Whether written bytes still need a flush.
     is_unflushed: bool,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 impl Wire {
-    pub(super) fn new(stream: Box<dyn Bytestream>, permit: OwnedSemaphorePermit) -> Wire {
+    pub(super) fn new(stream: Box<dyn Bytestream>, permit: Permit) -> Wire {
         let (input, output) = (BytesMut::new(), BytesMut::new());
         Wire {
             stream,

@@ -72,6 +72,7 @@ impl Site {
         if let Some(devices) = gateway.devices() {
             node.report_devices(devices);
         }
+        node.report_gateway_problems(gateway.problem_source());
         Site { gateway, node }
     }
 

@@ -161,6 +161,7 @@ impl Running {
         if let Some(devices) = gateway.devices() {
             node.report_devices(devices);
         }
+        node.report_gateway_problems(gateway.problem_source());
         Ok(Running(Some((gateway, secure))))
     }
 

@@ -4,9 +4,10 @@
 use super::state::{Consumer, Fetch, Fetched, Settled, Settlement};
 use crate::access::ended_by_rules;
 use crate::problem::Problem;
+use crate::quotas::Permit;
 use enroute_session::ClientError;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -52,7 +53,7 @@ struct Task {
 pub(super) async fn run(
     consumer: Consumer,
     mut calls: mpsc::Receiver<Call>,
-    permit: OwnedSemaphorePermit,
+    permit: Permit,
     stopping: CancellationToken,
 ) {
     let mut task = Task { consumer, poll: None, last_activity: Instant::now() };

@@ -4,6 +4,7 @@ use super::source::{Fallback, ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
 use crate::http::output::{self, Content};
 use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
+use crate::quotas::StreamPermit;
 use crate::{payload, topics};
 use enroute_protocol::{EventId, Gap};
 use enroute_session::Delivery;
@@ -11,7 +12,7 @@ use futures::stream::{Stream, unfold};
 use serde_json::json;
 use std::convert::Infallible;
 use std::io::Write;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Maximum events that are examined before other tasks get a turn. A wider filter can bring many that are not written.
@@ -36,7 +37,7 @@ pub(crate) struct Deliveries {
     /// The start of a stream whose events have ids.
     start: Option<ReplayStart>,
     is_over: bool,
-    _permit: OwnedSemaphorePermit,
+    _permit: StreamPermit,
 }
 
 impl Deliveries {
@@ -48,7 +49,7 @@ impl Deliveries {
         missing: Vec<String>,
         caller: &Caller,
         stopping: CancellationToken,
-        permit: OwnedSemaphorePermit,
+        permit: StreamPermit,
     ) -> Deliveries {
         let (losses, mut written) = (source.client().lost(), Vec::new());
         if !missing.is_empty() {

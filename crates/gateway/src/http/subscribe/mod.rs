@@ -11,6 +11,7 @@ use crate::http::header_text;
 use crate::http::parameters::Parameters;
 use crate::http::stream::StreamFormat;
 use crate::problem::Problem;
+use crate::quotas::StreamKind;
 use crate::topics;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -35,7 +36,7 @@ pub(crate) async fn subscribe(
     let (filters, count) = (filters.collect::<Result<_, _>>()?, parameters.number("count")?);
     let as_documents = parameters.flag("document")?;
     let format = StreamFormat::of(&headers);
-    let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT)).await?;
+    let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::Events).await?;
     let past = ReplayStart::of(&parameters, &headers)?;
     let past = past.or_else(|| (format == StreamFormat::EventStream).then(ReplayStart::now));
     // If the request is cancelled here, dropping the client removes its subscriptions.

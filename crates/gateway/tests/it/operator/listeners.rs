@@ -1,6 +1,7 @@
 //! Several listeners, WebSocket paths, and the limits that decide whether a client is admitted.
 
 use super::{Device, Files, NOT_AUTHORIZED, PASSWORDS, SERVER_BUSY, login, reload};
+use crate::limits::reached_limits;
 use crate::site::{Site, soon};
 use bytes::BytesMut;
 use enroute_gateway::GatewayConfig;
@@ -56,6 +57,7 @@ async fn each_listener_admits_its_own_clients() {
     assert_eq!(Device::at(small, login("b", None, None)).await.err(), Some(Some(SERVER_BUSY)));
     let (_third, main) = (Device::new(&site, "c", None).await, site.gateway.mqtt_address().unwrap());
     assert_eq!(Device::at(main, login("d", None, None)).await.err(), Some(Some(SERVER_BUSY)));
+    assert_eq!(reached_limits(&site).await, ["gateway.limits.max_connections", "gateway.listeners.max_connections"]);
 
     // A listener that the file no longer has keeps its restrictions until a restart.
     reload(&site, "");

@@ -47,6 +47,7 @@ impl Health {
         "broker_unreachable",
         "certificate_expiring",
         "client_id_conflict",
+        "client_limit",
         "connects_delayed",
         "consumer_stalled",
         "disk_full",

@@ -1,0 +1,152 @@
+//! The quotas of the HTTP server, and the defaults of their limits.
+
+use super::{Permit, Quota, ReachedLimits};
+use crate::config::HttpLimits;
+use crate::policy::SharedPolicy;
+use crate::problem::Problem;
+use axum::http::StatusCode;
+use enroute_session::descriptors::{BUDGET, Kind};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
+
+/// The defaults are at least the fixed limits of release 0.1.2.
+const MIN_CONNECTIONS: usize = 2_048;
+const MIN_STREAMS: usize = 1_000;
+const MIN_CONSUMERS: usize = 1_000;
+/// The defaults count at most this many descriptors, because some systems set no limit.
+const MAX_DESCRIPTORS: usize = 1 << 18;
+
+const CONNECTIONS: &str = "gateway.http_limits.max_connections";
+const STREAMS: &str = "gateway.http_limits.max_streams";
+const STREAMS_PER_USER: &str = "gateway.http_limits.max_streams_per_user";
+const LIVE_QUERIES: &str = "gateway.http_limits.max_live_queries";
+const CONSUMERS: &str = "gateway.http_limits.max_consumers";
+
+/// The limits with their defaults applied.
+struct Limits {
+    connections: usize,
+    streams: usize,
+    streams_per_user: usize,
+    live_queries: usize,
+    consumers: usize,
+}
+
+impl Limits {
+    /// By default, streams leave connections for other requests, and HTTP leaves descriptors for MQTT.
+    fn new(settings: &HttpLimits, descriptors: usize) -> Limits {
+        let or = |setting: Option<NonZeroUsize>, default| setting.map_or(default, NonZeroUsize::get);
+        let eighth = descriptors.min(MAX_DESCRIPTORS) / 8;
+        let default_streams = match settings.max_connections {
+            Some(connections) => connections.get() - connections.get() / 4,
+            None => (6 * eighth).max(MIN_STREAMS),
+        };
+        let streams = or(settings.max_streams, default_streams);
+        let default_connections = streams.max(default_streams).saturating_add(eighth).max(MIN_CONNECTIONS);
+        Limits {
+            connections: or(settings.max_connections, default_connections),
+            streams,
+            streams_per_user: or(settings.max_streams_per_user, usize::MAX),
+            live_queries: or(settings.max_live_queries, usize::MAX),
+            consumers: or(settings.max_consumers, eighth.max(MIN_CONSUMERS)),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StreamKind {
+    Events,
+    LiveQuery,
+}
+
+/// The units that one stream holds.
+pub(crate) struct StreamPermit {
+    _of_user: Permit,
+    _of_kind: Option<Permit>,
+    _of_all: Permit,
+}
+
+/// Admits connections, streams and consumers under the current policy.
+pub(crate) struct HttpQuotas {
+    policy: SharedPolicy,
+    reached: ReachedLimits,
+    streams: Quota,
+    /// Only configured users have names here. All anonymous callers share one entry.
+    streams_by_user: Mutex<HashMap<Option<String>, Quota>>,
+    live_queries: Quota,
+    consumers: Quota,
+}
+
+impl HttpQuotas {
+    pub(crate) fn new(policy: SharedPolicy, reached: ReachedLimits) -> HttpQuotas {
+        let (streams, streams_by_user, live_queries, consumers) = Default::default();
+        HttpQuotas { policy, reached, streams, streams_by_user, live_queries, consumers }
+    }
+
+    /// Admits a connection to the listener that has this quota.
+    pub(crate) fn admit_connection(&self, listener: &Quota) -> Option<Permit> {
+        self.take(listener, CONNECTIONS, self.limits().connections)
+    }
+
+    pub(crate) fn admit_stream(&self, user: Option<&str>, kind: StreamKind) -> Result<StreamPermit, Problem> {
+        let take = |quota, setting, limit, things| {
+            self.take(quota, setting, limit).ok_or_else(|| {
+                refusal("limit_streams", limit, things).hint("put several filters on one stream: ?filter=A&filter=B")
+            })
+        };
+        let limits = self.limits();
+        let own = self.streams_by_user.lock().entry(user.map(str::to_owned)).or_default().clone();
+        Ok(StreamPermit {
+            _of_user: take(&own, STREAMS_PER_USER, limits.streams_per_user, "streams per user")?,
+            _of_kind: (kind == StreamKind::LiveQuery)
+                .then(|| take(&self.live_queries, LIVE_QUERIES, limits.live_queries, "live queries"))
+                .transpose()?,
+            _of_all: take(&self.streams, STREAMS, limits.streams, "streams")?,
+        })
+    }
+
+    pub(crate) fn admit_consumer(&self) -> Result<Permit, Problem> {
+        let limit = self.limits().consumers;
+        self.take(&self.consumers, CONSUMERS, limit).ok_or_else(|| {
+            refusal("limit_consumers", limit, "consumers")
+                .hint("reuse each consumer for many fetches, and delete it when you are done")
+        })
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::new(&self.policy.get().http_limits, BUDGET.ceiling(Kind::Http) as usize)
+    }
+
+    fn take(&self, quota: &Quota, setting: &'static str, limit: usize) -> Option<Permit> {
+        let permit = quota.try_take(limit);
+        if permit.is_none() {
+            self.reached.record(setting, limit);
+        }
+        permit
+    }
+}
+
+fn refusal(kind: &str, limit: usize, things: &str) -> Problem {
+    let detail = format!("the limit of {limit} {things} is reached");
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, kind, detail).with("limit", limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_defaults_follow_the_descriptors_and_each_other() {
+        for (settings, descriptors, expected) in [
+            ("", 825, [2_048, 1_000, 1_000]),
+            ("", 16_000, [14_000, 12_000, 2_000]),
+            ("", usize::MAX, [229_376, 196_608, 32_768]),
+            ("max_streams = 5", 16_000, [14_000, 5, 2_000]),
+            ("max_streams = 15000", 16_000, [17_000, 15_000, 2_000]),
+            ("max_connections = 100", 16_000, [100, 75, 2_000]),
+        ] {
+            let limits = Limits::new(&toml::from_str(settings).unwrap(), descriptors);
+            assert_eq!([limits.connections, limits.streams, limits.consumers], expected, "{settings} {descriptors}");
+        }
+    }
+}
