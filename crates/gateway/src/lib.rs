@@ -37,7 +37,8 @@
 //! | `quotas/` | the limits on connections, streams and consumers |
 //! | `app.rs` | the sessions with the broker |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
-//! | `task.rs` | spawns background tasks |
+//! | `renderings.rs` | the cache through which subscribers share the rendering of an event |
+//! | `task.rs`, `dormant.rs` | spawns background tasks; waits cheaply for rare conditions |
 //! | `problem.rs`, `error.rs` | the errors of requests, and of starting and reloading |
 //! | `standby.rs`, `probes.rs` | the gateway of a replica between its periods as leader, and the replica's own probes |
 //! | `http/` | the HTTP API and the dashboard, described by `openapi.json` |
@@ -52,6 +53,7 @@ mod auth_files;
 mod config;
 mod devices;
 mod directory;
+mod dormant;
 mod error;
 mod http;
 mod mqtt;
@@ -60,6 +62,7 @@ mod policy;
 mod probes;
 mod problem;
 mod quotas;
+mod renderings;
 mod server;
 mod standby;
 mod status;

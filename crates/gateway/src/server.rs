@@ -4,6 +4,7 @@ use crate::access::{Behalf, Peer};
 use crate::app::{App, Connect, WeakApp};
 use crate::config::{DEFAULT_ADDRESS, GatewayConfig, Listener, MAIN_LISTENER};
 use crate::directory::{Directory, system};
+use crate::dormant::Dormant;
 use crate::error::GatewayError;
 use crate::http::{router, websocket_router};
 use crate::mqtt::Mqtt;
@@ -139,8 +140,7 @@ impl Gateway {
         let admitting = app.clone();
         let admit = move |_: &Quota| admitting.devices().admit_socket();
         self.accept(socket, app.devices().sockets(), admit, move |stream, peer, permit| {
-            let (mqtt, stream) = (mqtt.clone(), app.devices().meter(stream));
-            async move { mqtt.serve(stream, peer, permit).await }
+            mqtt.serve(app.devices().meter(stream), peer, permit)
         });
     }
 
@@ -167,7 +167,8 @@ impl Gateway {
         let accept = accept(incoming, quota, admit, move |stream, address, permit| {
             let (tls, serve) = (policy.get().listeners[index].tls.clone(), Arc::clone(&serve));
             connections.spawn(async move {
-                if let Some((stream, certificate)) = tls.accept(stream, address).await {
+                // The handshake is boxed, because the task would otherwise keep its memory.
+                if let Some((stream, certificate)) = Box::pin(tls.accept(stream, address)).await {
                     let peer = Peer { address, listener: index, scheme, certificate: certificate.map(Arc::new) };
                     serve(stream, peer, permit).await;
                 }
@@ -416,7 +417,7 @@ pub(crate) async fn serve_http(
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = &mut connection => result,
-        () = stopping.cancelled() => {
+        () = Dormant::new(stopping.cancelled_owned()) => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -46,8 +46,8 @@ impl Counter {
 }
 
 impl Traffic {
-    pub(super) fn count_message(&self, payload_bytes: usize) {
-        self.messages.add(1);
+    pub(super) fn count_messages(&self, messages: usize, payload_bytes: usize) {
+        self.messages.add(messages);
         self.payload_bytes.add(payload_bytes);
     }
 }

@@ -74,6 +74,8 @@ pub(crate) struct Device {
     entry: Arc<Entry>,
     registry: Arc<Mutex<Registry>>,
     counters: Arc<Counters>,
+    /// The sent messages and their payload bytes that the counters, which all threads share, do not include yet.
+    uncounted: (usize, usize),
 }
 
 impl Devices {
@@ -203,7 +205,8 @@ impl Devices {
         let number = registry.last_number;
         registry.entries.insert(number, Arc::clone(&entry));
         registry.peak = registry.peak.max(registry.entries.len());
-        Ok(Device { number, entry, registry: Arc::clone(&self.registry), counters: Arc::clone(&self.counters) })
+        let (registry, counters) = (Arc::clone(&self.registry), Arc::clone(&self.counters));
+        Ok(Device { number, entry, registry, counters, uncounted: (0, 0) })
     }
 }
 
@@ -241,13 +244,12 @@ impl Device {
     /// Counts a PUBLISH from the client.
     pub(crate) fn count_received(&self, payload_bytes: usize) {
         self.entry.received.add(1);
-        self.counters.received.count_message(payload_bytes);
+        self.counters.received.count_messages(1, payload_bytes);
     }
 
-    /// Counts a PUBLISH to the client.
-    pub(crate) fn count_sent(&self, payload_bytes: usize) {
-        self.entry.sent.add(1);
-        self.counters.sent.count_message(payload_bytes);
+    /// Counts a PUBLISH to the client. The operator sees it after [`Device::update_counts`].
+    pub(crate) fn count_sent(&mut self, payload_bytes: usize) {
+        self.uncounted = (self.uncounted.0 + 1, self.uncounted.1 + payload_bytes);
     }
 
     pub(crate) fn subscribed(&self, pattern: &str, qos: u8) {
@@ -258,14 +260,19 @@ impl Device {
         self.entry.subscriptions.lock().remove(pattern);
     }
 
-    /// Records the number of messages that the client has not acknowledged.
-    pub(crate) fn set_in_flight(&self, messages: usize) {
-        self.entry.in_flight.store(messages, Ordering::Relaxed);
+    /// Records the sent messages, and the number that the client has not acknowledged.
+    pub(crate) fn update_counts(&mut self, in_flight: usize) {
+        self.entry.in_flight.store(in_flight, Ordering::Relaxed);
+        if let (messages @ 1.., payload_bytes) = std::mem::take(&mut self.uncounted) {
+            self.entry.sent.add(messages);
+            self.counters.sent.count_messages(messages, payload_bytes);
+        }
     }
 }
 
 impl Drop for Device {
     fn drop(&mut self) {
+        self.update_counts(0);
         let mut registry = self.registry.lock();
         registry.entries.remove(&self.number);
         registry.by_listener.entry(self.entry.peer.listener).and_modify(|count| *count -= 1);

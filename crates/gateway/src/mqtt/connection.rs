@@ -112,7 +112,7 @@ impl Connection {
         // A client that reconnects at once may have sent DISCONNECT here, which discards its will.
         if matches!(reason, CloseReason::TakenOver { .. } | CloseReason::Stopping) {
             let _ = self.wire.transfer(true).now_or_never();
-            if let Err(CloseReason::Disconnected(disconnect)) = self.process_packets().await {
+            if let Err(CloseReason::Disconnected(disconnect)) = Box::pin(self.process_packets()).await {
                 return CloseReason::Disconnected(disconnect);
             }
         }
@@ -120,7 +120,8 @@ impl Connection {
     }
 
     async fn exchange(&mut self) -> Result<std::convert::Infallible, CloseReason> {
-        let (stopping, revoked) = (self.service.app.stopping(), self.caller.revoked().clone());
+        // Checking the gateway's own token would take a lock that all connections share.
+        let (stopping, revoked) = (self.service.app.stopping().child_token(), self.caller.revoked().clone());
         let idle_timeout = self.idle_timeout.unwrap_or(NO_TIMEOUT);
         let mut silence = std::pin::pin!(sleep_until(self.last_read + idle_timeout));
         loop {
@@ -190,7 +191,7 @@ impl Connection {
             self.deliver(arrival?);
         }
         self.outgoing.flush();
-        self.device.set_in_flight(self.outgoing.in_flight());
+        self.device.update_counts(self.outgoing.in_flight());
         Ok(())
     }
 
@@ -218,12 +219,12 @@ impl Connection {
 
     async fn on_packet(&mut self, packet: Packet) -> Result<(), CloseReason> {
         match packet {
-            Packet::Publish(publish) => {
+            Packet::Publish(mut publish) => {
                 self.device.count_received(publish.payload.len());
                 if !self.pending.is_empty() {
                     Box::pin(self.await_recent()).await?;
                 }
-                self.incoming.publish(*publish).await?;
+                self.incoming.publish(&mut publish).await?;
             }
             Packet::PublishAck(ack) => self.outgoing.on_acknowledged(ack.packet_id),
             Packet::PublishReceived(ack) if ack.reason_code as u8 >= 0x80 => {

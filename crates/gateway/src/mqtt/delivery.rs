@@ -25,8 +25,14 @@ pub(super) struct Aliases {
 
 impl Connection {
     /// Sends or queues an event, unless it no longer applies to this client.
-    pub(super) fn deliver(&mut self, Arrival { event, cause }: Arrival) {
+    pub(super) fn deliver(&mut self, arrival: Arrival) {
         self.feed.overtaken.expire(message::now);
+        if self.send_common(&arrival).is_none() {
+            self.deliver_individually(arrival);
+        }
+    }
+
+    fn deliver_individually(&mut self, Arrival { event, cause }: Arrival) {
         if let Cause::Retained(number) = cause
             && let Some(subscription) = self.subscriptions.get(number)
         {
@@ -57,7 +63,7 @@ impl Connection {
             return self.send(first);
         }
         // The queue has no retained messages, skips expired ones, and repeats all copies of a message or none.
-        let expires = first.properties.as_ref().is_some_and(|properties| properties.message_expiry_interval.is_some());
+        let expires = message::expires(&first);
         let needs_pin = is_retained || first.qos == QoS::ExactlyOnce && (expires || !others.is_empty());
         let sequence = if let Source::Queue(sequence) = &source { Some(sequence) } else { None };
         let sources: Vec<_> = others.iter().map(|_| sequence.cloned().map_or(Source::Memory, Source::Queue)).collect();
@@ -112,7 +118,7 @@ impl Connection {
             {
                 Vec::new()
             }
-            Cause::Live(names) => names.iter().filter_map(|name| self.subscriptions.named(name)).collect(),
+            Cause::Live(_, names) => names.iter().filter_map(|name| self.subscriptions.named(name)).collect(),
             Cause::Queued { .. } => self.subscriptions.matching(event),
             Cause::Retained(number) | Cause::Shared(number, _) => self.subscriptions.get(*number).into_iter().collect(),
         };
@@ -134,7 +140,7 @@ impl Connection {
 }
 
 /// Returns the message for subscriptions that the client cannot tell apart.
-fn copy(event: &Event, cause: &Cause, subscriptions: &[&Subscription]) -> Option<Publish> {
+pub(super) fn copy(event: &Event, cause: &Cause, subscriptions: &[&Subscription]) -> Option<Publish> {
     let (topic, id) = subscriptions.first()?.delivery_key();
     let mut publish = message::publish(event, topic)?;
     let granted = subscriptions.iter().map(|subscription| subscription.qos()).max()?;
@@ -160,9 +166,13 @@ impl Aliases {
         Aliases { numbers: HashMap::new(), limit: limit.min(MAX_OUTBOUND_ALIASES) }
     }
 
+    pub(super) fn are_allowed(&self) -> bool {
+        self.limit > 0
+    }
+
     /// Replaces the topic with its alias, or adds a free alias. Returns that one, to record once the message is sent.
     fn shorten(&self, publish: &mut Publish) -> Option<(String, NonZeroU16)> {
-        let PublishProperties { topic_alias, .. } = publish.properties.as_mut().filter(|_| self.limit > 0)?;
+        let PublishProperties { topic_alias, .. } = publish.properties.as_mut().filter(|_| self.are_allowed())?;
         if let Some(number) = self.numbers.get(&*publish.topic) {
             (*topic_alias, publish.topic) = (Some(*number), Default::default());
             return None;

@@ -9,6 +9,7 @@ use super::retained::Lookup;
 use super::session::Session;
 use super::shared::{Messages, Ticket};
 use enroute_filter::Event;
+use enroute_protocol::EventId;
 use enroute_session::{Client, Delivery, SessionEvent};
 use futures::future::{pending, poll_fn};
 use futures::{FutureExt, StreamExt};
@@ -49,8 +50,8 @@ pub(super) struct Arrival {
 /// The reason why an event is sent.
 #[derive(Debug)]
 pub(super) enum Cause {
-    /// It matches the plain subscriptions with these names.
-    Live(Arc<[Arc<str>]>),
+    /// It has this id, and matches the plain subscriptions with these names.
+    Live(EventId, Arc<[Arc<str>]>),
     /// It is next in the session's queue. Only a stored event has a sequence number.
     Queued { sequence: Option<u64>, age: Duration, is_durable: bool, is_redelivery: bool },
     /// It is retained, and the subscription with this number is new.
@@ -109,7 +110,7 @@ impl Feed {
             if let Some(event) = page.pop_front() {
                 return Ok(Arrival { event, cause: Cause::Retained(*number) });
             }
-            match lookup.next_page().await {
+            match Box::pin(lookup.next_page()).await {
                 Ok(Some(events)) => *page = events.into(),
                 end => {
                     if let Err(error) = end {
@@ -147,7 +148,7 @@ fn poll_shares(shares: &mut VecDeque<(u32, Messages)>, context: &mut Context<'_>
 }
 
 fn live(delivery: Delivery) -> Result<Arrival, CloseReason> {
-    Ok(Arrival { event: delivery.event, cause: Cause::Live(delivery.subscriptions) })
+    Ok(Arrival { event: delivery.event, cause: Cause::Live(delivery.id, delivery.subscriptions) })
 }
 
 pub(super) fn queued(event: SessionEvent) -> Result<Arrival, CloseReason> {

@@ -87,8 +87,8 @@ impl Incoming {
     }
 
     /// Authorises and publishes a message.
-    pub(super) async fn publish(&mut self, mut publish: Publish) -> Result<(), Malformed> {
-        let result = self.try_publish(&mut publish).await;
+    pub(super) async fn publish(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
+        let result = self.try_publish(publish).await;
         result.inspect_err(|malformed| self.sender.log_refusal(&publish.topic, &malformed.detail))
     }
 

@@ -54,11 +54,14 @@ struct Claim {
 }
 
 /// Serves one client.
-pub(super) async fn serve(service: Arc<Service>, wire: Wire, peer: Peer) {
+pub(super) fn serve(service: Arc<Service>, wire: Wire, peer: Peer) -> impl Future<Output = ()> {
     // The first and the last step are boxed, so that an established connection does not keep their memory.
-    let Some(mut connection) = Box::pin(establish(service, wire, peer)).await else { return };
-    let reason = connection.run().await;
-    Box::pin(connection.close(reason)).await;
+    let establishing = Box::pin(establish(service, wire, peer));
+    async move {
+        let Some(mut connection) = establishing.await else { return };
+        let reason = connection.run().await;
+        Box::pin(connection.close(reason)).await;
+    }
 }
 
 async fn establish(service: Arc<Service>, mut wire: Wire, peer: Peer) -> Option<Box<Connection>> {

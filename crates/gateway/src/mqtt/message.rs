@@ -246,6 +246,10 @@ impl Properties {
     }
 }
 
+pub(super) fn expires(publish: &Publish) -> bool {
+    publish.properties.as_ref().is_some_and(|properties| properties.message_expiry_interval.is_some())
+}
+
 pub(super) fn is_retained(event: &Event) -> bool {
     event.get(MQTT_RETAIN).and_then(ValueRef::as_bool) == Some(true)
 }

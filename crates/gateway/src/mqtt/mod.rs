@@ -11,6 +11,7 @@
 //! | `layout.rs` | corrections to valid packets that the codec would reject |
 //! | `incoming.rs`, `outgoing.rs` | unacknowledged messages in each direction |
 //! | `feed.rs`, `delivery.rs` | the sources of a client's events, and the packets that these become |
+//! | `fan_out.rs` | the packets that many clients have in common |
 //! | `message.rs` | conversion between messages and events |
 //! | `subscription.rs`, `shared.rs` | topic filters and views as filters; shared subscriptions |
 //! | `session.rs`, `stored.rs` | access to a session, and its stored format |
@@ -24,6 +25,7 @@ mod compat;
 mod connection;
 mod delivery;
 mod expiry;
+mod fan_out;
 mod feed;
 mod incoming;
 mod layout;
@@ -77,7 +79,12 @@ impl Mqtt {
     }
 
     /// Serves one client until its connection ends. The permit is released when the connection closes.
-    pub(crate) async fn serve(&self, stream: Box<dyn Bytestream>, from: Peer, permit: Permit) {
-        lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from).await;
+    pub(crate) fn serve(
+        &self,
+        stream: Box<dyn Bytestream>,
+        from: Peer,
+        permit: Permit,
+    ) -> impl Future<Output = ()> + use<> {
+        lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from)
     }
 }

@@ -150,6 +150,12 @@ impl Codec {
         }
     }
 
+    /// Returns whether a packet of this size is within the client's maximum. It may deny that within a few bytes of it.
+    pub(super) fn surely_allows(&self, bytes: usize) -> bool {
+        let limit = if let Codec::V5(codec) = self { codec.max_outbound_size() as usize } else { 0 };
+        limit == 0 || bytes <= limit
+    }
+
     /// Appends a packet. For a 3.1.1 client, packets that only MQTT 5 has are skipped.
     ///
     /// # Errors

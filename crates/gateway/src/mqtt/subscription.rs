@@ -45,7 +45,8 @@ pub(super) struct Selection {
 /// A client's subscriptions by number. In a clean session, the number is also the subscription's name at the broker.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    all: BTreeMap<u32, Subscription>,
+    /// Boxed, because the map reserves room for eleven values and most clients have one.
+    all: BTreeMap<u32, Box<Subscription>>,
     numbers: HashMap<String, u32>,
     last: u32,
     /// The number of topic filters of each shape. A topic matches at most one topic filter of a shape, and even a
@@ -161,7 +162,7 @@ impl Subscriptions {
         if subscription.selection.is_view && subscription.selection.group.is_none() {
             self.views.insert(number);
         }
-        (number, self.all.insert(number, subscription))
+        (number, self.all.insert(number, Box::new(subscription)).map(|replaced| *replaced))
     }
 
     pub(super) fn remove(&mut self, number: u32) -> Option<Subscription> {
@@ -172,7 +173,7 @@ impl Subscriptions {
         if let Some(count @ 2..) = self.shapes.remove(&shape) {
             self.shapes.insert(shape, count - 1);
         }
-        Some(subscription)
+        Some(*subscription)
     }
 
     pub(super) fn number(&self, pattern: &str) -> Option<u32> {
@@ -180,11 +181,11 @@ impl Subscriptions {
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&Subscription> {
-        self.all.get(&number)
+        self.all.get(&number).map(Box::as_ref)
     }
 
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Subscription> {
-        self.all.get_mut(&number)
+        self.all.get_mut(&number).map(Box::as_mut)
     }
 
     /// Looks up a subscription by its name at the broker.
@@ -253,7 +254,8 @@ mod tests {
         for topic in ["a", "b", "a/", "a/b", "b/b", "a/b/c", "a/b/c/d", "/", "/b", "$a", "$a/b", "$share/g/a"] {
             let event = payload::event(topics::attributes(topic).unwrap(), Default::default()).unwrap().event;
             let matches = |it: &&Subscription| it.selection.group.is_none() && it.selection.filter.matches(&event);
-            let mut expected: Vec<_> = subscriptions.all.values().filter(matches).map(|it| &it.pattern).collect();
+            let mut expected: Vec<_> =
+                subscriptions.all.values().map(Box::as_ref).filter(matches).map(|it| &it.pattern).collect();
             let mut found: Vec<_> = subscriptions.matching(&event).into_iter().map(|it| &it.pattern).collect();
             expected.sort();
             found.sort();

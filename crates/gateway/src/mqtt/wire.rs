@@ -65,17 +65,26 @@ impl Wire {
         packet
     }
 
-    /// Queues a packet for writing.
+    /// Queues a packet for writing, and returns its encoding.
     ///
     /// # Errors
     /// Fails if the packet exceeds the client's maximum packet size.
-    pub(super) fn put(&mut self, packet: Packet) -> Result<(), EncodeError> {
+    pub(super) fn put(&mut self, packet: Packet) -> Result<&[u8], EncodeError> {
         let (is_response, before) = (!matches!(packet, Packet::Publish(_)), self.output.len());
         self.codec.encode(packet, &mut self.output)?;
         if is_response {
             self.response_bytes += self.output.len() - before;
         }
-        Ok(())
+        Ok(&self.output[before..])
+    }
+
+    /// Queues an encoded PUBLISH. Returns false if it may exceed the client's maximum packet size.
+    pub(super) fn put_encoded(&mut self, packet: &[u8]) -> bool {
+        let fits = self.codec.surely_allows(packet.len());
+        if fits {
+            self.output.extend_from_slice(packet);
+        }
+        fits
     }
 
     /// Returns whether sending messages should pause.

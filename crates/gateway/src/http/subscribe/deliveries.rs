@@ -2,21 +2,65 @@
 
 use super::source::{Fallback, ReplayStart, Source};
 use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::dormant::Dormant;
 use crate::http::output::{self, Content};
 use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
 use crate::quotas::StreamPermit;
+use crate::renderings::{Key, Renderings};
 use crate::{payload, topics};
 use enroute_protocol::{EventId, Gap};
-use enroute_session::Delivery;
-use futures::stream::{Stream, unfold};
+use enroute_session::{Client, Delivery};
+use futures::{FutureExt, Stream};
 use serde_json::json;
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io::Write;
-use tokio::sync::watch;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 /// Maximum events that are examined before other tasks get a turn. A wider filter can bring many that are not written.
 const MAX_EVENTS_PER_TURN: usize = 1_024;
+/// The usual size of the ids and names around an event's content.
+const FRAMING_BYTES: usize = 256;
+
+thread_local! {
+    /// The fields that describe the content of events. Server-sent events and JSON lines have the same.
+    static CONTENTS: RefCell<Renderings<()>> = const { RefCell::new(Renderings::new()) };
+}
+
+/// Anything but an event that needs a stream's attention.
+enum Interruption {
+    Ended(String),
+    Gap(Gap),
+    Lost,
+    /// The stream may have been idle for [`KEEPALIVE_INTERVAL`].
+    Timer,
+}
+
+/// Waits for the next interruption of a stream that has reported this many `lost` events.
+fn interruption(
+    client: &Client,
+    caller: &Caller,
+    stopping: &CancellationToken,
+    lost: u64,
+    last_sent: Instant,
+) -> Dormant<Interruption> {
+    let (client, revoked, stopping) = (client.clone(), caller.revoked().clone(), stopping.clone());
+    Dormant::new(async move {
+        let mut losses = client.lost();
+        tokio::select! {
+            biased;
+            () = stopping.cancelled() => Interruption::Ended("the gateway is shutting down".to_owned()),
+            () = revoked.cancelled() => Interruption::Ended(REVOKED.to_owned()),
+            error = ended_by_rules(Some(client.clone())) => Interruption::Ended(error.to_string()),
+            Ok(_) = losses.wait_for(|total| *total > lost) => Interruption::Lost,
+            Some(gap) = client.next_gap() => Interruption::Gap(gap),
+            () = sleep_until(last_sent + KEEPALIVE_INTERVAL) => Interruption::Timer,
+        }
+    })
+}
 
 /// The event stream of one reader. Dropping it ends the broker session and its subscriptions.
 pub(crate) struct Deliveries {
@@ -26,7 +70,8 @@ pub(crate) struct Deliveries {
     remaining: Option<u64>,
     /// Encoded output that has not been sent yet.
     written: Vec<u8>,
-    losses: watch::Receiver<u64>,
+    last_sent: Instant,
+    interruption: Dormant<Interruption>,
     lost: u64,
     stopping: CancellationToken,
     caller: Caller,
@@ -51,16 +96,17 @@ impl Deliveries {
         stopping: CancellationToken,
         permit: StreamPermit,
     ) -> Deliveries {
-        let (losses, mut written) = (source.client().lost(), Vec::new());
+        let (last_sent, mut written) = (Instant::now(), Vec::new());
         if !missing.is_empty() {
             format.write(Some("missing"), &json!({ "missing": missing }), &mut written);
         }
         Deliveries {
+            interruption: interruption(source.client(), caller, &stopping, 0, last_sent),
             source,
             format,
             remaining,
             written,
-            losses,
+            last_sent,
             lost: 0,
             stopping,
             caller: caller.clone(),
@@ -101,48 +147,33 @@ impl Deliveries {
         }
     }
 
-    /// Converts to a stream of body chunks.
-    pub(crate) fn into_stream(self) -> impl Stream<Item = Result<Vec<u8>, Infallible>> {
-        unfold(self, |mut deliveries| async move {
-            let written = deliveries.next().await?;
-            Some((Ok(written), deliveries))
-        })
+    /// Encodes the next interruption, or the events that are available.
+    fn poll_output(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.remaining == Some(0) {
+            self.finish();
+        } else if let Poll::Ready(interruption) = self.interruption.poll_unpin(context) {
+            self.on_interruption(interruption);
+        } else if let Some(delivery) = ready!(self.source.poll_next(context)) {
+            self.write_all(delivery);
+        } else {
+            let reason = self.source.ended().map(|error| error.to_string());
+            self.end(reason.as_deref().unwrap_or("the broker closed the session"));
+        }
+        Poll::Ready(())
     }
 
-    /// Waits for the next chunk. Returns `None` at the end of the stream.
-    async fn next(&mut self) -> Option<Vec<u8>> {
-        let client = self.source.client().clone();
-        // This also covers losses reported while subscribing, or after the last event.
-        if !self.is_over {
-            self.report_losses();
-            self.report_gaps();
-        }
-        let keepalive_at = tokio::time::Instant::now() + KEEPALIVE_INTERVAL;
-        while self.written.is_empty() {
-            if self.is_over || self.remaining == Some(0) {
-                return None;
-            }
-            tokio::select! {
-                biased;
-                () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
-                () = self.caller.revoked().cancelled() => self.end(REVOKED),
-                error = ended_by_rules(Some(client.clone())) => self.end(&error.to_string()),
-                Ok(()) = self.losses.changed() => self.report_losses(),
-                Some(gap) = client.next_gap() => self.report_gap(gap),
-                () = tokio::time::sleep_until(keepalive_at) => self.written.extend_from_slice(self.format.keepalive()), // sleep: keepalive
-                delivery = self.source.next() => match delivery {
-                    Some(delivery) => self.write_all(delivery),
-                    None => {
-                        let reason = self.source.ended().map(|error| error.to_string());
-                        self.end(reason.as_deref().unwrap_or("the broker closed the session"));
-                    }
-                },
-            }
-            if self.written.is_empty() {
-                tokio::task::yield_now().await;
+    fn on_interruption(&mut self, cause: Interruption) {
+        match cause {
+            Interruption::Ended(reason) => return self.end(&reason),
+            Interruption::Gap(gap) => self.report_gap(gap),
+            Interruption::Lost => self.report_losses(),
+            Interruption::Timer if self.last_sent.elapsed() < KEEPALIVE_INTERVAL => {}
+            Interruption::Timer => {
+                self.written.extend_from_slice(self.format.keepalive());
+                self.last_sent = Instant::now();
             }
         }
-        Some(std::mem::take(&mut self.written))
+        self.interruption = interruption(self.source.client(), &self.caller, &self.stopping, self.lost, self.last_sent);
     }
 
     /// Encodes an event and any others that are already available.
@@ -162,24 +193,21 @@ impl Deliveries {
     }
 
     fn write(&mut self, delivery: &Delivery) {
-        let mut content = Content::new(&delivery.event, self.as_documents);
-        // A subscriber to a topic expects the message in the payload, as with MQTT.
-        if self.checks_topics && !self.as_documents {
-            content.payload = payload::or_document(&delivery.event);
-        }
+        self.written.reserve(delivery.event.as_bytes().len() + FRAMING_BYTES);
+        // Writing to memory cannot fail.
         if let Some(start) = &self.start {
-            self.written.extend_from_slice(format!("id: {}\n", start.advanced(&self.source)).as_bytes());
+            let _ = writeln!(self.written, "id: {}", start.advanced(&self.source));
         }
         self.format.write_event(&mut self.written, |out| {
-            // The fields are those of `enroute sub --full`. Writing to memory cannot fail.
+            // The fields are those of `enroute sub --full`.
             let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, delivery.id);
             let _ = serde_json::to_writer(&mut *out, &delivery.subscriptions[..]);
-            content.finish_object(out);
+            write_content(delivery, self.as_documents, self.checks_topics, out);
         });
     }
 
     fn report_losses(&mut self) {
-        let lost = *self.losses.borrow_and_update();
+        let lost = *self.source.client().lost().borrow();
         if std::mem::replace(&mut self.lost, lost) < lost {
             self.format.write(Some("lost"), &json!({ "lost": lost }), &mut self.written);
         }
@@ -195,10 +223,53 @@ impl Deliveries {
         self.format.write(Some("gap"), &json!({ "gap": output::gap(gap) }), &mut self.written);
     }
 
-    fn end(&mut self, reason: &str) {
+    /// Reports the last losses and gaps, after which the stream is over.
+    fn finish(&mut self) {
         self.report_losses();
         self.report_gaps();
         self.is_over = true;
+    }
+
+    fn end(&mut self, reason: &str) {
+        self.finish();
         self.format.write(Some("ended"), &json!({ "ended": reason }), &mut self.written);
     }
+}
+
+/// Yields the chunks of the body.
+impl Stream for Deliveries {
+    type Item = Result<Vec<u8>, Infallible>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.written.is_empty() && !self.is_over {
+            ready!(self.poll_output(context));
+        }
+        if !self.written.is_empty() {
+            self.last_sent = Instant::now();
+            return Poll::Ready(Some(Ok(std::mem::take(&mut self.written))));
+        }
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        // Other tasks get a turn before the next attempt.
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+/// Appends the fields that all streams with these options have in common, and closes the event's object.
+fn write_content(Delivery { id, event, .. }: &Delivery, as_document: bool, is_by_topic: bool, out: &mut Vec<u8>) {
+    let key = Key { id: *id, event, format: u64::from(as_document) << 1 | u64::from(is_by_topic) };
+    CONTENTS.with_borrow_mut(|contents| {
+        if let Some((fields, ())) = contents.get(key) {
+            return out.extend_from_slice(fields);
+        }
+        let (mut content, start) = (Content::new(event, as_document), out.len());
+        // A subscriber to a topic expects the message in the payload, as with MQTT.
+        if is_by_topic && !as_document {
+            content.payload = payload::or_document(event);
+        }
+        content.finish_object(out);
+        contents.insert(key, &out[start..], ());
+    });
 }

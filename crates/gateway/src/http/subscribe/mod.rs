@@ -53,7 +53,7 @@ pub(crate) async fn subscribe(
     if let Some(fallback) = fallback {
         deliveries.report_fallback(fallback);
     }
-    Ok(format.response(deliveries.into_stream()))
+    Ok(format.response(deliveries))
 }
 
 /// Returns the request's filters, each restricted to its topics.

@@ -13,8 +13,10 @@ use axum::http::HeaderMap;
 use enroute_filter::Filter;
 use enroute_session::consumer::{Consumer, Message};
 use enroute_session::{Client, ClientError, Delivery, ResumeToken};
+use futures::StreamExt;
 use futures::future::try_join_all;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A resumed stream replays this much extra, because another gateway's clock may differ.
@@ -153,7 +155,8 @@ impl Source {
             match replay.ignore_losses().await {
                 Ok(consumer) => {
                     let missing = missing([consumer.subscribed().clone()]);
-                    return Ok(Begun { source: Source { consumer, filters: Some(filters) }, missing, fallback });
+                    let filters = Some(filters).filter(|filters| filters.len() > 1 || fallback.is_some());
+                    return Ok(Begun { source: Source { consumer, filters }, missing, fallback });
                 }
                 Err(error) if past.is_required => return Err(error.into()),
                 Err(reason) => fallback = Some(Fallback::Live { reason, has_missed_events: !past.is_new }),
@@ -172,10 +175,9 @@ impl Source {
         self.consumer.client()
     }
 
-    /// Waits for the next event. Returns `None` at the end.
-    pub(crate) async fn next(&mut self) -> Option<Delivery> {
-        let message = self.consumer.next().await?.ok()?;
-        Some(self.labelled(message))
+    /// Polls for the next event. Returns `None` at the end.
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Delivery>> {
+        self.consumer.poll_next_unpin(context).map(|next| Some(self.labelled(next?.ok()?)))
     }
 
     /// Returns the next event, if one is available.

@@ -2,6 +2,7 @@
 
 pub(crate) mod client;
 mod documents;
+mod fan_out;
 mod hostile;
 mod local;
 mod messages;
