@@ -100,7 +100,7 @@ impl Broker {
         self.process_until(OUTPUTS_PER_BATCH, inputs, now, out)
     }
 
-    /// Processes inputs, and stops after one that leaves at least `limit` outputs in `out`.
+    /// Processes inputs, and stops after one that leaves at least `limit` outputs or deliveries in `out`.
     #[inline]
     pub(crate) fn process_until(
         &mut self,
@@ -110,11 +110,11 @@ impl Broker {
         out: &mut Vec<Output>,
     ) -> usize {
         self.collect_outputs(now, out, |broker| {
-            let mut taken = 0;
+            let (mut taken, delivered) = (0, broker.net.cx.counters.delivered);
             for input in inputs {
                 broker.dispatch(input);
                 taken += 1;
-                if broker.net.cx.out.len() >= limit {
+                if broker.net.cx.out.len() >= limit || broker.net.cx.counters.delivered - delivered >= limit as u64 {
                     break;
                 }
             }
@@ -152,6 +152,13 @@ impl Broker {
     /// subscriptions. Call this after [`Input::ClientConnected`] and before the client's first subscription.
     pub fn use_handles(&mut self, client: ClientId) {
         self.local.clients.use_handles(client);
+    }
+
+    /// Allows [`Output::FanOut`], which only [`Broker::process`] and its variants can return. Only this project's driver
+    /// uses it, and it may change.
+    #[doc(hidden)]
+    pub fn use_fan_out(&mut self) {
+        self.local.clients.uses_fan_out = true;
     }
 
     /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.

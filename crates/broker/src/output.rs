@@ -3,12 +3,13 @@
 
 use crate::common::PeerFilter;
 use crate::{
-    After, ClientId, CloseReason, Delivery, EventFrame, EventId, Gap, Handles, LinkId, Message, Notice, Position,
-    Reply, ReplyExt, RequestId,
+    After, ClientId, CloseReason, Delivery, EventFrame, EventId, Gap, Handles, LinkId, MatchedSubscriptions, Message,
+    Notice, Position, Reply, ReplyExt, RequestId,
 };
 #[cfg(doc)]
 use crate::{Input, InputExt};
 use bytes::Bytes;
+use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,6 +48,16 @@ pub enum Output {
         event: Bytes,
         /// The subscriptions that it matches.
         handles: Handles,
+    },
+    /// Deliver one event to several clients, if the driver [has asked for that](crate::Broker::use_fan_out).
+    #[doc(hidden)]
+    FanOut {
+        /// The event's id.
+        id: EventId,
+        /// The event.
+        event: Event,
+        /// Each client occurs once.
+        recipients: Vec<(ClientId, MatchedSubscriptions)>,
     },
     /// Deliver an event that the client acknowledges, such as one of a durable subscription. The driver must not drop
     /// it. The core limits the number of unacknowledged deliveries.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The buffer size, in each direction, of the pipe between an in-process client and the broker.
+/// The buffer size of the pipe for an in-process client's requests.
 const PIPE_BYTES: usize = 64 << 10;
 /// How long a shutdown waits for the pending publications of in-process clients.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -185,7 +185,12 @@ impl Node {
     async fn connect_in_process(&self, principal: Principal, options: Options) -> Result<Client, ClientError> {
         let client = clients::connect(self.clients.clone(), principal, PIPE_BYTES, options).await?;
         let mut pending = self.pending.lock();
-        pending.retain(|pending| !pending.is_over());
+        // Scanning only a full list keeps the cost of a connection constant.
+        if pending.len() == pending.capacity() {
+            pending.retain(|pending| !pending.is_over());
+            let live = pending.len();
+            pending.reserve(live);
+        }
         pending.push(client.pending_publications());
 
         Ok(client)

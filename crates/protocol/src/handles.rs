@@ -16,3 +16,13 @@ pub struct Handles {
     /// New handles and their subscriptions' names. The client needs them even if this delivery is dropped.
     pub definitions: Vec<(u32, Arc<str>)>,
 }
+
+/// The subscriptions of one client that an event matches. Only this project's crates use it, and it may change.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MatchedSubscriptions {
+    /// Their names, sorted.
+    Names(Arc<[Arc<str>]>),
+    /// Their handles.
+    Handles(Box<Handles>),
+}

@@ -46,7 +46,7 @@ pub use extension::{
     SessionState, session_delivery,
 };
 pub use extension::{RetainedPage, RetainedQuery, RetainedStatus};
-pub use handles::Handles;
+pub use handles::{Handles, MatchedSubscriptions};
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use live::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_tables, is_table_event, names_table,

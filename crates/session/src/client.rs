@@ -1,5 +1,6 @@
 //! The application's handle to a session.
 
+use crate::connection::Dialed;
 use crate::connection::failover::{DialTarget, Failover};
 use crate::connection::notices::Notices;
 use crate::connection::request::Request;
@@ -9,10 +10,12 @@ use crate::consume::gaps::Gaps;
 use crate::consume::home::{ConsumerSessions, HomeConnector};
 use crate::consume::inbox::Inbox;
 use crate::consume::queue::SubscriptionQueue;
+use crate::in_process::PendingQueue;
 use crate::publish::offline_buffer::OfflineBuffer;
 use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
 use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Gap, Home, Receipt, Reply, Trace};
+use futures::TryFutureExt;
 use futures::stream::{BoxStream, StreamExt, unfold};
 use std::fmt;
 use std::pin::Pin;
@@ -105,7 +108,33 @@ impl Client {
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (client, mut task) = Client::new(Failover::new(1, false, move |_| connect()), options, Settings::default());
+        Client::start_local(move |_| connect().map_ok(Dialed::new), options).await
+    }
+
+    /// Like [`Client::start`], for a broker in this process. After the handshake, the stream carries only requests.
+    /// Only `enroute-node` uses it, and it may change.
+    ///
+    /// # Errors
+    /// As [`Client::start`].
+    #[doc(hidden)]
+    pub async fn start_in_process<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+        mut connect: impl FnMut() -> (S, PendingQueue) + Send + 'static,
+        options: Options,
+    ) -> Result<Client, ClientError> {
+        let connect = move |_| {
+            let (stream, queue) = connect();
+            std::future::ready(Ok(Dialed { stream, queue: Some(queue) }))
+        };
+        Client::start_local(connect, options).await
+    }
+
+    async fn start_local<C, F, S>(connect: C, options: Options) -> Result<Client, ClientError>
+    where
+        C: FnMut(DialTarget) -> F + Send + 'static,
+        F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let (client, mut task) = Client::new(Failover::new(1, false, connect), options, Settings::default());
         let connection = task.connect().await?;
         tokio::spawn(task.run(Some(connection)).in_current_span());
         Ok(client)
@@ -120,7 +149,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn start_remote<C, F, S>(
         brokers: usize,
-        connect: C,
+        mut connect: C,
         options: Options,
         settings: Settings,
     ) -> Result<Client, ClientError>
@@ -129,6 +158,7 @@ impl Client {
         F: Future<Output = Result<S, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
+        let connect = move |target| connect(target).map_ok(Dialed::new);
         let offline = settings.offline;
         let fails_over = brokers > 1 && (options.reconnect || offline);
         let (mut client, mut task) = Client::new(Failover::new(brokers, true, connect), options, settings);
@@ -141,7 +171,7 @@ impl Client {
     fn new<C, F, S>(mut brokers: Failover<C>, mut options: Options, settings: Settings) -> (Client, SessionTask<C>)
     where
         C: FnMut(DialTarget) -> F + Send + 'static,
-        F: Future<Output = Result<S, ClientError>> + Send + 'static,
+        F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         options.reconnect |= settings.offline;

@@ -1,7 +1,7 @@
 //! A client's session with a broker: publishing, subscribing and receiving events.
 //!
 //! A [`Client`] speaks the client protocol of `enroute-wire` over any byte stream. `enroute-client` supplies a libp2p
-//! stream to a remote broker, and `enroute-node` supplies a pipe to a broker in the same process.
+//! stream to a remote broker, and `enroute-node` connects it to a broker in the same process.
 //!
 //! One task per session sends requests and dispatches replies and events. Flow control is credit-based: the session
 //! grants the broker as many events as it can buffer, so an application that stops reading events still gets its
@@ -23,6 +23,8 @@ pub mod consumer;
 pub mod descriptors;
 mod error;
 mod hint;
+#[doc(hidden)]
+pub mod in_process;
 pub mod live;
 mod mailbox;
 mod options;

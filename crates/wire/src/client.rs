@@ -539,7 +539,7 @@ impl ServerFrame {
                     out.put_u8((*durable).into());
                     out.put_u64_le(u64::try_from(age.as_micros()).unwrap_or(u64::MAX));
                     out.put_u8(*tries);
-                    put_delivery(delivery, out)
+                    put_delivery(delivery.id, &delivery.event, &delivery.subscriptions, out)
                 })
             }
             ServerFrame::Answer { to, event } => put_fields(out, Kind::Answer, |out| {
@@ -593,23 +593,36 @@ fn read_receipts(mut reader: Reader) -> Result<ServerFrame, WireError> {
 /// # Errors
 /// The event or its list of names exceeds the limits. `out` is unchanged then.
 pub fn encode_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), WireError> {
-    put_frame(out, Kind::Delivery, |out| put_delivery(delivery, out))
+    encode_named_delivery(delivery.id, &delivery.event, &delivery.subscriptions, out)
+}
+
+/// As [`encode_delivery`], from borrowed parts.
+///
+/// # Errors
+/// As [`encode_delivery`].
+pub fn encode_named_delivery(
+    id: EventId,
+    event: &[u8],
+    names: &[Arc<str>],
+    out: &mut BytesMut,
+) -> Result<(), WireError> {
+    put_frame(out, Kind::Delivery, |out| put_delivery(id, event, names, out))
 }
 
 #[inline(always)]
-fn put_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), WireError> {
+fn put_delivery(id: EventId, event: &[u8], names: &[Arc<str>], out: &mut BytesMut) -> Result<(), WireError> {
     let kind = Kind::Delivery;
-    put_event_id(out, delivery.id);
+    put_event_id(out, id);
     let start = out.len();
-    put_varint(out, delivery.subscriptions.len() as u64);
-    for name in delivery.subscriptions.iter() {
+    put_varint(out, names.len() as u64);
+    for name in names {
         check_text(kind, "name", name)?;
         put_varint(out, name.len() as u64);
         out.put_slice(name.as_bytes());
     }
     check_names(out.len() - start)?;
-    check_event(kind, &delivery.event)?;
-    out.put_slice(&delivery.event);
+    check_event(kind, event)?;
+    out.put_slice(event);
     Ok(())
 }
 

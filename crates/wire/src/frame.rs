@@ -242,6 +242,11 @@ impl FrameReader {
         FrameReader { traffic, buffer: BytesMut::new(), room: BytesMut::new() }
     }
 
+    /// A reader that starts with these bytes, without copying them.
+    pub fn with_bytes(traffic: Traffic, bytes: BytesMut) -> FrameReader {
+        FrameReader { buffer: bytes, ..FrameReader::new(traffic) }
+    }
+
     /// Returns a buffer to read into. It has `size` bytes, or fewer if a useful part of the previous buffer is left.
     /// Report the number of bytes read with [`FrameReader::filled`].
     pub fn room(&mut self, size: usize) -> &mut [u8] {

@@ -48,9 +48,8 @@ impl Clients {
         net: &mut Network,
     ) -> DeliveryCounts {
         net.interest.observe(event);
-        let before = net.cx.out.len();
-        let leaves = self.deliver(id, event, latest, &mut net.cx.out);
-        let mut reached = DeliveryCounts { clients: net.cx.out.len() - before, ..DeliveryCounts::default() };
+        let (clients, leaves) = self.deliver(id, event, latest, &mut net.cx.out);
+        let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
         if !leaves.is_empty() {
             send_to_leaves(leaves, id, stream, event, from, &mut reached, net);

@@ -167,10 +167,10 @@ impl SubscriptionIndex {
     }
 
     /// Calls `each` with the recipients of an event. Each client occurs once and in order, with its subscriptions that
-    /// existed at `latest`.
-    pub(crate) fn receivers(&mut self, event: &Event, latest: Time, mut each: impl FnMut(Receiver)) {
+    /// existed at `latest`. The second argument is the number of recipients that the matcher has found, or 0 before that.
+    pub(crate) fn receivers(&mut self, event: &Event, latest: Time, mut each: impl FnMut(Receiver, usize)) {
         for link in self.leaves_by_tests(event) {
-            each(Receiver::Leaf(link));
+            each(Receiver::Leaf(link), 0);
         }
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => self.receivers = receivers,
@@ -178,16 +178,17 @@ impl SubscriptionIndex {
             None => {
                 self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
                 if let Some(receiver) = self.owners.only_receiver(&self.matching, latest) {
-                    return each(receiver);
+                    return each(receiver, 1);
                 }
                 self.owners.receivers(&self.matching, latest, &mut self.receivers);
             }
         }
+        let count = self.receivers.len();
         for mut receiver in self.receivers.drain(..) {
             if let Receiver::Handles(_, handles) = &mut receiver {
                 self.owners.define(handles);
             }
-            each(receiver);
+            each(receiver, count);
         }
     }
 
@@ -269,7 +270,7 @@ mod tests {
         let (event, mut defined) = (Event::builder().build().expect("an event"), BTreeMap::new());
         for end in [2_400, 2_400, 2_500] {
             let (mut clients, mut leaves) = (Vec::new(), Vec::new());
-            index.receivers(&event, Time(end - 1), |receiver| match receiver {
+            index.receivers(&event, Time(end - 1), |receiver, _| match receiver {
                 Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
                 Receiver::Handles(client, handles) => {
                     for (handle, name) in handles.definitions {

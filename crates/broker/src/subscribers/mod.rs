@@ -13,10 +13,11 @@ pub use insertions::Insertions;
 
 use crate::common::CleanupBudget;
 use crate::context::Context;
+use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
 use crate::output::{Output, put};
-use crate::{ClientId, Delivery, EventId, LinkId, Problem, Refusal, Reply, RequestId, Time};
+use crate::{ClientId, Delivery, EventId, LinkId, MatchedSubscriptions, Problem, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
@@ -77,6 +78,8 @@ pub(crate) struct Clients {
     clients: BTreeMap<ClientId, Client>,
     departed: VecDeque<DepartedClient>,
     pub(crate) index: SubscriptionIndex,
+    /// Whether the driver understands [`Output::FanOut`].
+    pub(crate) uses_fan_out: bool,
     /// The [weight](weight_of) of all clients' filters.
     weight: usize,
 }
@@ -108,17 +111,29 @@ impl Clients {
         self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])
     }
 
-    /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the links
-    /// of the matching leaves.
-    pub(crate) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> Vec<LinkId> {
-        let mut leaves = Vec::new();
+    /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the number
+    /// of those clients, and the links of the matching leaves.
+    fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> (usize, Vec<LinkId>) {
+        let (mut leaves, mut recipients, before) = (Vec::new(), Vec::new(), out.len());
+        // The core takes the deliveries for its own client out of the outputs again.
+        let shares = |client, count| self.uses_fan_out && count > 1 && client != RETAINED_CLIENT;
+        let mut share = |recipient, count: usize| {
+            recipients.reserve_exact(count - recipients.len());
+            recipients.push(recipient);
+        };
         self.index.receivers(
             event,
             latest,
             #[inline(always)]
-            |receiver| match receiver {
+            |receiver, count| match receiver {
                 Receiver::Client(client, _) | Receiver::Handles(client, _)
                     if !self.departed.is_empty() && !self.clients.contains_key(&client) => {}
+                Receiver::Client(client, names) if shares(client, count) => {
+                    share((client, MatchedSubscriptions::Names(names)), count);
+                }
+                Receiver::Handles(client, handles) if shares(client, count) => {
+                    share((client, MatchedSubscriptions::Handles(Box::new(handles))), count);
+                }
                 Receiver::Client(client, subscriptions) => {
                     let event = event.as_bytes().clone();
                     put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
@@ -130,11 +145,15 @@ impl Clients {
                 Receiver::Leaf(link) => leaves.push(link),
             },
         );
+        let clients = out.len() - before + recipients.len();
+        if !recipients.is_empty() {
+            out.push(Output::FanOut { id, event: event.clone(), recipients });
+        }
         if leaves.len() > 1 {
             leaves.order();
             leaves.dedup();
         }
-        leaves
+        (clients, leaves)
     }
 
     /// The subscriptions in these slots, sorted, without those of disconnected clients.
@@ -401,6 +420,22 @@ fn weight_of(filter: &Filter) -> usize {
 mod tests {
     use super::*;
     use crate::Config;
+
+    #[test]
+    fn a_fan_out_lists_all_clients_except_that_of_the_core() {
+        let mut clients = Clients { uses_fan_out: true, ..Clients::default() };
+        let mut net = Network::for_test("a", Config::default());
+        for client in [ClientId(1), ClientId(2), RETAINED_CLIENT] {
+            clients.on_client_connected(client);
+            clients.on_subscribe(client, RequestId(1), "all".into(), Filter::always(), &mut net);
+        }
+        let (id, event, mut out) = (net.cx.next_event_id(), Event::builder().build().expect("an event"), Vec::new());
+        assert_eq!(clients.deliver(id, &event, ANY_TIME, &mut out).0, 3);
+        let [Output::Deliver { client: RETAINED_CLIENT, .. }, Output::FanOut { recipients, .. }] = &out[..] else {
+            panic!("{out:?}")
+        };
+        assert_eq!(*recipients, [1, 2].map(|id| (ClientId(id), MatchedSubscriptions::Names(["all".into()].into()))));
+    }
 
     #[test]
     fn a_departed_client_gets_no_events_while_its_filters_await_cleanup() {

@@ -3,6 +3,7 @@
 mod authorizer;
 mod devices;
 mod diagnostics;
+mod in_process;
 pub(crate) mod liveness;
 mod requests;
 
@@ -33,13 +34,14 @@ use enroute_wire::{
     CLIENT_VERSIONS, ClientFrame, ClientHello, Goodbye, HelloRefused, RefusalCode, ReplicaHello, ServerFrame,
     ServerHello, ShortText, supports_keepalive,
 };
+use futures::FutureExt;
 use futures::future::OptionFuture;
 use requests::{ConnectionEnd, RequestReader};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, WriteHalf};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tracing::Instrument;
 
 /// The timeout for a client's hello.
@@ -72,7 +74,13 @@ pub(crate) struct ClientContext {
     pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
 }
 
-/// Starts a session in the same process, through a pipe that buffers this many bytes in each direction.
+/// Where a client runs.
+pub(crate) enum Location {
+    Remote(Box<ClientConnection>),
+    InProcess(in_process::QueueSender),
+}
+
+/// Starts a session in the same process. Its requests go through a pipe that buffers this many bytes.
 pub(crate) async fn connect(
     context: Arc<ClientContext>,
     principal: Principal,
@@ -81,23 +89,24 @@ pub(crate) async fn connect(
 ) -> Result<Client, ClientError> {
     let connect = move || {
         let (near, far) = tokio::io::duplex(pipe_bytes);
-        context.tasks.spawn(serve(context.clone(), principal.clone(), far, None));
-        std::future::ready(Ok(near))
+        let (sender, queue) = oneshot::channel();
+        context.tasks.spawn(serve(context.clone(), principal.clone(), far, Location::InProcess(sender)));
+        (near, queue)
     };
-    Client::start(connect, options).await
+    Client::start_in_process(connect, options).await
 }
 
 /// Serves one client, from the handshake until its stream closes.
-pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
     context: Arc<ClientContext>,
     mut principal: Principal,
     stream: S,
-    connection: Option<ClientConnection>,
+    location: Location,
 ) {
     let peer_id = principal.peer_id().to_owned();
     let mut frames = FramedReader::new(stream, enroute_wire::Traffic::FromClient);
     let (hello, invitation) =
-        match tokio::time::timeout(HELLO_TIMEOUT, read_hello(&context, &mut principal, &mut frames)).await {
+        match Box::pin(tokio::time::timeout(HELLO_TIMEOUT, read_hello(&context, &mut principal, &mut frames))).await {
             Ok(Ok(hello)) => hello,
             Ok(Err(Some(refused))) => {
                 // An overloaded broker refuses many clients, so this warning is throttled.
@@ -136,7 +145,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let authorizer = ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules);
     // Boxed, because the task would otherwise hold several copies of these futures, and there may be ten thousand
     // tasks.
-    Box::pin(run(&context, &entry, authorizer, frames, expires, connection)).instrument(span).await;
+    Box::pin(run(&context, &entry, authorizer, frames, expires, location)).instrument(span).await;
     context.clients.fetch_sub(1, Ordering::AcqRel);
 }
 
@@ -186,15 +195,19 @@ async fn read_hello<S: AsyncRead + Unpin>(
 }
 
 /// Serves an admitted client in the negotiated protocol version.
-async fn run<S: AsyncRead + AsyncWrite + Unpin>(
+async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     context: &Arc<ClientContext>,
     entry: &Arc<ClientEntry>,
     authorizer: ClientAuthorizer,
     frames: FramedReader<S>,
     expires: Option<u64>,
-    connection: Option<ClientConnection>,
+    location: Location,
 ) {
     let version = authorizer.version;
+    let (connection, session) = match location {
+        Location::Remote(connection) => (Some(connection), None),
+        Location::InProcess(session) => (None, Some(session)),
+    };
     let (frames, mut writer) = frames.split();
     let hello = ServerHello {
         version,
@@ -216,9 +229,9 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
         return;
     }
     tracing::info!(peer_id = %entry.peer_id, software = %entry.software, "client connected");
-    let window = Semaphore::new(MAX_REQUESTS);
+    let window = Arc::new(Semaphore::new(MAX_REQUESTS));
     let supports_keepalive = supports_keepalive(version);
-    // An in-process client cannot vanish silently, and its application may block the task that sends its heartbeats.
+    // An in-process client cannot vanish silently, and sends no heartbeats.
     let mut idle_timeout = IdleTimeout::new(supports_keepalive && connection.is_some());
     if let Some(connection) = &connection {
         connection.count_progress(&mut idle_timeout);
@@ -226,7 +239,10 @@ async fn run<S: AsyncRead + AsyncWrite + Unpin>(
     let meter = connection.as_ref().and_then(|connection| connection.meter.clone());
     let unresponsive = connection.filter(|_| !supports_keepalive).map(|connection| Box::pin(connection.unresponsive()));
     let (interval, intervals) = watch::channel(Duration::ZERO);
-    let mut output = Box::pin(write_all(entry, writer, Keepalive::new(supports_keepalive), intervals, meter, &window));
+    let mut output = match session {
+        Some(session) => in_process::lend_outbox(entry, Arc::clone(&window), session).map(Ok).boxed(),
+        None => write_all(entry, writer, Keepalive::new(supports_keepalive), intervals, meter, &window).boxed(),
+    };
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     let mut input = Box::pin(
         RequestReader::new(context, entry, authorizer, &window, &permits, &interval).run(frames, idle_timeout),

@@ -1,6 +1,7 @@
 //! The task that owns the core. It feeds inputs in and queues outputs, and never waits for a client, a link or the
 //! disk.
 
+mod fan_out;
 mod inserter;
 mod outputs;
 mod traffic;
@@ -28,6 +29,7 @@ use enroute_broker::{
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
 use enroute_wire::{Goodbye, ShortText};
+use fan_out::FanOut;
 use inserter::Inserter;
 use parking_lot::MappedMutexGuard;
 use std::collections::{BTreeMap, VecDeque};
@@ -77,6 +79,7 @@ pub(crate) struct EventLoop {
     /// Links that are closed for the core and are still draining.
     closing: BTreeMap<LinkId, Arc<Link>>,
     clients: BTreeMap<ClientId, Arc<ClientEntry>>,
+    fan_out: FanOut,
     watches: BTreeMap<WatchId, watch::Sender<Interested>>,
     /// Callers of `joined`, each with the number of other brokers that it waits for.
     joining: Vec<(usize, oneshot::Sender<()>)>,
@@ -139,6 +142,9 @@ impl EventLoop {
         config.run = Some(run);
         config.name = context.local.settings.display_name();
         broker.configure(config);
+        if !cfg!(enroute_bare_leaf) {
+            broker.use_fan_out();
+        }
         let mut event_loop = EventLoop {
             signer,
             mac_keys,
@@ -151,6 +157,7 @@ impl EventLoop {
             past_neighbours: PastNeighbours::default(),
             closing: BTreeMap::new(),
             clients: BTreeMap::new(),
+            fan_out: FanOut::default(),
             watches: BTreeMap::new(),
             joining: Vec::new(),
             outputs: Vec::new(),
@@ -195,7 +202,9 @@ impl EventLoop {
             }
             self.resume_next();
             self.release_held();
-            let is_idle = control.is_empty() && traffic.is_empty() && self.interrupted.is_empty();
+            let has_input = !(control.is_empty() && traffic.is_empty());
+            self.flush_fan_out(has_input);
+            let is_idle = !has_input && self.interrupted.is_empty();
             self.wake_for_receipts(is_idle).await;
             // Woken writers, and the polling of sockets, may be waiting for this thread.
             if is_idle {
@@ -291,6 +300,7 @@ impl EventLoop {
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),
             ControlInput::ClientConnected(entry) => {
                 let (client, supports_handles) = (entry.id, entry.outbox.supports_handles());
+                self.fan_out.add(Arc::clone(&entry));
                 self.clients.insert(client, entry);
                 self.handle(Input::ClientConnected { client });
                 if supports_handles {
@@ -306,6 +316,7 @@ impl EventLoop {
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
             ControlInput::IdleRecordInterval(answer) => _ = answer.send(self.broker.idle_record_interval(self.now())),
             ControlInput::Clients { after, limit, answer } => {
+                self.fan_out.flush();
                 let next = self.clients.range((Bound::Excluded(after), Bound::Unbounded)).take(limit);
                 let _ = answer.send(next.map(|(_, entry)| Arc::clone(entry)).collect());
             }
@@ -515,6 +526,7 @@ impl EventLoop {
 
     /// Disconnects a peer, whether it is a client or a broker. If it reconnects, it goes through admission again.
     fn evict(&mut self, peer_id: &str) {
+        self.fan_out.flush();
         for entry in self.clients.values().filter(|entry| entry.peer_id == peer_id) {
             entry.outbox.finish(Goodbye::Other(ShortText::clip(EVICTION_REASON)));
         }
@@ -557,6 +569,7 @@ impl EventLoop {
     /// Closes all links and clients gracefully. Their queues are still drained.
     fn close_all(&mut self) {
         self.handle_ext(InputExt::Stopping);
+        self.fan_out.flush();
         if let events @ 1.. = self.broker.waiting_to_go_up().count() {
             tracing::warn!(events, "the broker is stopping, so the best-effort events that it buffers are lost");
         }

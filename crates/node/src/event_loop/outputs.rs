@@ -3,10 +3,12 @@
 use super::{Endpoint, EventLoop};
 use crate::queues::backlog::{PushOutcome, Queued, WakeUp};
 use crate::queues::outbox::{Outbox, Receipts};
+use crate::queues::shared_queue::{share, shared_delivery};
 use crate::storage::replication::{Fetch, LogRequest};
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, Delivery, EventFrame, EventId, Handles, LinkId, Message, Reply, ReplyExt};
-use enroute_wire::{ServerFrame, ServerFrameExt};
+use enroute_broker::{ClientId, EventFrame, EventId, LinkId, MatchedSubscriptions, Message, Reply, ReplyExt};
+use enroute_filter::Event;
+use enroute_wire::{CLIENT_VERSIONS, ServerFrame, ServerFrameExt, can_encode};
 
 impl EventLoop {
     pub(super) fn dispatch_all(&mut self) {
@@ -20,11 +22,15 @@ impl EventLoop {
                 Output::Deliver { client, delivery } => {
                     // A delivery may disconnect its client, which then gets only the receipts that are already queued.
                     self.push_receipts(held.take_if(|(to, _)| to == client));
-                    self.deliver(*client, delivery);
+                    self.deliver(*client, |outbox| outbox.deliver(delivery));
                 }
                 Output::DeliverByHandles { client, id, event, handles } => {
                     self.push_receipts(held.take_if(|(to, _)| to == client));
-                    self.deliver_by_handles(*client, *id, event, std::mem::take(handles));
+                    self.deliver(*client, |outbox| outbox.deliver_handles(*id, event, std::mem::take(handles)));
+                }
+                Output::FanOut { id, event, recipients } if !cfg!(enroute_bare_leaf) => {
+                    self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
+                    self.deliver_to_all(*id, event, std::mem::take(recipients));
                 }
                 Output::Reply { client, request, reply: Reply::Published(receipt) } => match &mut held {
                     Some((to, receipts)) if to == client && receipts.is_followed_by(*request, receipt) => {
@@ -50,16 +56,33 @@ impl EventLoop {
         self.on_queued(queued, Endpoint::Link(link));
     }
 
-    #[inline(always)]
-    fn deliver(&mut self, client: ClientId, delivery: &Delivery) {
-        let Some(entry) = self.clients.get(&client) else { return };
-        self.on_delivered(entry.outbox.deliver(delivery), client);
+    /// Returns a client's outbox, with all earlier deliveries in it.
+    #[inline]
+    fn outbox(&mut self, client: ClientId) -> Option<&Outbox> {
+        let (entry, needs_wake_up) = self.fan_out.settle(client)?;
+        if needs_wake_up {
+            self.to_wake.push(Endpoint::Client(client));
+        }
+        Some(&entry.outbox)
     }
 
     #[inline(always)]
-    fn deliver_by_handles(&mut self, client: ClientId, id: EventId, event: &[u8], handles: Handles) {
-        let Some(entry) = self.clients.get(&client) else { return };
-        self.on_delivered(entry.outbox.deliver_handles(id, event, handles), client);
+    fn deliver(&mut self, client: ClientId, push: impl FnOnce(&Outbox) -> Queued) {
+        if let Some(queued) = self.outbox(client).map(push) {
+            self.on_delivered(queued, client);
+        }
+    }
+
+    #[inline(never)]
+    fn deliver_to_all(&mut self, id: EventId, event: &Event, recipients: Vec<(ClientId, MatchedSubscriptions)>) {
+        let is_wide = !can_encode(CLIENT_VERSIONS.min, event.as_bytes());
+        // The references are taken first, because each atomic operation would wait for the store to the previous list.
+        let events = vec![share(id, event); recipients.len()];
+        for ((client, subscriptions), event) in recipients.into_iter().zip(events) {
+            if let Some(queued) = self.fan_out.deliver(client, shared_delivery(event, subscriptions), is_wide) {
+                self.on_delivered(queued, client);
+            }
+        }
     }
 
     #[inline(always)]
@@ -73,9 +96,9 @@ impl EventLoop {
     #[inline]
     fn push_receipts(&mut self, held: Option<(ClientId, Receipts)>) {
         if let Some((client, receipts)) = held
-            && self.clients.get(&client).is_some_and(|entry| entry.outbox.push_receipts(receipts))
+            && self.outbox(client).is_some_and(|outbox| outbox.push_receipts(receipts))
         {
-            match receipts.count == 1 && !self.to_wake.is_empty() {
+            match receipts.count == 1 && !(self.to_wake.is_empty() && self.fan_out.is_empty()) {
                 true => self.deferred_receipts.push(client),
                 false => self.to_wake.push(Endpoint::Client(client)),
             }
@@ -101,9 +124,9 @@ impl EventLoop {
                 let is_replay = |name| self.broker.has_replay(client, name);
                 let is_droppable = !durable && delivery.subscriptions.first().is_some_and(is_replay);
                 let frame = ServerFrame::DurableDelivery { at, delivery, durable, age, tries };
-                match self.clients.get(&client).filter(|_| is_droppable) {
-                    Some(entry) => self.on_delivered(entry.outbox.deliver_replayed(frame), client),
-                    None => self.answer(client, frame),
+                match is_droppable {
+                    true => self.deliver(client, |outbox| outbox.deliver_replayed(frame)),
+                    false => self.answer(client, frame),
                 }
             }
             Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
@@ -153,7 +176,7 @@ impl EventLoop {
 
     /// Applies `push` to a client's outbox, and schedules a wake-up of its writer if that returns true.
     fn enqueue(&mut self, client: ClientId, push: impl FnOnce(&Outbox) -> bool) {
-        if self.clients.get(&client).is_some_and(|entry| push(&entry.outbox)) {
+        if self.outbox(client).is_some_and(push) {
             self.to_wake.push(Endpoint::Client(client));
         }
     }

@@ -272,3 +272,74 @@ fn prefetched_events_are_handled_or_left_in_the_batch() {
     event_loop.handle_prefetched(inputs, Instant::now() + Duration::from_secs(3_600));
     assert_eq!(subscriber.outbox.counts().waiting, 100);
 }
+
+fn add_subscriber(event_loop: &mut EventLoop, filter: &str) {
+    let (client, outbox) = (ClientId(3), Outbox::new(1, SlowSubscriber::DropOldest, 1_000, usize::MAX));
+    let entry = ClientEntry::new(client, outbox, String::new(), String::new());
+    event_loop.on_control(ControlInput::ClientConnected(Arc::new(entry)));
+    let command = Command::Subscribe { name: "other".into(), filter: filter.parse().unwrap() };
+    event_loop.handle(Input::Command { client, request: RequestId(1), command });
+}
+
+/// The events that a client's writer can send now, and `None` for each other frame.
+fn written(entry: &ClientEntry) -> Vec<Option<bytes::Bytes>> {
+    let mut frames = enroute_wire::FrameReader::new(enroute_wire::Traffic::ToClient);
+    while let Some(Ok(Some(batch))) = entry.outbox.take().now_or_never() {
+        frames.push(&batch.replies);
+        frames.push(&batch.deliveries);
+    }
+    let event = |frame| match enroute_wire::ServerFrame::decode(frame).unwrap() {
+        enroute_wire::ServerFrame::Delivery(delivery) => Some(delivery.event),
+        _ => None,
+    };
+    std::iter::from_fn(|| frames.next_frame().unwrap()).map(event).collect()
+}
+
+#[test]
+fn other_recipients_change_neither_the_order_nor_the_effect_of_a_policy() {
+    use SlowSubscriber::{Disconnect, DropNewest, DropOldest, PushBack};
+    for policy in [DropOldest, DropNewest, Disconnect, PushBack] {
+        let observe = |other_filter| {
+            let (mut event_loop, subscriber) = event_loop_with(12, policy, "TRUE");
+            add_subscriber(&mut event_loop, other_filter);
+            [3, 12, 7, 13, 30, 5].map(|count| {
+                let blocks = |number| {
+                    event_loop.handle(publication(PUBLISHER, number));
+                    (event_loop.backpressure.take().is_some(), event_loop.nearly_full.take().is_some())
+                };
+                let blocked: Vec<_> = (0..count).map(blocks).collect();
+                event_loop.flush_fan_out(false);
+                (blocked, subscriber.outbox.counts(), written(&subscriber))
+            })
+        };
+        let alone = observe("n < 0");
+        for other_filter in ["TRUE", "n > 3", "n < 4 OR n > 5"] {
+            assert_eq!(observe(other_filter), alone, "{policy:?} beside {other_filter}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn collected_deliveries_wait_for_an_idle_loop_their_age_a_reply_or_a_full_write() {
+    let (mut event_loop, subscriber) = event_loop(100_000);
+    add_subscriber(&mut event_loop, "TRUE");
+    let waiting = || subscriber.outbox.counts().waiting;
+    let publish = |event_loop: &mut EventLoop, count| {
+        for number in 0..count {
+            event_loop.handle(publication(PUBLISHER, number));
+            event_loop.flush_fan_out(true);
+        }
+        waiting()
+    };
+    assert_eq!(publish(&mut event_loop, 5), 1, "the first delivery asks for the room");
+    event_loop.flush_fan_out(false);
+    assert_eq!(publish(&mut event_loop, 5), 5);
+    tokio::time::advance(fan_out::MAX_AGE).await;
+    assert_eq!(publish(&mut event_loop, 5), 11);
+    let command = Command::Unsubscribe { name: "unknown".into() };
+    event_loop.handle(Input::Command { client: SUBSCRIBER, request: RequestId(2), command });
+    assert_eq!(waiting(), 15);
+    assert!((500..1_500).contains(&publish(&mut event_loop, 1_500)));
+    event_loop.close_all();
+    assert_eq!(waiting(), 1_515);
+}

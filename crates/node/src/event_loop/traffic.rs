@@ -90,6 +90,18 @@ impl EventLoop {
         }
     }
 
+    /// Hands the collected deliveries to their writers, unless they are recent and the loop has more to do.
+    pub(super) fn flush_fan_out(&mut self, has_input: bool) {
+        if self.fan_out.is_empty() {
+            return;
+        }
+        if has_input || self.interrupted.iter().any(|source| source.pause.is_none()) {
+            self.fan_out.flush_if_due(Instant::now());
+        } else {
+            self.fan_out.flush();
+        }
+    }
+
     /// Handles all remaining batches, without pausing.
     pub(super) fn finish_all(&mut self) {
         while let Some(next) = self.interrupted.front_mut() {
@@ -147,6 +159,7 @@ impl EventLoop {
             }
             Traffic::LinkEnded(link) => self.on_link_ended(link),
             Traffic::ClientEnded(client) => {
+                self.fan_out.remove(client);
                 if self.clients.remove(&client).is_some() {
                     self.handle(Input::ClientDisconnected { client });
                 }
@@ -247,6 +260,7 @@ impl EventLoop {
         if end.is_some_and(|end| time >= end || self.nearly_full.is_some()) {
             return false;
         }
+        self.fan_out.flush_if_due(time);
         if time - *woken >= WAKE_INTERVAL {
             self.wake_writers();
             *woken = time;

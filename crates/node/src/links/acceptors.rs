@@ -69,7 +69,12 @@ impl Acceptors {
         accept(&context.tasks, clients, self.clients, move |context, peer, mut stream| {
             let principal = Principal::Peer(peer.to_string(), None);
             let (meter, pinger) = (ConnectionMeter::of(&mut stream), Pinger::new(streams.clone(), peer));
-            Some(clients::serve(context, principal, stream.compat(), Some(ClientConnection { meter, pinger })))
+            Some(clients::serve(
+                context,
+                principal,
+                stream.compat(),
+                clients::Location::Remote(Box::new(ClientConnection { meter, pinger })),
+            ))
         });
     }
 }

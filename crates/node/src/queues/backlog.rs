@@ -1,8 +1,11 @@
 //! The bounded event queue of a client or a link, and the policies for its overflow.
 
-use crate::queues::frame_queue::{Chunk, FrameQueue};
+use crate::queues::frame_queue::{CHUNK_BYTES, Chunk, FrameQueue};
+use crate::queues::shared_queue::{SharedQueue, encode_shared};
 use bytes::BytesMut;
+use enroute_broker::MatchedSubscriptions;
 use enroute_session::SlowSubscriber;
+use enroute_session::in_process::SharedDelivery;
 use enroute_wire::{WireError, keep_definitions};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -10,6 +13,8 @@ use tokio::time::Instant;
 /// The events queued for one receiver. Its owner wraps it in a lock to share it with the writer task.
 pub(crate) struct Backlog {
     pub(crate) events: FrameQueue,
+    /// A client's deliveries that are not encoded. All are newer than those in `events`.
+    pub(crate) shared: SharedQueue,
     /// The number and the size of the events that the owner has moved out of `events`, and that still count as queued.
     moved: (usize, usize),
     pub(crate) policy: SlowSubscriber,
@@ -24,6 +29,13 @@ pub(crate) struct Backlog {
     permits: Vec<(Instant, OwnedSemaphorePermit)>,
     /// Whether the queue rejects new events.
     pub(crate) finished: bool,
+}
+
+/// The number and the size of the events that a queue can take without any need for action.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Room {
+    pub(crate) events: usize,
+    pub(crate) bytes: usize,
 }
 
 /// The result of queueing an event, and whether the writer must be woken.
@@ -68,6 +80,7 @@ impl Backlog {
     pub(crate) fn new(policy: SlowSubscriber, max_events: usize, max_bytes: usize) -> Backlog {
         Backlog {
             events: FrameQueue::default(),
+            shared: SharedQueue::default(),
             moved: (0, 0),
             policy,
             max_events,
@@ -118,12 +131,18 @@ impl Backlog {
 
     /// Queues the frame that `encode` appends, subject to the policy. `size` is its approximate length.
     pub(crate) fn put(&mut self, size: usize, encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>) -> Queued {
+        self.put_with(size, |backlog| backlog.events.push(size, encode))
+    }
+
+    /// As [`Backlog::put`], for an event that `push` adds to either part of the queue.
+    #[inline(always)]
+    pub(crate) fn put_with(&mut self, size: usize, push: impl FnOnce(&mut Backlog) -> Result<(), WireError>) -> Queued {
         let outcome = match self.admit(size) {
             Ok(outcome) => outcome,
             Err(rejected) => return rejected,
         };
-        let (first, half_empty) = (self.events.frames() == 0, self.is_half_empty());
-        if let Err(error) = self.events.push(size, encode) {
+        let (first, half_empty) = (self.events.frames() == 0 && self.shared.is_empty(), self.is_half_empty());
+        if let Err(error) = push(self) {
             tracing::error!(%error, "an event that cannot be encoded is dropped");
             return self.drop_new();
         }
@@ -143,10 +162,34 @@ impl Backlog {
 
     /// Drops the oldest events until one of `size` bytes fits, and unblocks all sources.
     pub(crate) fn make_room(&mut self, size: usize) {
-        while self.exceeds(size, 2) && self.events.drop_oldest(|frame| keep_definitions(frame, &mut self.definitions)) {
+        while self.exceeds(size, 2) && self.drop_oldest() {
             self.dropped += 1;
         }
         self.permits.clear();
+    }
+
+    /// Drops the oldest event, but keeps its definitions. Returns false if there is none.
+    fn drop_oldest(&mut self) -> bool {
+        if self.events.drop_oldest(|frame| keep_definitions(frame, &mut self.definitions)) {
+            return true;
+        }
+        let Some(oldest) = self.shared.pop() else { return false };
+        let mut frame = BytesMut::new();
+        if matches!(&oldest.subscriptions, MatchedSubscriptions::Handles(handles) if !handles.definitions.is_empty())
+            && encode_shared(&oldest, &mut frame).is_ok()
+        {
+            keep_definitions(&frame, &mut self.definitions);
+        }
+        true
+    }
+
+    /// The room until the queue is half full, or else until it is full. It is at most one write.
+    pub(crate) fn room(&self) -> Room {
+        let ((events, bytes), divisor) = (self.queued(), if self.is_half_empty() { 2 } else { 1 });
+        Room {
+            events: (self.max_events / divisor).saturating_sub(events),
+            bytes: (self.max_bytes / divisor).saturating_sub(bytes).min(CHUNK_BYTES),
+        }
     }
 
     /// Whether an event of `size` bytes would exceed the limits.
@@ -170,7 +213,10 @@ impl Backlog {
 
     /// The number and the size of the events that count towards the limits.
     pub(crate) fn queued(&self) -> (usize, usize) {
-        (self.events.frames() + self.moved.0, self.events.bytes() + self.moved.1)
+        (
+            self.events.frames() + self.shared.len() + self.moved.0,
+            self.events.bytes() + self.shared.bytes() + self.moved.1,
+        )
     }
 
     /// Takes the oldest events for reordering. They count as queued until [`Backlog::release_moved`].
@@ -197,6 +243,18 @@ impl Backlog {
         chunk
     }
 
+    /// As [`Backlog::take`], for a write that has `used` bytes already. It takes nothing while encoded events wait.
+    pub(crate) fn take_shared(&mut self, limit: usize, used: usize) -> Vec<SharedDelivery> {
+        if self.events.frames() > 0 {
+            return Vec::new();
+        }
+        let taken = self.shared.take(limit, CHUNK_BYTES.saturating_sub(used));
+        if self.is_half_empty() {
+            self.permits.clear();
+        }
+        taken
+    }
+
     /// Blocks a source by keeping its permit until the queue drains or [`Backlog::release`] frees it. The permit is
     /// dropped immediately if the writer has already emptied the queue.
     pub(crate) fn hold(&mut self, permit: OwnedSemaphorePermit, until: Instant) {
@@ -220,6 +278,7 @@ impl Backlog {
     pub(crate) fn close(&mut self) {
         self.finish();
         self.events.clear();
+        self.shared = SharedQueue::default();
         self.definitions = BytesMut::new();
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 /// The target size of a chunk. Only a single frame can exceed it. A chunk with its header still fits one frame of the
 /// multiplexer, and a nearly full one is large enough for the transport to write it without waiting for more.
-const CHUNK_BYTES: usize = 62 << 10;
+pub(super) const CHUNK_BYTES: usize = 62 << 10;
 const MIN_CHUNK_CAPACITY: usize = 512;
 /// A chunk of this size gets its full capacity in one step. Gradual growth would copy it repeatedly, and blocks of many
 /// sizes are costly to allocate and free.

@@ -7,3 +7,4 @@ pub(crate) mod event_queue;
 mod frame_queue;
 pub(crate) mod long_filters;
 pub(crate) mod outbox;
+pub(crate) mod shared_queue;

@@ -13,9 +13,14 @@ use enroute_wire::{
 async fn names_stay_exact_while_handles_are_reused_and_deliveries_are_dropped() {
     const EVENTS: i64 = 50;
     let name = |n: i64| format!("from {}", n / 3 * 3);
-    for policy in [SlowSubscriber::DropOldest, SlowSubscriber::DropNewest] {
+    let policies = [SlowSubscriber::DropOldest, SlowSubscriber::DropNewest];
+    // The events that the publisher also receives wait in the queue without being encoded.
+    for (policy, shared) in
+        policies.into_iter().flat_map(|it| ["n < 0", "TRUE", "n = 8 OR n > 44"].map(|shared| (it, shared)))
+    {
         let node = configured(NodeConfig { client_queue_events: 10, ..NodeConfig::default() }).await;
         let (slow, publisher) = (stalled(&node, policy).await, client(&node).await);
+        within("subscribe", publisher.subscribe("shared", filter(shared))).await.unwrap();
         for n in 0..EVENTS {
             if n % 3 == 0 {
                 if n > 0 {

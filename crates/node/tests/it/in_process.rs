@@ -45,6 +45,28 @@ async fn concurrent_advertisements_each_learn_their_interest() {
     assert_eq!(site.metrics().await.unwrap()["subscriptions"], 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn embedded_subscribers_share_each_event_and_receive_bursts_in_order() {
+    let node = start(Node::builder()).await;
+    let [publisher, by_name, by_handles] = [(); 3].map(|()| node.client());
+    let (publisher, by_name, by_handles) = tokio::try_join!(publisher, by_name, by_handles).unwrap();
+    for (subscriber, name) in [(&by_name, "a"), (&by_handles, "c"), (&by_handles, "b")] {
+        within("subscribe", subscriber.subscribe(name, filter("TRUE"))).await.unwrap();
+    }
+    for burst in [1, 3, 5, 3_000, 1] {
+        for number in 0..burst {
+            drop(within("room", publisher.publish_nowait(event(number))).await.unwrap());
+        }
+        for number in 0..burst {
+            let one = within("an event", by_name.next()).await.unwrap();
+            let other = within("an event", by_handles.next()).await.unwrap();
+            assert_eq!(one.event, event(number));
+            assert_eq!((one.id, one.event.as_bytes().as_ptr()), (other.id, other.event.as_bytes().as_ptr()));
+            assert_eq!([one.subscriptions.concat(), other.subscriptions.concat()], ["a", "bc"]);
+        }
+    }
+}
+
 /// A tracing subscriber that records events outside a span called "mine".
 #[derive(Default)]
 struct Log {

@@ -1,6 +1,6 @@
 //! Failover: a session tries its brokers in turn.
 
-use super::{Connection, Liveness};
+use super::{Connection, Dialed, Liveness};
 use crate::{ClientError, Options};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -58,7 +58,7 @@ pub(crate) struct Failover<C> {
 impl<C, F, S> Failover<C>
 where
     C: FnMut(DialTarget) -> F + Send + 'static,
-    F: Future<Output = Result<S, ClientError>> + Send + 'static,
+    F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     pub(crate) fn new(count: usize, needs_heartbeats: bool, connect: C) -> Failover<C> {
@@ -69,7 +69,7 @@ where
 
     /// Tries each broker once, starting after the one that was tried last. The first connection therefore follows the
     /// configured order, and a reconnect prefers another broker.
-    pub(crate) async fn connect(&mut self, options: &Options) -> Result<Connection<S>, ClientError> {
+    pub(crate) async fn connect(&mut self, options: &Options) -> Result<Box<Connection<S>>, ClientError> {
         let mut errors = Vec::new();
         for _ in 0..self.count {
             self.current = (self.current + 1) % self.count;
@@ -91,11 +91,11 @@ where
 
     /// Retries if the stream ends during the handshake, because a broker silently drops some streams when many clients
     /// connect at the same time.
-    async fn connect_current(&mut self, options: &Options) -> Result<Connection<S>, ClientError> {
+    async fn connect_current(&mut self, options: &Options) -> Result<Box<Connection<S>>, ClientError> {
         let (mut wait, mut again) = (INITIAL_HANDSHAKE_DELAY, false);
         loop {
-            let stream = (self.connect)(DialTarget { broker: self.current, again }).await?;
-            match Connection::open(stream, self.liveness.clone(), options, self.invitation.as_deref()).await {
+            let dialed = (self.connect)(DialTarget { broker: self.current, again }).await?;
+            match Connection::open(dialed, self.liveness.clone(), options, self.invitation.as_deref()).await {
                 Err(ClientError::Disconnected { reason }) if wait <= MAX_HANDSHAKE_DELAY => {
                     tracing::debug!(reason, "the hello was not answered");
                 }

@@ -1,7 +1,7 @@
 //! Translates the subscription handles in a connection's deliveries back into names.
 
 use crate::ClientError;
-use enroute_protocol::Delivery;
+use enroute_protocol::{Delivery, Handles};
 use enroute_tables::{Order, prefetch};
 use enroute_wire::HandleDelivery;
 use std::sync::Arc;
@@ -36,12 +36,29 @@ impl HandleTable {
         if frame.handles().len() == 0 {
             return Ok(None);
         }
-        if !frame.handles().eq(self.latest.0.iter().copied()) {
-            let handles: Vec<u32> = frame.handles().collect();
+        let subscriptions = self.names(|| frame.handles())?;
+        Ok(Some(Delivery { id: frame.id, event: frame.event, subscriptions }))
+    }
+
+    /// As [`HandleTable::resolve`], for a delivery that is not encoded. Returns its names.
+    pub(super) fn resolve_shared(
+        &mut self,
+        handles: Handles,
+        requests: impl FnOnce() -> u64,
+    ) -> Result<Arc<[Arc<str>]>, ClientError> {
+        if !handles.definitions.is_empty() {
+            self.define(handles.definitions, requests())?;
+        }
+        self.names(|| handles.matching.iter().copied())
+    }
+
+    fn names<I: Iterator<Item = u32>>(&mut self, handles: impl Fn() -> I) -> Result<Arc<[Arc<str>]>, ClientError> {
+        if !handles().eq(self.latest.0.iter().copied()) {
+            let handles: Vec<u32> = handles().collect();
             let names = self.sorted_names(&handles)?;
             self.latest = (handles, names);
         }
-        Ok(Some(Delivery { id: frame.id, event: frame.event, subscriptions: Arc::clone(&self.latest.1) }))
+        Ok(Arc::clone(&self.latest.1))
     }
 
     fn define(&mut self, definitions: Vec<(u32, Arc<str>)>, requests: u64) -> Result<(), ClientError> {

@@ -10,13 +10,14 @@ mod handles;
 pub(crate) mod in_flight;
 pub(crate) mod keepalive;
 pub(crate) mod notices;
-mod reader;
+pub(crate) mod reader;
 pub(crate) mod request;
 pub(crate) mod request_queue;
 pub(crate) mod state;
 pub(crate) mod task;
 mod writer;
 
+use crate::in_process::{BrokerQueue, DirectInbox, PendingQueue};
 use crate::{ClientError, IdleTimeout, KEEP_ALIVE_RANGE, Options, ProgressCounter};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::Limits;
@@ -25,6 +26,7 @@ use enroute_protocol::software::Software;
 use enroute_wire::{
     self as wire, ClientFrame, ClientHello, FrameReader, Names, ReplicaHello, ServerFrame, ServerHello, ShortText,
 };
+use futures::FutureExt;
 use handles::HandleTable;
 use in_flight::InFlight;
 use reader::{MIN_READ_BYTES, Reader};
@@ -80,9 +82,24 @@ impl Liveness {
     }
 }
 
+/// A stream before its handshake.
+pub(crate) struct Dialed<S> {
+    pub(crate) stream: S,
+    /// Present if the broker is in this process.
+    pub(crate) queue: Option<PendingQueue>,
+}
+
+impl<S> Dialed<S> {
+    pub(crate) fn new(stream: S) -> Dialed<S> {
+        Dialed { stream, queue: None }
+    }
+}
+
 /// A stream whose handshake is complete.
 pub(crate) struct Connection<S> {
     stream: S,
+    /// Replaces the inbound direction of the stream if the broker is in this process.
+    queue: Option<Box<dyn BrokerQueue>>,
     frames: FrameReader,
     hello: ServerHello,
     /// `None` unless the broker is replicated.
@@ -93,19 +110,23 @@ pub(crate) struct Connection<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
-    /// Performs the handshake.
+    /// Performs the handshake. The result is boxed, because each future that it passes through would keep a copy.
     pub(crate) async fn open(
-        mut stream: S,
+        Dialed { mut stream, queue }: Dialed<S>,
         liveness: Liveness,
         options: &Options,
         invitation: Option<&str>,
-    ) -> Result<Connection<S>, ClientError> {
+    ) -> Result<Box<Connection<S>>, ClientError> {
         let mut frames = FrameReader::new(wire::Traffic::ToClient);
         let hello =
             tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange_hellos(&mut stream, &mut frames, options, invitation));
         let (hello, replicas) = hello.await.map_err(|_| ClientError::protocol("the handshake timed out"))??;
         let suggested_interval = replicas.as_ref().filter(|_| options.reconnect).map(|replicas| replicas.keep_alive);
-        Ok(Connection { stream, frames, hello, replicas, suggested_interval, liveness })
+        let queue = match queue {
+            Some(queue) => Some(queue.await.map_err(|_| closed_by_broker())?),
+            None => None,
+        };
+        Ok(Box::new(Connection { stream, queue, frames, hello, replicas, suggested_interval, liveness }))
     }
 
     pub(crate) fn broker(&self) -> BrokerId {
@@ -133,15 +154,18 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// Runs until the connection fails, or returns `Ok` when the session is closed. The unsent requests in `pending` go
     /// first.
     pub(crate) async fn run(
-        self,
+        self: Box<Self>,
         session: &SessionState,
         pending: &Arc<InFlight>,
         mut on_reply: impl FnMut(Waiter, ServerFrame),
     ) -> Result<(), ClientError> {
         session.inbox.reset_credit();
+        if let Some(queue) = &self.queue {
+            queue.attach(DirectInbox { inbox: Arc::clone(&session.inbox), broker: self.hello.broker });
+        }
         let ServerHello { version, broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);
-        let mut writer = Writer::new(write_half, version);
+        let mut writer = Writer::new(write_half, version, self.queue.is_none());
         let interval = self.liveness.interval_for(version, self.suggested_interval);
         if let Some(interval) = interval {
             writer.set_keep_alive(interval)?;
@@ -153,9 +177,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         }
         let (names, handles) = (Names::default(), HandleTable::default());
         let reader = Reader { broker, frames: self.frames, names, handles, limits: &limits, session, pending };
-        let mut reading = std::pin::pin!(reader.read(read_half, idle, &mut on_reply));
+        let mut reading = std::pin::pin!(match self.queue {
+            Some(queue) => reader.read_queue(queue, &mut on_reply).left_future(),
+            None => Box::pin(reader.read(read_half, idle, &mut on_reply)).right_future(),
+        });
         let shared = (Arc::clone(&session.requests), Arc::clone(pending), Arc::clone(&session.inbox));
-        let writing = async move { writer.run(&shared.0, &shared.1, &shared.2).await.map(|()| writer) };
+        let writing = Box::pin(async move { writer.run(&shared.0, &shared.1, &shared.2).await.map(|()| writer) });
         let mut writer = tokio::select! {
             writer = session.requests.writing.run(writing) => writer?,
             error = &mut reading => return Err(error),
@@ -171,7 +198,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 reading.await;
             }
         };
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, settled).await;
+        let _ = Box::pin(tokio::time::timeout(CLOSE_TIMEOUT, settled)).await;
         Ok(())
     }
 
@@ -214,6 +241,10 @@ async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
         }
         frames.filled(count);
     }
+}
+
+fn closed_by_broker() -> ClientError {
+    ClientError::disconnected("the broker closed the connection")
 }
 
 fn connection_lost(error: std::io::Error) -> ClientError {

@@ -1,16 +1,19 @@
 //! Reads a connection's frames and dispatches them.
 
-use super::connection_lost;
 use super::handles::HandleTable;
 use super::in_flight::InFlight;
 use super::request::Waiter;
 use super::task::SessionState;
+use super::{closed_by_broker, connection_lost};
 use crate::consume::attached::Received;
+use crate::consume::inbox::Inbox;
+use crate::in_process::{BrokerQueue, SharedDelivery, into_delivery};
 use crate::publish::receipts::Ticket;
 use crate::{ClientError, Delivery, IdleTimeout};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::{BrokerId, EventId, Receipt, Refusal, Reply, ReplyExt, RequestId};
-use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame};
+use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions, Receipt, Refusal, Reply, ReplyExt, RequestId};
+use enroute_wire::{FrameReader, HandleDelivery, NOTIFICATION, Names, ServerFrame, Traffic};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf};
 
@@ -47,6 +50,29 @@ fn validate(delivery: enroute_protocol::Delivery, limits: &Limits) -> Result<Del
     Ok(Delivery { id: delivery.id, event, subscriptions: delivery.subscriptions })
 }
 
+/// Passes a durable delivery to its consumer, or to the stored session if it names none.
+pub(crate) fn dispatch_durable(
+    frame: ServerFrame,
+    broker: BrokerId,
+    limits: &Limits,
+    inbox: &Inbox,
+) -> Result<(), ClientError> {
+    let ServerFrame::DurableDelivery { at, delivery, durable, age, tries } = frame else {
+        return Err(ClientError::protocol("not a durable delivery"));
+    };
+    let delivery = validate(delivery, limits)?;
+    if delivery.subscriptions.is_empty() {
+        inbox.sessions.deliver(at, delivery, durable, age, tries);
+    } else {
+        inbox.durable.push(Received::new(broker, at, delivery, durable, age, tries));
+    }
+    Ok(())
+}
+
+fn credit_exceeded() -> ClientError {
+    ClientError::protocol("more events than the client has granted credit for")
+}
+
 impl Reader<'_> {
     /// Dispatches frames until the stream ends, fails or times out.
     pub(super) async fn read<S: AsyncRead>(
@@ -67,7 +93,7 @@ impl Reader<'_> {
                 && (1..MAX_BATCHED_DELIVERIES).contains(&batch.deliveries.len())
                 && tokio::task::coop::has_budget_remaining();
             if !batches && !self.session.inbox.push(&mut batch.deliveries) {
-                return ClientError::protocol("more events than the client has granted credit for");
+                return credit_exceeded();
             }
             if let Err(error) = taken {
                 return error;
@@ -77,7 +103,7 @@ impl Reader<'_> {
             last_read = tokio::select! {
                 biased;
                 read = reader.read(room) => match read {
-                    Ok(0) => Err(ClientError::disconnected("the broker closed the connection")),
+                    Ok(0) => Err(closed_by_broker()),
                     read => read.map_err(connection_lost),
                 },
                 () = std::future::ready(()), if batches => Ok(0),
@@ -93,6 +119,45 @@ impl Reader<'_> {
                 reads.fetch_add(1, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Dispatches the output of a broker in this process until the connection ends. It keeps no buffer while it waits.
+    pub(super) async fn read_queue(
+        mut self,
+        queue: Box<dyn BrokerQueue>,
+        on_reply: &mut impl FnMut(Waiter, ServerFrame),
+    ) -> ClientError {
+        loop {
+            self.frames = FrameReader::new(Traffic::ToClient);
+            tokio::task::coop::consume_budget().await;
+            let Some((frames, deliveries)) = poll_fn(|context| queue.poll_take(context)).await else {
+                return closed_by_broker();
+            };
+            self.frames = FrameReader::with_bytes(Traffic::ToClient, frames);
+            if let Err(error) = self.dispatch_shared(deliveries, on_reply) {
+                return error;
+            }
+        }
+    }
+
+    /// Dispatches all complete frames, and then these deliveries.
+    fn dispatch_shared(
+        &mut self,
+        deliveries: Vec<SharedDelivery>,
+        on_reply: &mut impl FnMut(Waiter, ServerFrame),
+    ) -> Result<(), ClientError> {
+        let mut batch = ReadBatch { deliveries: Vec::with_capacity(deliveries.len()), tickets: Vec::new() };
+        self.dispatch_frames(&mut batch, on_reply)?;
+        for SharedDelivery { event, subscriptions, .. } in deliveries {
+            let names = match subscriptions {
+                MatchedSubscriptions::Names(names) => names,
+                MatchedSubscriptions::Handles(handles) => {
+                    self.handles.resolve_shared(*handles, || self.pending.lock().next().0)?
+                }
+            };
+            batch.deliveries.push(into_delivery(event, names));
+        }
+        self.session.inbox.push(&mut batch.deliveries).then_some(()).ok_or_else(credit_exceeded)
     }
 
     /// Resolves the receipts of consecutive publications.
@@ -158,14 +223,8 @@ impl Reader<'_> {
                 }
                 ServerFrame::Lost { events } => self.session.on_lost(events),
                 ServerFrame::Gap(gap) => self.session.on_gap(gap),
-                ServerFrame::DurableDelivery { at, delivery, durable, age, tries }
-                    if delivery.subscriptions.is_empty() =>
-                {
-                    self.session.inbox.sessions.deliver(at, validate(delivery, self.limits)?, durable, age, tries);
-                }
-                ServerFrame::DurableDelivery { at, delivery, durable, age, tries } => {
-                    let delivery = validate(delivery, self.limits)?;
-                    self.session.inbox.durable.push(Received::new(self.broker, at, delivery, durable, age, tries));
+                frame @ ServerFrame::DurableDelivery { .. } => {
+                    dispatch_durable(frame, self.broker, self.limits, &self.session.inbox)?;
                 }
                 ServerFrame::Answer { to, event } if event.is_empty() => self.session.inbox.replies.end(to),
                 ServerFrame::Answer { to, event } => {

@@ -1,11 +1,11 @@
 //! The session's task, which connects, dispatches replies, and restores the subscriptions after a lost connection.
 
-use super::Connection;
 use super::failover::{DialTarget, Failover};
 use super::in_flight::{Abandoned, InFlight};
 use super::notices::Notices;
 use super::request::{Request, Waiter};
 use super::request_queue::RequestQueue;
+use super::{Connection, Dialed};
 use crate::client::expect_receipt;
 use crate::consume::gaps::Gaps;
 use crate::consume::inbox::Inbox;
@@ -172,7 +172,7 @@ impl Drop for SessionState {
 impl<C, F, S> SessionTask<C>
 where
     C: FnMut(DialTarget) -> F + Send + 'static,
-    F: Future<Output = Result<S, ClientError>> + Send + 'static,
+    F: Future<Output = Result<Dialed<S>, ClientError>> + Send + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     pub(crate) fn new(brokers: Failover<C>, options: Options, session: SessionState) -> SessionTask<C> {
@@ -180,14 +180,14 @@ where
     }
 
     /// Opens the first connection, and publishes its state to the handles.
-    pub(crate) async fn connect(&mut self) -> Result<Connection<S>, ClientError> {
+    pub(crate) async fn connect(&mut self) -> Result<Box<Connection<S>>, ClientError> {
         let connection = self.brokers.connect(&self.options).await?;
         self.session.connected_to(&connection);
         Ok(connection)
     }
 
     /// Runs the session until it ends, starting with `connection` if there is one.
-    pub(crate) async fn run(mut self, mut connection: Option<Connection<S>>) {
+    pub(crate) async fn run(mut self, mut connection: Option<Box<Connection<S>>>) {
         // Delay even the first reconnect, so that the clients of a failed broker do not all return together.
         let mut wait = if connection.is_some() { INITIAL_RETRY_DELAY } else { Duration::ZERO };
         let mut max_wait = MAX_RETRY_DELAY;
@@ -196,7 +196,8 @@ where
             let (current, first) = match connection.take() {
                 Some(connection) => (connection, VecDeque::new()),
                 None => {
-                    let Some(connection) = self.reconnect(&lost, &mut wait, max_wait).await else { break };
+                    // Boxed, so that the rare wait does not enlarge every session's task.
+                    let Some(connection) = Box::pin(self.reconnect(&lost, &mut wait, max_wait)).await else { break };
                     self.session.notices.push(Notice::Reconnected { broker: connection.broker() });
                     let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
                     let replays = self.session.inbox.durable.restore_commands();
@@ -216,7 +217,11 @@ where
     }
 
     /// Runs one connection until it ends. Returns its error if the session should reconnect.
-    async fn run_connection(&mut self, connection: Connection<S>, first: VecDeque<Request>) -> Result<(), ClientError> {
+    async fn run_connection(
+        &mut self,
+        connection: Box<Connection<S>>,
+        first: VecDeque<Request>,
+    ) -> Result<(), ClientError> {
         let pending = Arc::new(InFlight::new(connection.max_requests(), first));
         let session = &self.session;
         let result = connection.run(session, &pending, |waiter, frame| on_reply(waiter, frame, session)).await;
@@ -261,7 +266,7 @@ where
         lost: &ClientError,
         wait: &mut Duration,
         max_wait: Duration,
-    ) -> Option<Connection<S>> {
+    ) -> Option<Box<Connection<S>>> {
         let SessionTask { brokers, options, session } = self;
         let mut serving = std::pin::pin!(session.serve_offline(lost));
         let mut reported = None;

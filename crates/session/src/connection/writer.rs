@@ -44,8 +44,8 @@ enum Progress {
 }
 
 impl<S: AsyncWrite> Writer<S> {
-    pub(super) fn new(writer: WriteHalf<S>, version: u16) -> Writer<S> {
-        let keepalive = Keepalive::new(wire::supports_keepalive(version));
+    pub(super) fn new(writer: WriteHalf<S>, version: u16, sends_heartbeats: bool) -> Writer<S> {
+        let keepalive = Keepalive::new(sends_heartbeats && wire::supports_keepalive(version));
         Writer { writer, version, buffer: BytesMut::new(), keepalive, closing: None }
     }
 

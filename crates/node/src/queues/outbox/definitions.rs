@@ -15,6 +15,10 @@ const MAX_EXTRA_DEFINITIONS: usize = 1_024;
 pub(super) struct PendingDefinitions(BTreeMap<u32, Arc<str>>);
 
 impl PendingDefinitions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Keeps the definitions of a dropped delivery.
     pub(super) fn keep(&mut self, handles: Handles) {
         self.0.extend(handles.definitions);

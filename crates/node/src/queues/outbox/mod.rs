@@ -1,28 +1,34 @@
 //! A client's outbound queues: replies, which are never dropped, and deliveries, which are bounded.
 
 mod definitions;
+mod direct;
 mod replays;
 mod replies;
 
-use crate::queues::backlog::{Backlog, PushOutcome, Queued, WakeUp};
+use crate::queues::backlog::{Backlog, PushOutcome, Queued, Room, WakeUp};
+use crate::queues::shared_queue::{SharedQueue, encode_shared, named_delivery_size, share, shared_delivery};
 use crate::security::access::Permit;
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
-use enroute_broker::{Delivery, EventId, Gap, Handles, Reply, ReplyExt, RequestId};
+use enroute_broker::{Delivery, EventId, Gap, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
+use enroute_filter::{Event, Limits};
 use enroute_session::SlowSubscriber;
+use enroute_session::in_process::{DirectInbox, SharedDelivery, SharedEvent};
 use enroute_wire::{
-    Goodbye, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext, encode_delivery,
-    encode_handle_delivery, handle_delivery_size, refusal_for, supports_handles, supports_loss_reports,
-    supports_reliable,
+    Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext,
+    encode_delivery, encode_handle_delivery, handle_delivery_size, refusal_for, supports_handles,
+    supports_loss_reports, supports_reliable,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use replays::{Removed, ReplayQueues};
 pub(crate) use replies::Receipts;
 use replies::ReplyQueue;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 /// The id of requests that the node makes on a client's behalf. Their replies are discarded.
@@ -30,9 +36,6 @@ pub(crate) const INTERNAL_REQUEST: RequestId = RequestId(u64::MAX);
 
 /// With this many replies queued, further gap notifications are discarded.
 const MAX_REPLIES_FOR_GAPS: usize = 65_536;
-
-/// The size of a delivery frame without its event and subscription names.
-const DELIVERY_HEADER_BYTES: usize = 30;
 
 /// How long a client may block publishers. After that, its oldest deliveries are dropped until it has caught up.
 const MAX_BLOCK_TIME: Duration = Duration::from_secs(10);
@@ -45,7 +48,6 @@ const GUARANTEED_BYTES: usize = 64 << 10;
 /// Filled by the event loop, emptied by the client's writer.
 pub(crate) struct Outbox {
     state: Mutex<State>,
-    filled: Notify,
     /// The client's protocol version.
     version: u16,
     /// The size limit of this queue while the total is below its limit.
@@ -71,6 +73,10 @@ struct State {
     goodbye: Option<Goodbye>,
     /// The permissions of a restricted client that reads a durable subscription, whose filter other clients can change.
     permit: Option<Permit>,
+    /// Present while the writer waits, and has passed on everything that it took.
+    writer: Option<Waker>,
+    /// The inbox of a session in this process. Such a session is its own writer.
+    inbox: Option<DirectInbox>,
 }
 
 /// The next write to a client.
@@ -81,6 +87,24 @@ pub(crate) struct WriteBatch {
     /// The number of requests that these replies answer.
     pub(crate) answered: usize,
     pub(crate) deliveries: BytesMut,
+    /// The deliveries that follow the encoded ones.
+    pub(crate) shared: Vec<SharedDelivery>,
+}
+
+impl WriteBatch {
+    fn is_empty(&self) -> bool {
+        self.replies.is_empty() && self.deliveries.is_empty() && self.shared.is_empty()
+    }
+
+    fn encode_shared(mut self) -> Result<WriteBatch, WireError> {
+        let shared = std::mem::take(&mut self.shared);
+        self.deliveries.reserve(shared.iter().map(|delivery| delivery.size).sum());
+        // The references are released afterwards, because each atomic operation would wait for the copy before it.
+        for delivery in &shared {
+            encode_shared(delivery, &mut self.deliveries)?;
+        }
+        Ok(self)
+    }
 }
 
 /// The counters of an [`Outbox`].
@@ -106,8 +130,10 @@ impl Outbox {
             backpressure: None,
             goodbye: None,
             permit: None,
+            writer: None,
+            inbox: None,
         };
-        Outbox { state: Mutex::new(state), filled: Notify::new(), version, max_bytes, total_bytes: Arc::default() }
+        Outbox { state: Mutex::new(state), version, max_bytes, total_bytes: Arc::default() }
     }
 
     /// Makes this queue count towards the total of all clients.
@@ -149,7 +175,7 @@ impl Outbox {
             && delivery.subscriptions.is_empty()
         {
             if !permit.can_read(&delivery.event) {
-                let empty = enroute_filter::Event::builder().build().expect("an empty event is within all limits");
+                let empty = Event::builder().build().expect("an empty event is within all limits");
                 (delivery.event, *tries) = (empty.as_bytes().clone(), enroute_broker::session_delivery::WITHHELD);
                 state.deliveries.dropped += 1;
             }
@@ -203,13 +229,14 @@ impl Outbox {
 
     /// Handles the acknowledgement of the deliveries up to a number, if the name is that of a replay.
     pub(crate) fn acknowledge_replay(&self, name: &str, upto: u64) {
-        let state = &mut *self.state.lock();
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
         if !state.deliveries.finished {
             let before = state.replies.len();
             let sent = state.replays.acknowledge(name, upto, &mut state.replies);
             state.release_replayed(sent);
             if state.replies.len() > before {
-                self.filled.notify_one();
+                self.unlock_and_wake(guard);
             }
         }
     }
@@ -248,14 +275,28 @@ impl Outbox {
 
     /// Wakes the client's writer.
     pub(crate) fn wake(&self) {
-        self.filled.notify_one();
+        self.unlock_and_wake(self.state.lock());
+    }
+
+    fn unlock_and_wake(&self, mut state: MutexGuard<'_, State>) {
+        if direct::try_deliver(&mut state) {
+            state.after_take(&self.total_bytes);
+        } else if let Some(writer) = state.writer.take() {
+            drop(state);
+            writer.wake();
+        }
+    }
+
+    /// Sets or removes the inbox of a session in this process.
+    pub(crate) fn set_inbox(&self, inbox: Option<DirectInbox>) {
+        self.state.lock().inbox = inbox;
     }
 
     /// Queues a large reply, and holds the permit until the reply leaves the queue. The permits thus bound the number
     /// of such replies.
     pub(crate) fn push_with_permit(&self, frame: ServerFrame, permit: OwnedSemaphorePermit) {
         self.state.lock().push_reply(frame, Some(permit));
-        self.filled.notify_one();
+        self.wake();
     }
 
     /// Whether the client understands deliveries with handles.
@@ -263,19 +304,32 @@ impl Outbox {
         supports_handles(self.version)
     }
 
-    /// Queues a delivery, subject to the client's policy.
+    /// Queues an event that has no other recipient, subject to the client's policy. It needs one copy in any case, so
+    /// it is encoded immediately if possible.
     pub(crate) fn deliver(&self, delivery: &Delivery) -> Queued {
-        let size = frame_size(delivery);
-        self.put(&mut self.state.lock(), &delivery.event, size, |out| encode_delivery(delivery, out))
+        let (size, mut state) = (frame_size(delivery), self.state.lock());
+        if !state.accepts_encoded() {
+            let names = MatchedSubscriptions::Names(delivery.subscriptions.clone());
+            return self.put_unencoded(&mut state, delivery.id, &delivery.event, names);
+        }
+        self.put(&mut state, can_encode(self.version, &delivery.event), size, |backlog| {
+            backlog.events.push(size, |out| encode_delivery(delivery, out))
+        })
     }
 
     /// As [`Outbox::deliver`], with handles in place of the delivery's names.
-    pub(crate) fn deliver_handles(&self, id: EventId, event: &[u8], mut handles: Handles) -> Queued {
+    pub(crate) fn deliver_handles(&self, id: EventId, event: &Bytes, mut handles: Handles) -> Queued {
         let mut state = self.state.lock();
+        if !state.accepts_encoded() {
+            return self.put_unencoded(&mut state, id, event, MatchedSubscriptions::Handles(Box::new(handles)));
+        }
         state.definitions.add_to(&mut handles);
-        let mut is_encoded = false;
-        let queued = self.put(&mut state, event, handle_delivery_size(event, &handles), |out| {
-            encode_handle_delivery(id, event, &handles, out).inspect(|()| is_encoded = true)
+        let (size, mut is_encoded) = (handle_delivery_size(event, &handles), false);
+        let queued = self.put(&mut state, can_encode(self.version, event), size, |backlog| {
+            backlog
+                .events
+                .push(size, |out| encode_handle_delivery(id, event, &handles, out))
+                .inspect(|()| is_encoded = true)
         });
         if !is_encoded {
             state.definitions.keep(handles);
@@ -283,24 +337,84 @@ impl Outbox {
         queued
     }
 
-    /// Queues the delivery that `encode` appends. `size` is its approximate length.
+    /// Queues an event that has several recipients, subject to the client's policy. Also returns the remaining room.
+    pub(crate) fn deliver_shared(&self, delivery: SharedDelivery) -> (Queued, Room) {
+        let mut state = self.state.lock();
+        (self.put_shared(&mut state, delivery.event, delivery.subscriptions), self.room(&mut state))
+    }
+
+    /// Queues deliveries for which there was [room](Outbox::room), and returns the remaining room. Unless it `wakes`
+    /// the writer, the caller must.
+    pub(crate) fn append(&self, deliveries: SharedQueue, wakes: bool) -> Room {
+        let mut state = self.state.lock();
+        if !state.deliveries.finished {
+            state.deliveries.shared.append(deliveries);
+            state.update_total(&self.total_bytes);
+        }
+        let room = self.room(&mut state);
+        if wakes && state.credit > 0 {
+            self.unlock_and_wake(state);
+        }
+        room
+    }
+
+    /// The room for deliveries that need no check. It lasts until the event loop queues an event in another way.
+    fn room(&self, state: &mut State) -> Room {
+        state.deliveries.max_bytes = self.max_bytes(state);
+        if state.definitions.is_empty() { state.deliveries.room() } else { Room::default() }
+    }
+
+    #[inline(never)]
+    fn put_unencoded(
+        &self,
+        state: &mut State,
+        id: EventId,
+        event: &Bytes,
+        subscriptions: MatchedSubscriptions,
+    ) -> Queued {
+        let event = Event::from_bytes(event.clone(), &Limits::default()).expect("the core delivers valid events");
+        self.put_shared(state, share(id, &event), subscriptions)
+    }
+
+    fn put_shared(&self, state: &mut State, event: SharedEvent, mut subscriptions: MatchedSubscriptions) -> Queued {
+        if let MatchedSubscriptions::Handles(handles) = &mut subscriptions {
+            state.definitions.add_to(handles);
+        }
+        let is_readable = can_encode(self.version, event.1.as_bytes());
+        let delivery = shared_delivery(event, subscriptions);
+        let (size, mut rejected) = (delivery.size, Some(delivery));
+        let queued = self.put(state, is_readable, size, |backlog| {
+            // The names may exceed the limit of a frame, and the writer could no longer drop the delivery.
+            if let Some(huge) = rejected.as_ref().filter(|_| size > MAX_DELIVERY_NAMES / 2) {
+                encode_shared(huge, &mut BytesMut::new())?;
+            }
+            backlog.shared.push(rejected.take().expect("it is queued once"));
+            Ok(())
+        });
+        if let Some(SharedDelivery { subscriptions: MatchedSubscriptions::Handles(handles), .. }) = rejected {
+            state.definitions.keep(*handles);
+        }
+        queued
+    }
+
+    /// Queues the delivery that `push` adds, if the client can read it. `size` is its approximate length.
     #[inline(always)]
     fn put(
         &self,
         state: &mut State,
-        event: &[u8],
+        is_readable: bool,
         size: usize,
-        encode: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
+        push: impl FnOnce(&mut Backlog) -> Result<(), WireError>,
     ) -> Queued {
         // A client that leaves was not too slow for these, so they do not count as dropped.
         if state.deliveries.finished {
             return Queued::NOTHING;
         }
-        if !can_encode(self.version, event) {
+        if !is_readable {
             return state.deliveries.drop_new();
         }
         self.apply_limits(state, size);
-        let mut queued = state.deliveries.put(size, encode);
+        let mut queued = state.deliveries.put_with(size, push);
         self.conclude(state, queued);
         if state.credit == 0 && queued.outcome != PushOutcome::Disconnect {
             // The writer can send nothing now, and new credit wakes it.
@@ -346,8 +460,7 @@ impl Outbox {
     pub(crate) fn add_credit(&self, deliveries: u32) {
         let mut state = self.state.lock();
         state.credit = state.credit.saturating_add(u64::from(deliveries));
-        drop(state);
-        self.filled.notify_one();
+        self.unlock_and_wake(state);
     }
 
     /// Rejects new frames. The queued replies are still written, then the deliveries that have credit, then the
@@ -358,41 +471,41 @@ impl Outbox {
             state.deliveries.finish();
             state.goodbye = Some(goodbye);
         }
-        drop(state);
-        self.filled.notify_one();
+        self.unlock_and_wake(state);
     }
 
-    /// Discards all queued frames, after the writer has ended.
+    /// Discards all queued frames at the end of the connection.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.replies = ReplyQueue::default();
         state.deliveries.close();
         state.discard_replays();
         state.update_total(&self.total_bytes);
+        self.unlock_and_wake(state);
     }
 
-    /// Waits for frames and takes one write's worth. Returns `None` after the goodbye.
+    /// Waits for frames and takes one write's worth, all encoded. Returns `None` after the goodbye.
     ///
     /// # Errors
     /// A reply cannot be encoded, which is a bug in the core. That reply is discarded.
     pub(crate) async fn take(&self) -> Result<Option<WriteBatch>, WireError> {
-        loop {
-            {
-                let mut state = self.state.lock();
-                if supports_loss_reports(self.version) {
-                    state.report_drops();
-                }
-                let batch = state.take_batch()?;
-                state.update_total(&self.total_bytes);
-                if state.deliveries.is_half_empty() {
-                    state.backpressure = None;
-                }
-                if batch.is_some() || (state.deliveries.finished && state.goodbye.is_none()) {
-                    return Ok(batch);
-                }
-            }
-            self.filled.notified().await;
+        poll_fn(|context| self.poll_take(context)).await?.map(WriteBatch::encode_shared).transpose()
+    }
+
+    /// As [`Outbox::take`], without encoding the shared deliveries.
+    pub(crate) fn poll_take(&self, context: &Context<'_>) -> Poll<Result<Option<WriteBatch>, WireError>> {
+        let mut state = self.state.lock();
+        state.writer = None;
+        if supports_loss_reports(self.version) {
+            state.report_drops();
         }
+        let batch = state.take_batch()?;
+        state.after_take(&self.total_bytes);
+        if batch.is_some() || (state.deliveries.finished && state.goodbye.is_none()) {
+            return Poll::Ready(Ok(batch));
+        }
+        state.writer = Some(context.waker().clone());
+        Poll::Pending
     }
 
     pub(crate) fn counts(&self) -> OutboxCounts {
@@ -403,6 +516,26 @@ impl Outbox {
 }
 
 impl State {
+    /// Whether an encoded delivery is of use to the client, and would overtake no shared one.
+    fn accepts_encoded(&self) -> bool {
+        self.inbox.is_none() && self.deliveries.shared.is_empty()
+    }
+
+    /// Takes the shared deliveries that have credit, for a write that has `used` bytes already.
+    fn take_shared(&mut self, used: usize) -> Vec<SharedDelivery> {
+        let taken = self.deliveries.take_shared(usize::try_from(self.credit).unwrap_or(usize::MAX), used);
+        self.credit -= taken.len() as u64;
+        self.delivered += taken.len() as u64;
+        taken
+    }
+
+    fn after_take(&mut self, total_bytes: &AtomicUsize) {
+        self.update_total(total_bytes);
+        if self.deliveries.is_half_empty() {
+            self.backpressure = None;
+        }
+    }
+
     /// Whether the full queue drops its oldest events. For a client that blocks publishers, the first call starts the
     /// timer after which it does.
     fn drops_oldest(&mut self) -> bool {
@@ -416,7 +549,7 @@ impl State {
     /// Drops the oldest events until one of `size` bytes fits. Replays lose theirs while they have most of the queue.
     fn make_room(&mut self, size: usize) {
         while self.deliveries.is_full(size)
-            && self.deliveries.queued().1 > 2 * self.deliveries.events.bytes()
+            && self.deliveries.queued().1 > 2 * (self.deliveries.events.bytes() + self.deliveries.shared.bytes())
             && let Some(dropped) = self.replays.drop_oldest()
         {
             self.release_replayed((1, dropped));
@@ -478,20 +611,18 @@ impl State {
             self.delivered += piece.frames as u64;
             batch.deliveries = piece.bytes;
         }
-        if batch.replies.is_empty()
-            && batch.deliveries.is_empty()
+        batch.shared = self.take_shared(batch.deliveries.len());
+        if batch.is_empty()
             && let Some(goodbye) = self.goodbye.take()
         {
             ServerFrame::Goodbye(goodbye).encode(&mut batch.replies)?;
         }
-        Ok((!batch.replies.is_empty() || !batch.deliveries.is_empty()).then_some(batch))
+        Ok((!batch.is_empty()).then_some(batch))
     }
 }
 
-/// The size of a delivery's frame. The real frame has a few more bytes if the names are many or long.
 fn frame_size(delivery: &Delivery) -> usize {
-    let names: usize = delivery.subscriptions.iter().map(|name| 1 + name.len()).sum();
-    DELIVERY_HEADER_BYTES + names + delivery.event.len()
+    named_delivery_size(&delivery.event, &delivery.subscriptions)
 }
 
 #[cfg(test)]

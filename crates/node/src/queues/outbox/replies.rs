@@ -50,6 +50,16 @@ impl ReplyQueue {
         self.waiting.len()
     }
 
+    pub(super) fn frames(&self) -> impl Iterator<Item = &ServerFrame> {
+        self.waiting.iter().map(|queued| &queued.frame)
+    }
+
+    /// Takes the oldest frame if it is a durable delivery.
+    pub(super) fn pop_delivery(&mut self) -> Option<ServerFrame> {
+        let is_delivery = |queued: &mut QueuedFrame| matches!(queued.frame, ServerFrame::DurableDelivery { .. });
+        self.waiting.pop_front_if(is_delivery).map(|queued| queued.frame)
+    }
+
     pub(super) fn event_bytes(&self) -> usize {
         self.event_bytes
     }

@@ -1,0 +1,53 @@
+//! Puts a few deliveries straight into the inbox of a session in this process, which costs less than waking its task.
+
+use super::State;
+use crate::queues::backlog::Backlog;
+use crate::queues::frame_queue::CHUNK_BYTES;
+use enroute_session::in_process::DirectInbox;
+use enroute_wire::{Goodbye, ServerFrame, ShortText};
+
+const MAX_DELIVERIES: usize = 4;
+/// The event of a durable delivery is copied, so a larger one is left to the session's task.
+const MAX_COPIED_BYTES: usize = 4 << 10;
+
+/// Returns false if the session's task has to be woken. The caller holds the outbox's lock, so that task cannot take
+/// later deliveries first.
+pub(super) fn try_deliver(state: &mut State) -> bool {
+    if cfg!(enroute_bare_leaf) || !is_possible(state) {
+        return false;
+    }
+    let shared = state.take_shared(0);
+    let inbox = state.inbox.as_ref().expect("direct delivery is possible");
+    let mut result = Ok(());
+    while result.is_ok()
+        && let Some(frame) = state.replies.pop_delivery()
+    {
+        state.delivered += 1;
+        result = inbox.push_durable(frame);
+    }
+    inbox.push(shared);
+    if let Err(error) = &result {
+        // Acknowledging a later event would also acknowledge this one.
+        state.replies = Default::default();
+        state.deliveries.finish();
+        state.goodbye = Some(Goodbye::Other(ShortText::clip(error.to_string())));
+    }
+    result.is_ok()
+}
+
+/// Whether the session's task waits, and would have nothing to do but pass on a few deliveries.
+fn is_possible(state: &State) -> bool {
+    let Backlog { shared, dropped, finished, .. } = &state.deliveries;
+    let is_short_delivery = |frame: &ServerFrame| match frame {
+        ServerFrame::DurableDelivery { delivery, .. } => delivery.event.len() <= MAX_COPIED_BYTES,
+        _ => false,
+    };
+    state.inbox.is_some()
+        && state.writer.is_some()
+        && !finished
+        && *dropped == state.reported_drops
+        && state.replies.len() + shared.len() <= MAX_DELIVERIES
+        && shared.bytes() <= CHUNK_BYTES
+        && shared.iter().all(DirectInbox::accepts)
+        && state.replies.frames().all(is_short_delivery)
+}

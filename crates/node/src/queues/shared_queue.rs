@@ -1,0 +1,106 @@
+//! A queue of deliveries that share their events with other queues. A client's writer encodes them, and a client in this
+//! process takes them as they are.
+
+use bytes::BytesMut;
+use enroute_broker::{EventId, MatchedSubscriptions};
+use enroute_filter::Event;
+use enroute_session::in_process::{SharedDelivery, SharedEvent};
+use enroute_wire::{WireError, encode_handle_delivery, encode_named_delivery, handle_delivery_size};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The size of a delivery frame without its event and subscription names.
+const DELIVERY_HEADER_BYTES: usize = 30;
+
+/// The deliveries and their total size. An empty queue holds no memory.
+#[derive(Default)]
+pub(crate) struct SharedQueue {
+    deliveries: VecDeque<SharedDelivery>,
+    bytes: usize,
+}
+
+impl SharedQueue {
+    pub(crate) fn with_capacity(capacity: usize) -> SharedQueue {
+        SharedQueue { deliveries: VecDeque::with_capacity(capacity), bytes: 0 }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.deliveries.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.deliveries.is_empty()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &SharedDelivery> {
+        self.deliveries.iter()
+    }
+
+    #[inline(always)]
+    pub(crate) fn push(&mut self, delivery: SharedDelivery) {
+        self.bytes += delivery.size;
+        self.deliveries.push_back(delivery);
+    }
+
+    pub(super) fn append(&mut self, mut newer: SharedQueue) {
+        if self.is_empty() {
+            *self = newer;
+        } else {
+            self.bytes += newer.bytes;
+            self.deliveries.append(&mut newer.deliveries);
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<SharedDelivery> {
+        self.deliveries.pop_front().inspect(|oldest| self.bytes -= oldest.size)
+    }
+
+    /// Takes the oldest deliveries within both limits. The first one may exceed `max_bytes`.
+    pub(super) fn take(&mut self, limit: usize, max_bytes: usize) -> Vec<SharedDelivery> {
+        if self.len() <= limit && (self.bytes <= max_bytes || self.len() == 1) {
+            return std::mem::take(self).deliveries.into();
+        }
+        let (mut count, mut bytes) = (0, 0);
+        for delivery in self.deliveries.iter().take(limit) {
+            if count > 0 && bytes + delivery.size > max_bytes {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + delivery.size);
+        }
+        self.bytes -= bytes;
+        self.deliveries.drain(..count).collect()
+    }
+}
+
+/// Copies an event for its recipients, because it may be a small part of a large read buffer.
+pub(crate) fn share(id: EventId, event: &Event) -> SharedEvent {
+    Arc::new((id, event.unshared()))
+}
+
+#[inline(always)]
+pub(crate) fn shared_delivery(event: SharedEvent, subscriptions: MatchedSubscriptions) -> SharedDelivery {
+    let size = match &subscriptions {
+        MatchedSubscriptions::Names(names) => named_delivery_size(event.1.as_bytes(), names),
+        MatchedSubscriptions::Handles(handles) => handle_delivery_size(event.1.as_bytes(), handles),
+    };
+    SharedDelivery { event, subscriptions, size }
+}
+
+/// The size of a delivery's frame. The real frame has a few more bytes if the names are many or long.
+#[inline(always)]
+pub(super) fn named_delivery_size(event: &[u8], names: &[Arc<str>]) -> usize {
+    DELIVERY_HEADER_BYTES + names.iter().map(|name| 1 + name.len()).sum::<usize>() + event.len()
+}
+
+/// Appends a delivery's frame.
+pub(super) fn encode_shared(delivery: &SharedDelivery, out: &mut BytesMut) -> Result<(), WireError> {
+    let (id, event) = &*delivery.event;
+    match &delivery.subscriptions {
+        MatchedSubscriptions::Names(names) => encode_named_delivery(*id, event.as_bytes(), names, out),
+        MatchedSubscriptions::Handles(handles) => encode_handle_delivery(*id, event.as_bytes(), handles, out),
+    }
+}

@@ -1,0 +1,91 @@
+//! The interface between a session and a broker in the same process. Only `enroute-node` uses it, and it may change.
+//!
+//! The session takes the broker's output straight from its queue, and shares each event with the other recipients.
+//! Neither side sends heartbeats.
+
+use crate::connection::reader::dispatch_durable;
+use crate::consume::inbox::Inbox;
+use crate::{ClientError, Delivery};
+use bytes::{Bytes, BytesMut};
+use enroute_filter::{Event, Limits};
+use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions};
+use enroute_wire::ServerFrame;
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::sync::oneshot;
+
+/// A valid event and its id, which all recipients share.
+pub type SharedEvent = Arc<(EventId, Event)>;
+
+/// A delivery that is not encoded.
+#[derive(Debug)]
+pub struct SharedDelivery {
+    /// The event.
+    pub event: SharedEvent,
+    /// The recipient's matching subscriptions.
+    pub subscriptions: MatchedSubscriptions,
+    /// The approximate size of its frame, which counts towards the limits of a queue.
+    pub size: usize,
+}
+
+/// The broker's queue for one connection. Dropping it ends the connection.
+pub trait BrokerQueue: Send + Sync {
+    /// Takes whole frames, and the deliveries that follow them. Returns `None` at the end of the connection.
+    fn poll_take(&self, context: &Context<'_>) -> Poll<Option<(BytesMut, Vec<SharedDelivery>)>>;
+
+    /// Lets the broker deliver into the inbox while [`BrokerQueue::poll_take`] is pending.
+    fn attach(&self, inbox: DirectInbox);
+}
+
+/// Receives the queue when the broker has accepted the hello.
+pub type PendingQueue = oneshot::Receiver<Box<dyn BrokerQueue>>;
+
+/// Delivers to the application without waking the session's task.
+pub struct DirectInbox {
+    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) broker: BrokerId,
+}
+
+impl DirectInbox {
+    /// Whether a delivery can go this way. Only the session's task can translate handles.
+    pub fn accepts(delivery: &SharedDelivery) -> bool {
+        matches!(delivery.subscriptions, MatchedSubscriptions::Names(_))
+    }
+
+    /// Delivers events for which the broker has credit.
+    ///
+    /// # Panics
+    /// If it does not [accept](DirectInbox::accepts) one of them.
+    pub fn push(&self, deliveries: Vec<SharedDelivery>) {
+        let convert = |shared: SharedDelivery| match shared.subscriptions {
+            MatchedSubscriptions::Names(names) => into_delivery(shared.event, names),
+            MatchedSubscriptions::Handles(_) => panic!("a direct delivery has handles"),
+        };
+        let had_credit = self.inbox.push(&mut deliveries.into_iter().map(convert).collect());
+        debug_assert!(had_credit);
+    }
+
+    /// Delivers an event that the application acknowledges.
+    ///
+    /// # Errors
+    /// The frame is not a [`ServerFrame::DurableDelivery`] of a valid event.
+    pub fn push_durable(&self, mut frame: ServerFrame) -> Result<(), ClientError> {
+        if let ServerFrame::DurableDelivery { delivery, .. } = &mut frame {
+            // The event may be a small part of a large read buffer.
+            delivery.event = Bytes::copy_from_slice(&delivery.event);
+        }
+        dispatch_durable(frame, self.broker, &Limits::default(), &self.inbox)
+    }
+}
+
+impl fmt::Debug for DirectInbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DirectInbox")
+    }
+}
+
+pub(crate) fn into_delivery(event: SharedEvent, subscriptions: Arc<[Arc<str>]>) -> Delivery {
+    let (id, event) = Arc::unwrap_or_clone(event);
+    Delivery { id, event, subscriptions }
+}
