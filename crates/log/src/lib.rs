@@ -123,7 +123,7 @@ pub use files::{LogFiles, Opening, Strictness};
 pub use log::{Log, SegmentInfo, Settings};
 pub use reader::{After, Entries, Entry, ReadResult, Reader};
 pub use recovery::Recovered;
-pub use summaries::{Selector, Summariser, SummarySettings};
+pub use summaries::{SelectiveReader, Selector, Summariser, SummarySettings};
 
 /// Old name of [`SegmentInfo`].
 #[doc(hidden)]

@@ -7,7 +7,7 @@ use crate::reader::{After, ReadResult, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, IndexEntry, SPARE_FILE, add_to_index};
 use crate::state::{State, StateFile};
-use crate::summaries::{Selector, Summaries, SummarySettings};
+use crate::summaries::{SelectiveReader, Selector, SharedSummaries, Summaries, SummarySettings};
 use crate::write_buffer::WriteBuffer;
 use crate::{Error, Position};
 use bytes::Bytes;
@@ -68,7 +68,7 @@ pub struct Log {
     /// See [`Log::set_downtime`]. In milliseconds.
     pub(crate) downtime: u64,
     pub(crate) buffer: WriteBuffer,
-    pub(crate) summaries: Option<Summaries>,
+    pub(crate) summaries: Option<SharedSummaries>,
     /// The offset and the writes of the last commit, until [`Log::summarise`] takes them.
     pub(crate) unsummarised: Option<(u64, Bytes)>,
     /// The error after which the log rejects writes.
@@ -128,15 +128,14 @@ impl Log {
         }
         let stamp = Stamp { stored: self.stamp.stored, clock, running };
         let (first, stamp_of_last) = self.buffer.outer_stamps(stamp);
+        self.with_summaries(Summaries::begin_write);
         let bytes = self.buffer.seal(self.seed(), self.end, stamp);
         let mut written = self.disk.write(&self.file, self.end, bytes);
         // The space of the spare segment is needed now.
         if written.as_ref().is_err_and(is_full) && fs::remove_file(self.dir.join(SPARE_FILE)).is_ok() {
             written = self.disk.write(&self.file, self.end, bytes);
         }
-        if let Some(summaries) = &mut self.summaries {
-            summaries.note_write();
-        }
+        self.with_summaries(Summaries::note_write);
         written.map_err(|e| self.on_write_error(e))?;
         self.disk.sync(&self.file).map_err(|e| self.fail(e))?;
         let index_entry = IndexEntry { offset: self.end, stamp: first };
@@ -210,6 +209,7 @@ impl Log {
             segment::create(&mut *self.disk, new, self.next_format, number, self.stamp, checkpoint, reserve_bytes);
         let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
         directory.sync().map_err(|e| self.fail(e))?;
+        self.with_summaries(Summaries::begin_write);
         // Release the reserved space that the old segment did not use.
         self.file.set_len(self.end).map_err(|e| self.fail(e))?;
         self.file = file;
@@ -220,9 +220,7 @@ impl Log {
         drop(table);
         (self.first_commit, self.downtime) = (None, 0);
         self.update_state();
-        if let Some(summaries) = &mut self.summaries {
-            summaries.seal();
-        }
+        self.with_summaries(Summaries::seal);
         Ok(())
     }
 
@@ -236,9 +234,7 @@ impl Log {
             let directory = Directory::open(&self.dir).map_err(Error::io("open", &self.dir))?;
             let deleted = self.reader.table().segments.pop_front().expect("a log has a segment");
             let path = segment::path(&self.dir, deleted.number);
-            if let Some(summaries) = &mut self.summaries {
-                summaries.delete(deleted.number);
-            }
+            self.with_summaries(|summaries| summaries.delete(deleted.number));
             // The record goes first, or a crash would make the segment look lost. If a full disk refuses the record,
             // deleting is the only way to make room for it.
             let recorded = self.write_state(false, StateFile::write_synced);
@@ -402,13 +398,13 @@ impl Log {
 
     /// Keeps a summary of each block from now on, for [`Log::read_selected`]. This reads the whole last segment.
     pub fn keep_summaries(&mut self, settings: SummarySettings) {
-        self.summaries = Some(Summaries::open(settings, self.reader.clone()));
+        self.summaries = Some(SharedSummaries::open(settings, self.reader.clone()));
     }
 
     /// Adds the last commit to the summaries. Call it after acknowledging that commit, or else the next one does it.
     pub fn summarise(&mut self) {
-        if let (Some(summaries), Some((offset, writes))) = (&mut self.summaries, self.unsummarised.take()) {
-            summaries.add_commit(offset, &writes);
+        if let (Some(summaries), Some((offset, writes))) = (&self.summaries, self.unsummarised.take()) {
+            summaries.lock().add_commit(offset, &writes);
             self.buffer.recycle(writes);
         }
     }
@@ -416,12 +412,12 @@ impl Log {
     /// Builds a small part of the summaries that are missing. Call it while idle, until it returns false.
     pub fn rebuild_summaries(&mut self) -> bool {
         self.summarise();
-        self.summaries.as_mut().is_some_and(Summaries::rebuild_step)
+        self.summaries.as_ref().is_some_and(SharedSummaries::rebuild_step)
     }
 
     /// The latest reason why the summaries of a segment could not be built or stored, if there is a new one.
     pub fn take_summary_error(&mut self) -> Option<Error> {
-        self.summaries.as_mut()?.error.take()
+        self.summaries.as_ref()?.lock().error.take()
     }
 
     /// As [`Log::read`], but omits the entries that are not selected, and does not read blocks without selected ones.
@@ -438,19 +434,25 @@ impl Log {
         max_bytes: usize,
         selector: &dyn Selector,
     ) -> Result<ReadResult, Error> {
+        self.selective_reader().read(after, max_bytes, Some(selector))
+    }
+
+    /// Returns a reader that skips blocks on other threads. Call it after [`Log::keep_summaries`].
+    pub fn selective_reader(&mut self) -> SelectiveReader {
         self.summarise();
-        match &mut self.summaries {
-            Some(summaries) => summaries.read(after, max_bytes, selector),
-            None => self.reader.read(after, max_bytes),
+        SelectiveReader { reader: self.reader(), summaries: self.summaries.clone() }
+    }
+
+    fn with_summaries(&self, change: impl FnOnce(&mut Summaries)) {
+        if let Some(summaries) = &self.summaries {
+            change(&mut summaries.lock());
         }
     }
 
     /// Checks that no other program has changed the last segment, before a write of this log hides that.
     fn verify_summaries(&mut self) {
         self.summarise();
-        if let Some(summaries) = &mut self.summaries {
-            summaries.verify_active();
-        }
+        self.with_summaries(Summaries::verify_active);
     }
 
     /// Old name of [`Log::uncommitted_bytes`].

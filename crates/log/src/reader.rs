@@ -85,13 +85,22 @@ impl Reader {
     ///
     /// # Errors
     /// [`Error::Unreadable`] if entries are damaged, [`Error::Io`].
-    pub fn read(&self, mut after: After, max_bytes: usize) -> Result<ReadResult, Error> {
+    pub fn read(&self, after: After, max_bytes: usize) -> Result<ReadResult, Error> {
+        self.read_segments(after, |plan, after| self.read_segment(plan, after, max_bytes))
+    }
+
+    /// Calls `read` for one segment after another, until it finds entries or the end of the log.
+    pub(crate) fn read_segments(
+        &self,
+        mut after: After,
+        read: impl Fn(&ReadPlan, &After) -> Result<ReadResult, Error>,
+    ) -> Result<ReadResult, Error> {
         let mut lost = None;
         loop {
             let plan = self.table().plan_read(&after);
             // More segments may have been deleted since the last iteration.
             lost = plan.lost.or(lost);
-            let found = match self.read_segment(&plan, &after, max_bytes) {
+            let found = match read(&plan, &after) {
                 // The segment was deleted during the read, and may have been overwritten.
                 Err(_) if self.table().segments[0].number > plan.number => continue,
                 found => found?,

@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes};
 use std::path::Path;
 
 /// A run of writes. The blocks of a segment are adjacent, and the first one starts with the segment's first write.
+#[derive(Clone)]
 pub(super) struct Block {
     pub(super) first_write: IndexEntry,
     pub(super) last_write: IndexEntry,

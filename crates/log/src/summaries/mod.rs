@@ -14,6 +14,10 @@
 mod blocks;
 mod file;
 mod read;
+mod shared;
+
+pub use read::SelectiveReader;
+pub(crate) use shared::SharedSummaries;
 
 use crate::reader::Reader;
 use crate::{Error, segment};
@@ -26,8 +30,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The most sealed segments whose summaries stay in memory.
 const MAX_CACHED_SEGMENTS: usize = 4;
-/// The bytes of the log that one step of a rebuild reads. A commit may have to wait for one step.
-const REBUILD_STEP_BYTES: u64 = 512 << 10;
 
 /// Builds the summaries of consecutive blocks.
 pub trait Summariser: Send {
@@ -62,8 +64,8 @@ pub(crate) struct Summaries {
     settings: SummarySettings,
     reader: Reader,
     active: BlockBuilder,
-    /// No write of this log has given the last segment a later modification time.
-    last_write: SystemTime,
+    /// No write of this log has given the last segment a later modification time. `None` during a write.
+    last_write: Option<SystemTime>,
     /// The sealed segments that were read last, oldest use first.
     cache: VecDeque<(Fingerprint, Vec<Block>)>,
     /// The sealed segments that need a rebuild, including the one in progress.
@@ -77,7 +79,7 @@ pub(crate) struct Summaries {
 
 impl Summaries {
     /// Summarises the last segment, and deletes the files of segments that no longer exist.
-    pub(crate) fn open(settings: SummarySettings, reader: Reader) -> Summaries {
+    fn open(settings: SummarySettings, reader: Reader) -> Summaries {
         let mut table = reader.table();
         let mut missing: BTreeSet<u64> = (table.segments[0].number..table.last().number).collect();
         let (mut active, newest) = (BlockBuilder::new(table.last(), &settings), table.newest);
@@ -88,7 +90,7 @@ impl Summaries {
             }
         }
         let version = FileVersion::of(&segment::path(&reader.dir, active.number));
-        let last_write = version.map_or(UNIX_EPOCH, |version| version.modified);
+        let last_write = Some(version.map_or(UNIX_EPOCH, |version| version.modified));
         // After an error, the segment stays without further summaries until it is sealed.
         let _ = active.read(&reader.dir, newest, u64::MAX);
         let (cache, failed) = (VecDeque::new(), BTreeSet::new());
@@ -97,14 +99,20 @@ impl Summaries {
 
     /// Drops the summaries of the last segment if another program has written to it since this log did.
     pub(crate) fn verify_active(&mut self) {
-        if self.version_of(self.active.number).is_none_or(|version| version.modified > self.last_write) {
+        let Some(last_write) = self.last_write else { return };
+        if self.version_of(self.active.number).is_none_or(|version| version.modified > last_write) {
             self.active = BlockBuilder::new(self.reader.table().last(), &self.settings);
         }
     }
 
+    /// Announces a change of the last segment, which a concurrent read must not take for that of another program.
+    pub(crate) fn begin_write(&mut self) {
+        self.last_write = None;
+    }
+
     /// Records that this log has just written to the last segment, or has tried to.
     pub(crate) fn note_write(&mut self) {
-        self.last_write = SystemTime::now();
+        self.last_write = Some(SystemTime::now());
     }
 
     /// Adds the writes of a commit, which start at `offset` in the last segment.
@@ -132,10 +140,9 @@ impl Summaries {
         self.failed.remove(&number);
     }
 
-    /// Does one step of building the missing summaries. Returns false if there was nothing to do.
-    pub(crate) fn rebuild_step(&mut self) -> bool {
-        let Some((fingerprint, mut builder)) = self.rebuild.take() else { return self.begin_rebuild() };
-        match builder.read(&self.reader.dir, fingerprint.last, REBUILD_STEP_BYTES) {
+    /// Takes back a rebuild after one of its reads.
+    fn continue_rebuild(&mut self, fingerprint: Fingerprint, builder: BlockBuilder, read: Result<(), Error>) {
+        match read {
             Ok(()) if !builder.is_stopped && builder.reached < fingerprint.last => {
                 self.rebuild = Some((fingerprint, builder));
             }
@@ -145,7 +152,6 @@ impl Summaries {
                 self.give_up(fingerprint.number);
             }
         }
-        true
     }
 
     /// Starts with the newest segment, which most reads cover. Returns false if none needs a rebuild.
@@ -173,32 +179,31 @@ impl Summaries {
         }
     }
 
-    /// The blocks of a segment that have valid summaries.
-    fn blocks(&mut self, number: u64) -> &[Block] {
-        if number == self.active.number {
-            self.verify_active();
-            return &self.active.blocks;
-        }
-        let is_stored = !self.missing.contains(&number) && !self.failed.contains(&number);
-        let Some(fingerprint) = self.fingerprint(number).filter(|_| is_stored) else { return &[] };
-        let cached = self.cache.iter().position(|(cached, _)| *cached == fingerprint);
-        let cached = cached.and_then(|index| self.cache.remove(index)).map(|(_, blocks)| blocks);
-        let Some(blocks) = cached.or_else(|| self.load(&fingerprint)) else {
-            self.missing.insert(number);
-            return &[];
-        };
-        if self.cache.len() == MAX_CACHED_SEGMENTS {
-            self.cache.pop_front();
-        }
-        self.cache.push_back((fingerprint, blocks));
-        self.cache.back().map_or(&[], |(_, blocks)| blocks)
+    /// The fingerprint of a sealed segment whose summaries should be in a file.
+    fn stored_fingerprint(&self, number: u64) -> Option<Fingerprint> {
+        self.fingerprint(number).filter(|_| !self.missing.contains(&number) && !self.failed.contains(&number))
     }
 
-    fn load(&self, fingerprint: &Fingerprint) -> Option<Vec<Block>> {
-        let blocks = file::read(&self.settings.dir, fingerprint)?;
-        // Without these offsets, the first read in the middle of a sealed segment would have to scan up to there.
-        self.reader.table().extend_index(fingerprint.number, blocks.iter().map(|block| block.first_write).collect());
-        Some(blocks)
+    fn take_cached(&mut self, fingerprint: &Fingerprint) -> Option<Vec<Block>> {
+        let place = self.cache.iter().position(|(cached, _)| cached == fingerprint)?;
+        self.cache.remove(place).map(|(_, blocks)| blocks)
+    }
+
+    /// Caches the blocks of a sealed segment, or notes that its file is unusable, unless the segment has been deleted.
+    fn note_loaded(&mut self, fingerprint: Fingerprint, blocks: Option<Vec<Block>>) {
+        let mut table = self.reader.table();
+        match blocks {
+            _ if table.get(fingerprint.number).is_none() => {}
+            None => _ = self.missing.insert(fingerprint.number),
+            Some(blocks) => {
+                // Without these offsets, the first read in the middle of the segment would have to scan up to there.
+                table.extend_index(fingerprint.number, blocks.iter().map(|block| block.first_write).collect());
+                if self.cache.len() == MAX_CACHED_SEGMENTS {
+                    self.cache.pop_front();
+                }
+                self.cache.push_back((fingerprint, blocks));
+            }
+        }
     }
 
     fn version_of(&self, number: u64) -> Option<FileVersion> {

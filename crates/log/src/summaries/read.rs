@@ -1,44 +1,50 @@
 //! Reads the selected entries of a log, and skips the blocks that have none.
 
 use super::blocks::Block;
-use super::{Selector, Summaries};
-use crate::reader::{After, ReadResult, Reader};
+use super::{Selector, SharedSummaries};
+use crate::reader::{After, ReadPlan, ReadResult, Reader};
 use crate::segment::{IndexEntry, WriteScanner, add_to_index, path};
 use crate::{Entry, Error};
 
-/// A read scans at most this multiple of the size that it may return, so that it does not delay a commit for long.
+/// A read scans at most this multiple of the size that it may return, so that it does not delay others for long.
 const SCAN_FACTOR: usize = 4;
 
-impl Summaries {
-    /// See [`Log::read_selected`](crate::Log::read_selected).
-    pub(crate) fn read(
-        &mut self,
-        mut after: After,
-        max_bytes: usize,
-        selector: &dyn Selector,
-    ) -> Result<ReadResult, Error> {
-        let reader = self.reader.clone();
-        let lost = reader.table().plan_read(&after).lost;
-        loop {
-            let plan = reader.table().plan_read(&after);
-            let found = read_segment(&reader, self.blocks(plan.number), &after, max_bytes, selector)?;
-            if found.end || !found.entries.is_empty() {
-                return Ok(ReadResult { lost, ..found });
-            }
-            after = After::Position(plan.upto);
-        }
+/// Reads committed entries from any thread, and uses the log's summaries to skip blocks.
+#[derive(Clone)]
+pub struct SelectiveReader {
+    pub(crate) reader: Reader,
+    pub(crate) summaries: Option<SharedSummaries>,
+}
+
+impl SelectiveReader {
+    /// As [`Log::read_selected`](crate::Log::read_selected), or as [`Reader::read`] if there is no selector.
+    ///
+    /// # Errors
+    /// As [`Reader::read`].
+    pub fn read(&self, after: After, max_bytes: usize, selector: Option<&dyn Selector>) -> Result<ReadResult, Error> {
+        let Some((summaries, selector)) = self.summaries.as_ref().zip(selector) else {
+            return self.reader.read(after, max_bytes);
+        };
+        self.reader.read_segments(after, |plan, after| {
+            let mut blocks = summaries.blocks(plan.number);
+            // The writer may have added blocks since the plan was made.
+            blocks.retain(|block| block.last_write.stamp.stored < plan.upto);
+            // Loading the blocks extends the segment's index, which may now have a closer start.
+            let closer = self.reader.table().plan_read(after);
+            let index_entry = if closer.number == plan.number { closer.index_entry } else { plan.index_entry };
+            read_segment(&self.reader, &ReadPlan { index_entry, ..*plan }, &blocks, after, max_bytes, selector)
+        })
     }
 }
 
 fn read_segment(
     reader: &Reader,
+    plan: &ReadPlan,
     blocks: &[Block],
     after: &After,
     max_bytes: usize,
     selector: &dyn Selector,
 ) -> Result<ReadResult, Error> {
-    // The plan is made again because loading the blocks extends the segment's index.
-    let plan = reader.table().plan_read(after);
     let mut scanner = WriteScanner::new(path(&reader.dir, plan.number), plan.seed, &plan.index_entry, plan.upto)?;
     let (mut entries, mut last_omitted, mut index) = (Vec::new(), None, vec![plan.index_entry]);
     let (mut selected_bytes, mut scanned_bytes, mut has_skipped) = (0, 0, false);

@@ -234,3 +234,29 @@ fn reads_that_skip_equal_plain_reads_after_any_history() {
         assert_eq!(skipping, scan(&mut log, after, 1 << 20, byte, None), "{after:?}, {max_bytes}");
     }
 }
+
+#[test]
+fn a_reader_on_another_thread_misses_only_what_it_reports_as_deleted() {
+    let dir = TempDir::new("log");
+    let mut log = open(&dir);
+    let reader = log.selective_reader();
+    let write = move || {
+        for index in 1..=200 {
+            commit(&mut log, [0, 0, 0, 0, u8::from(index % 10 == 0)]);
+            if index % 20 == 0 {
+                log.begin_segment(b"").unwrap();
+                log.delete_before(at(1, log.newest().number - 99)).unwrap();
+            }
+        }
+        log
+    };
+    let (writer, mut after) = (std::thread::spawn(write), Position::default());
+    while !writer.is_finished() {
+        let found = reader.read(After::Position(after), 1 << 20, Some(&StartsWith(1, Cell::new(0)))).unwrap();
+        let (start, last) = (found.lost.unwrap_or(after), found.entries.last().map_or(after, |entry| entry.position));
+        let selected = found.entries.iter().filter(|entry| entry.bytes[0] == 1).map(|entry| entry.position.number);
+        assert!(selected.eq((start.number + 1..=last.number).filter(|number| number % 50 == 0)), "{found:?}");
+        after = if found.end { Position::default() } else { last };
+    }
+    assert!(!writer.join().unwrap().rebuild_summaries(), "no read has taken a commit for a foreign write");
+}
