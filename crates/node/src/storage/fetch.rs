@@ -2,8 +2,8 @@
 
 use super::summaries::Selection;
 use super::{entry_of, from_log, to_log};
-use enroute_broker::{After, Fetched, ReadFilter, Time};
-use enroute_log::{Error, Log, ReadResult};
+use enroute_broker::{After, Fetched, Position, ReadFilter, Time};
+use enroute_log::{Error, Log, ReadResult, SelectiveReader, Selector};
 
 /// A read that the core has asked for; see [`Output::Fetch`](enroute_broker::output::Output::Fetch).
 #[derive(Debug)]
@@ -24,14 +24,61 @@ impl Fetch {
     /// # Errors
     /// As [`Log::read`].
     pub fn read_from(&self, log: &mut Log) -> Result<Fetched, Error> {
+        self.read_with(&log.selective_reader())
+    }
+
+    /// Reads the committed entries, on any thread. Pass the result through [`align_with_stored`].
+    ///
+    /// # Errors
+    /// As [`Log::read`].
+    pub fn read_with(&self, reader: &SelectiveReader) -> Result<Fetched, Error> {
         let after = match self.after {
             After::Position(position) => enroute_log::After::Position(to_log(position)),
             After::Ran(ran) => enroute_log::After::Ran(ran.since(Time(0))),
         };
-        let ReadResult { entries, end, lost } = match &self.filter {
-            Some(filter) => log.read_selected(after, self.bytes, &Selection::new(filter))?,
-            None => log.read(after, self.bytes)?,
-        };
+        let selection = self.filter.as_ref().map(Selection::new);
+        let selector = selection.as_ref().map(|it| it as &dyn Selector);
+        let ReadResult { entries, end, lost } = reader.read(after, self.bytes, selector)?;
         Ok(Fetched { entries: entries.into_iter().map(entry_of).collect(), end, lost: lost.map(from_log) })
+    }
+}
+
+/// Makes the result of a read that ran beside commits true for a core that knows the log up to `stored`. The log
+/// reached at least to `seen` when the read began.
+///
+/// Returns false if the read has to be repeated: it has found nothing, but there may be something now.
+pub fn align_with_stored(fetched: &mut Fetched, seen: Position, stored: Position) -> bool {
+    fetched.lost = fetched.lost.map(|lost| lost.min(stored));
+    if fetched.entries.is_empty() {
+        return !fetched.end || seen >= stored;
+    }
+    fetched.entries.truncate(fetched.entries.partition_point(|entry| entry.at <= stored));
+    fetched.end = fetched.entries.last().is_none_or(|last| last.at == stored);
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_broker::LogEntry;
+
+    /// Aligns a read that began when the log ended at 5, and has reached its end.
+    fn aligned(numbers: &[u64], stored: u64) -> Option<(usize, bool)> {
+        let at = |number| Position { incarnation: 1, number };
+        let entry = |number: &u64| LogEntry { at: at(*number), ran: Default::default(), bytes: Default::default() };
+        let mut fetched = Fetched { entries: numbers.iter().map(entry).collect(), end: true, lost: None };
+        align_with_stored(&mut fetched, at(5), at(stored)).then_some((fetched.entries.len(), fetched.end))
+    }
+
+    #[test]
+    fn a_read_that_a_commit_has_overtaken_does_not_claim_the_end() {
+        assert_eq!([aligned(&[4, 5], 5), aligned(&[4, 5], 6)], [Some((2, true)), Some((2, false))]);
+        assert_eq!([aligned(&[], 5), aligned(&[], 6)], [Some((0, true)), None]);
+    }
+
+    #[test]
+    fn a_read_omits_the_commits_that_the_core_does_not_know() {
+        assert_eq!([aligned(&[4, 5, 6], 5), aligned(&[6], 5)], [Some((2, true)), Some((0, true))]);
+        assert_eq!(aligned(&[2, 6], 5), Some((1, false)), "a filtered read continues after its last known entry");
     }
 }

@@ -1,4 +1,4 @@
-//! The log in the data directory: opening it, writing to it on its own thread, and the operator's tools.
+//! The log in the data directory: opening it, writing and reading it on two threads, and the operator's tools.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -13,6 +13,7 @@ pub(crate) mod data_dir;
 mod fetch;
 pub(crate) mod file_writer;
 mod gaps;
+mod reads;
 mod repair;
 pub mod replication;
 mod retention;

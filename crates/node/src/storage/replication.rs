@@ -4,11 +4,11 @@
 //! has to keep these rules:
 //!
 //! 1. Requests are stored in order. [`Input::Stored`] therefore also confirms all earlier incarnations and files.
-//! 2. A fetch sees all entries that were reported as stored before its answer.
+//! 2. An answer that claims the end of the log has seen all entries that were reported as stored before it.
 //! 3. A storage that can no longer store halts the node. It never reports a failure to the core, and a gap only
 //!    through [`Losses`].
 
-pub use super::fetch::Fetch;
+pub use super::fetch::{Fetch, align_with_stored};
 pub use super::gaps::{FILE as GAPS_FILE, note_detached_tail};
 pub use super::retention::{Due, Limits};
 pub use super::space::{AMPLE_BYTES, file_system};

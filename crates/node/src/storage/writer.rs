@@ -1,15 +1,16 @@
 //! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
 
 use super::fetch::Fetch;
+use super::reads::Reads;
 use super::retention::{Due, Limits};
 use super::space::{AMPLE_BYTES, Space};
 use super::time_records::TimeRecords;
-use super::{LOG_DAMAGED, LogRequest, from_log, gaps, log_files, summaries, to_log};
+use super::{LogRequest, from_log, gaps, log_files, summaries, to_log};
 use crate::channels::event_loop::ControlInput;
 use crate::clock::unix_milliseconds;
 use crate::storage::StorageContext;
 use bytes::Bytes;
-use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, Position, Problem, ReadFilter};
+use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, Position, Problem};
 use enroute_log::{Error, Log};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -20,8 +21,7 @@ use tokio::time::Instant;
 
 /// Delay before another attempt to start a segment.
 const SEGMENT_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Kinds of [`Problem`] for reads, new files and deletions that the system refuses.
-const LOG_UNREADABLE: &str = "log_unreadable";
+/// Kinds of [`Problem`] for new files and deletions that the system refuses.
 const LOG_UNWRITABLE: &str = "log_unwritable";
 const RETENTION_FAILED: &str = "retention_failed";
 
@@ -42,10 +42,7 @@ pub(super) struct Writer {
     started: Instant,
     time_records: TimeRecords,
     is_recording_failing: bool,
-    /// Reads to repeat at the next tick.
-    failed_reads: Vec<Fetch>,
-    /// The last damage that was logged, by the end of its range.
-    logged_damage: Option<Position>,
+    reads: Reads,
     /// The last request to release a segment.
     due: Option<Due>,
     /// Whether the pending gaps are appended, and their file can go once they are committed.
@@ -68,7 +65,9 @@ impl Writer {
         ran: Duration,
         started: Instant,
     ) -> Writer {
+        let stored = log.as_ref().map_or(Position::default(), |log| from_log(log.newest()));
         Writer {
+            reads: Reads::new(context.clone(), data_dir.clone(), stored),
             context,
             data_dir,
             log,
@@ -78,8 +77,6 @@ impl Writer {
             started,
             time_records: TimeRecords::after(ran),
             is_recording_failing: false,
-            failed_reads: Vec::new(),
-            logged_damage: None,
             due: None,
             are_gaps_appended: false,
             is_disk_full: false,
@@ -119,7 +116,7 @@ impl Writer {
             }
             if is_tick {
                 self.due = None;
-                reads.append(&mut self.failed_reads);
+                reads.extend(self.reads.take_failed());
                 self.record_time();
                 self.report_room();
             }
@@ -130,6 +127,7 @@ impl Writer {
             self.clear_gaps();
         }
         let running = self.running();
+        self.reads.stop();
         if let Some(Err(error)) = self.log.map(|log| log.close(unix_milliseconds(), running)) {
             tracing::warn!(%error, "cannot write the log's closing record");
         }
@@ -225,7 +223,7 @@ impl Writer {
     fn confirm(&mut self) {
         self.report_room();
         if let Some(log) = &self.log {
-            self.send(Input::Stored { upto: from_log(log.newest()), is_full: self.wants_segment() });
+            self.reads.report_stored(from_log(log.newest()), self.wants_segment());
         }
     }
 
@@ -360,35 +358,10 @@ impl Writer {
         }
     }
 
-    fn fetch(&mut self, read: Fetch) {
-        let fetched = match self.log.as_mut().map_or(Ok(Fetched::default()), |log| read.read_from(log)) {
-            Ok(fetched) => fetched,
-            Err(error @ Error::Unreadable { upto, .. }) => {
-                self.report_damage(&error, from_log(upto));
-                Fetched { lost: Some(from_log(upto)), ..Fetched::default() }
-            }
-            Err(_) if read.filter.as_ref().is_some_and(ReadFilter::is_optional) => Fetched::default(),
-            // The entries may be intact, as when the process is out of file descriptors. Any answer would skip them.
-            Err(error) => {
-                if !self.context.problems.all().iter().any(|problem| problem.kind == LOG_UNREADABLE) {
-                    tracing::error!(%error, "cannot read the log; the broker keeps trying");
-                }
-                let remedy = "check the disk, the file's permissions and the limit of open files";
-                self.context.problems.report(Problem::new(LOG_UNREADABLE, error.to_string(), remedy));
-                return self.failed_reads.push(read);
-            }
-        };
-        if self.failed_reads.is_empty() {
-            self.context.problems.clear(LOG_UNREADABLE);
-        }
-        self.send(Input::Fetched { read: read.read, fetched });
-    }
-
-    fn report_damage(&mut self, error: &Error, upto: Position) {
-        if self.logged_damage.replace(upto) != Some(upto) {
-            tracing::error!(%error, "a part of the log is unreadable; its readers are notified of a gap");
-            let remedy = format!("stop the broker and run `enroute log repair --data-dir {}`", self.data_dir.display());
-            self.context.problems.report(Problem::new(LOG_DAMAGED, error.to_string(), remedy));
+    fn fetch(&mut self, fetch: Fetch) {
+        match &mut self.log {
+            Some(log) => self.reads.start(fetch, log.selective_reader()),
+            None => self.send(Input::Fetched { read: fetch.read, fetched: Fetched::default() }),
         }
     }
 

@@ -18,6 +18,7 @@ mod checkpoints;
 mod entry;
 mod event_log;
 mod proposer;
+mod reads;
 mod room;
 mod sequencer;
 #[cfg(test)]

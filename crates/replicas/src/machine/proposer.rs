@@ -3,8 +3,8 @@
 //! 1. A request is proposed immediately while few batches are pending. Otherwise requests gather into full batches.
 //! 2. Raft refuses proposals while its lease has lapsed, and then accepts later ones. The [sequencer](super::sequencer)
 //!    ignores those, and the proposer repeats all pending batches in order.
-//! 3. The core takes the end of a fetch for the end of all that is stored. So while a fetch is under way, only its
-//!    answer advances the stored position.
+//! 3. The core takes the end of a fetch for the end of all that is stored. A fetch that has found nothing is therefore
+//!    repeated if more has been stored meanwhile, and then only answers advance the stored position until it is done.
 //! 4. A checkpoint travels in parts of the size of a batch, and later requests wait for its last part.
 
 use super::Members;
@@ -13,11 +13,11 @@ use super::entry::{Batch, BatchBuilder, Command, Header, Outcome, Record};
 use super::room::Room;
 use super::worker::{Job, Report, TICK_INTERVAL};
 use enroute_broker::{Input, Position};
-use enroute_node::replication::{Fetch, LogRequest, NodePort, to_log};
+use enroute_node::replication::{Fetch, LogRequest, NodePort, align_with_stored, to_log};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -79,8 +79,8 @@ pub(super) struct Proposer {
     appended: Position,
     applied: Position,
     reported: Position,
-    /// The number of fetches that the worker has not answered.
-    fetching: usize,
+    /// The numbers of the fetches that are being repeated under rule 3.
+    repeated: BTreeSet<u64>,
     deferred_fetches: Vec<Fetch>,
     has_node_stopped: bool,
 }
@@ -101,7 +101,7 @@ impl Proposer {
             appended: stored,
             applied: stored,
             reported: stored,
-            fetching: 0,
+            repeated: BTreeSet::new(),
             deferred_fetches: Vec::new(),
             has_node_stopped: false,
         }
@@ -149,7 +149,7 @@ impl Proposer {
                     None => self.on_node_stopped(),
                 },
             }
-            if self.fetching == 0 {
+            if self.repeated.is_empty() {
                 self.report_stored(self.applied).await;
             }
             self.take_requests();
@@ -263,20 +263,24 @@ impl Proposer {
     }
 
     fn fetch(&mut self, fetch: Fetch) {
-        self.fetching += 1;
         // If the worker has ended, the next turn notices that its reports have too.
         let _ = self.channels.jobs.send(Job::Fetch { tenure: self.base.tenure, fetch });
     }
 
     async fn on_report(&mut self, report: Report) {
         match report {
-            Report::Fetched { read, fetched, newest } => {
-                self.fetching -= 1;
-                self.report_stored(newest).await;
-                self.channels.node.send(Input::Fetched { read, fetched }).await;
+            Report::Fetched { fetch, mut fetched, seen } => {
+                self.report_stored(seen).await;
+                if align_with_stored(&mut fetched, seen, self.reported) {
+                    self.repeated.remove(&fetch.read);
+                    self.channels.node.send(Input::Fetched { read: fetch.read, fetched }).await;
+                } else {
+                    self.repeated.insert(fetch.read);
+                    self.fetch(fetch);
+                }
             }
             Report::FetchDeferred(fetch) => {
-                self.fetching -= 1;
+                self.repeated.remove(&fetch.read);
                 self.deferred_fetches.push(fetch);
             }
             Report::SegmentDue => self.checkpoints.request(),

@@ -3,6 +3,7 @@
 
 use super::entry::Command;
 use super::event_log::{EventLog, lineage_of};
+use super::reads::{Finished, Reads};
 use super::sequencer::Sequencer;
 use crate::error::{Error, is_transient};
 use crate::lineage::Lineage;
@@ -66,11 +67,11 @@ pub(super) struct TenureStart {
 
 /// A message from the worker to the proposer.
 pub(super) enum Report {
-    /// The answer to a fetch, which has seen the log up to `newest`.
+    /// The answer to a fetch, which has seen the log at least up to `seen`.
     Fetched {
-        read: u64,
+        fetch: Fetch,
         fetched: Fetched,
-        newest: Position,
+        seen: Position,
     },
     /// The fetch has failed for lack of resources, and can be repeated.
     FetchDeferred(Fetch),
@@ -93,6 +94,7 @@ struct Leading {
 pub(super) struct Worker {
     store: StateFiles,
     events: EventLog,
+    reads: Reads,
     leading: Option<Leading>,
     /// The number and the size of the commands since the last snapshot.
     since_snapshot: (u64, u64),
@@ -109,6 +111,7 @@ impl Worker {
             lineage: Arc::new(Mutex::new(events.lineage.clone())),
             store,
             events,
+            reads: Reads::default(),
             leading: None,
             since_snapshot: (0, 0),
             is_snapshot_due: false,
@@ -137,9 +140,17 @@ impl Worker {
         self.events.measure_space();
         loop {
             let wake_at = next_commit.unwrap_or(next_tick).min(next_tick);
-            while jobs.is_empty() && Instant::now() < wake_at && self.events.log.rebuild_summaries() {}
+            while jobs.is_empty()
+                && self.reads.is_empty()
+                && Instant::now() < wake_at
+                && self.events.log.rebuild_summaries()
+            {}
             let job = tokio::select! {
                 biased;
+                Some(finished) = self.reads.next(&mut self.events.log, self.store.disk()) => {
+                    self.report_read(finished)?;
+                    None
+                }
                 job = jobs.recv() => match job {
                     Some(job) => Some(job),
                     None => break,
@@ -153,6 +164,7 @@ impl Worker {
                         return Err(self.store.report_divergence().into());
                     }
                     // The store replaces the files of the log, which must not be open meanwhile.
+                    self.reads.stop().await;
                     drop(self.events);
                     self.store.install(snapshot)?;
                     let (mut events, sequencer) = EventLog::open(self.store.clone())?;
@@ -179,6 +191,7 @@ impl Worker {
             }
             self.report_limits();
         }
+        self.reads.stop().await;
         Ok(self.events.close()?)
     }
 
@@ -202,22 +215,7 @@ impl Worker {
             }
             Job::Fetch { tenure, fetch } => {
                 self.commit().await?;
-                // An earlier tenure must not take its successor's positions for proof that its own are stored.
-                let Some(Leading { reports, .. }) = self.leading.as_ref().filter(|leading| leading.tenure == tenure)
-                else {
-                    return Ok(());
-                };
-                let newest = from_log(self.events.log.newest());
-                let _operation = self.store.disk().monitor.begin(LogKind::Events);
-                let _ = reports.send(match fetch.read_from(&mut self.events.log) {
-                    Ok(fetched) => Report::Fetched { read: fetch.read, fetched, newest },
-                    Err(LogError::Io { source, .. }) if is_transient(&source) => Report::FetchDeferred(fetch),
-                    Err(LogError::Io { path, source, .. }) if source.kind() == ErrorKind::NotFound => {
-                        return Err(Error::damaged(&path, "the segment is missing"));
-                    }
-                    // The other replicas have these entries, so they are not a gap.
-                    Err(error) => return Err(error.into()),
-                });
+                self.reads.push(tenure, fetch);
             }
             Job::Snapshot(sequencer, saved) => {
                 self.commit().await?;
@@ -233,6 +231,23 @@ impl Worker {
             }
             Job::Install(..) => unreachable!("the caller replaces the whole worker"),
         }
+        Ok(())
+    }
+
+    fn report_read(&self, Finished { tenure, fetch, seen, result }: Finished) -> Result<(), Error> {
+        // An earlier tenure must not take its successor's positions for proof that its own are stored.
+        let Some(Leading { reports, .. }) = self.leading.as_ref().filter(|leading| leading.tenure == tenure) else {
+            return Ok(());
+        };
+        let _ = reports.send(match result {
+            Ok(fetched) => Report::Fetched { fetch, fetched, seen },
+            Err(LogError::Io { source, .. }) if is_transient(&source) => Report::FetchDeferred(fetch),
+            Err(LogError::Io { path, source, .. }) if source.kind() == ErrorKind::NotFound => {
+                return Err(Error::damaged(&path, "the segment is missing"));
+            }
+            // The other replicas have these entries, so they are not a gap.
+            Err(error) => return Err(error.into()),
+        });
         Ok(())
     }
 

@@ -16,11 +16,12 @@ const RESERVES_PER_DISK: u64 = 8;
 /// With less than this above the reserve, the spare and preallocated segments of both logs could consume the reserve.
 const SCARCE_BYTES: u64 = 256 << 20;
 
-/// The two logs, each of which has a thread.
+/// The two logs, and the reads of the event log. Each has a thread.
 #[derive(Clone, Copy)]
 pub(crate) enum LogKind {
     Raft,
     Events,
+    EventReads,
 }
 
 /// The measurements. Clones share them.
@@ -30,7 +31,7 @@ pub(crate) struct Monitor(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     /// The start of each log's unfinished operation.
-    busy_since: [Option<Instant>; 2],
+    busy_since: [Option<Instant>; 3],
     syncs: Latency,
     space: Option<Space>,
 }
@@ -58,7 +59,7 @@ impl Monitor {
 
     /// The age of the oldest unfinished operation.
     pub(crate) fn wait(&self) -> Duration {
-        self.wait_of(LogKind::Raft).max(self.wait_of(LogKind::Events))
+        self.wait_of(LogKind::Raft).max(self.wait_of(LogKind::Events)).max(self.wait_of(LogKind::EventReads))
     }
 
     /// The wait beyond which the disk has stalled.

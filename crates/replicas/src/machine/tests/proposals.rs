@@ -93,14 +93,19 @@ async fn the_end_of_a_fetch_is_the_end_of_what_the_core_knows_as_stored() {
     for number in (1..30).step_by(3) {
         store(&mut storage, number, 10).await;
         append(&storage, number + 1, 10);
-        fetch_all(&storage);
+        // Every other fetch starts at the end, and finds nothing unless it sees the entries around it.
+        let start = number * (number % 2);
+        let after = After::Position(at(&storage, start));
+        storage.send(LogRequest::Fetch(Fetch { read: 1, after, bytes: 1 << 20, filter: None }));
         append(&storage, number + 2, 10);
         let (mut reported, mut has_fetched) = (number, false);
         while !has_fetched || reported < number + 2 {
             match storage.next_input().await.unwrap() {
                 Input::Stored { upto, .. } => reported = upto.number,
                 Input::Fetched { fetched, .. } => {
-                    assert_eq!((fetched.end, fetched.entries.len() as u64), (true, reported));
+                    let last = start + fetched.entries.len() as u64;
+                    assert!((number..=reported).contains(&last) && (fetched.end || last > start));
+                    assert_eq!(fetched.end, last == reported);
                     has_fetched = true;
                 }
                 input => panic!("{input:?}"),
