@@ -190,7 +190,8 @@ pub enum Output {
 /// where and when that range starts. The last entry that the driver has examined shows where the next read continues.
 #[derive(Clone, Debug)]
 pub struct ReadFilter {
-    pub(crate) filter: Arc<PeerFilter>,
+    /// The read needs the events that match any of these.
+    pub(crate) filters: Vec<Arc<PeerFilter>>,
     pub(crate) is_optional: bool,
 }
 

@@ -121,13 +121,13 @@ impl Streams {
 
     /// The filter of a pending read, unless the read needs all events.
     pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
-        let of_subscription = || {
-            Some((
-                self.durables.filter_of_read(read, &self.journal).or_else(|| self.replays.filter_of_scan(read))?,
-                false,
-            ))
+        let of_replay =
+            || self.sources.filter_of_response(read).or_else(|| Some((self.replays.filter_of_scan(read)?, false)));
+        let (filters, is_optional) = match self.durables.filters_of_read(read, &self.journal) {
+            Some(filters) => (filters, false),
+            None => of_replay().map(|(filter, is_optional)| (vec![filter], is_optional))?,
         };
-        let (filter, is_optional) = self.sources.filter_of_response(read).or_else(of_subscription)?;
-        (is_optional || *filter.requested != Filter::always()).then_some(ReadFilter { filter, is_optional })
+        let always = Filter::always();
+        (is_optional || filters.iter().all(|it| *it.requested != always)).then_some(ReadFilter { filters, is_optional })
     }
 }

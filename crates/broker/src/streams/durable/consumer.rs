@@ -31,12 +31,10 @@ pub(super) struct ConsumerSet {
     pub(super) is_shared: bool,
     /// Whether the log has been read to its end, so that new events are opened as they are stored.
     pub(super) is_live: bool,
-    /// The number of the read that is under way.
+    /// The number of the pending read of an open event.
     pub(super) pending_read: Option<u64>,
     /// Every wanted event up to here is open or acknowledged.
     pub(super) offset: Position,
-    /// The entries after `offset` that have been read already.
-    pub(super) read_ahead: VecDeque<Entry>,
     /// Whether a timer will look for keys to hand over.
     pub(super) is_handover_due: bool,
     /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
@@ -203,9 +201,6 @@ impl ConsumerSet {
         self.ready.extend(member.ready);
         self.assign_keys();
         self.is_live &= !self.members.is_empty();
-        if self.members.is_empty() {
-            self.read_ahead = VecDeque::new();
-        }
     }
 
     /// Makes a member's events ready again. With a reason, the oldest of them counts as failed.

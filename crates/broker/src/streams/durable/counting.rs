@@ -160,6 +160,9 @@ impl Durables {
                 OnCommit::Nothing,
                 &mut net.cx,
             );
+            if count.lost.is_none() {
+                lower.journal.note_complete_count(&name);
+            }
             self.send_counted_replies(&name, lower, net);
             self.dispatch(&name, lower.journal, net);
         }

@@ -1,9 +1,10 @@
 //! Delivery from the log to the consumers of a durable subscription, and their acknowledgements.
 //!
 //! A consumer that has caught up gets new events as soon as they are stored. One without room falls back to reading the
-//! log. Entries that were read and not needed yet are kept, so the cost of an event does not depend on the backlog.
+//! log, [together with the others](super::read_ahead) that are behind.
 
 use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
+use super::read_ahead::Next;
 use super::redelivery::ScheduledTask;
 use super::{Durables, ReadPurpose};
 use crate::common::IS_BARE_LEAF;
@@ -11,7 +12,7 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::journal::{Journal, LogRecord, OnCommit, READ_BYTES, ReadResult, Subscription, before};
+use crate::streams::journal::{Journal, LogRecord, OnCommit, ReadResult, Subscription, before};
 use crate::{After, ClientId, Delivery, EventId, Gap, Position, Refusal, Reply, RequestId};
 use enroute_filter::{Event, ValueRef};
 use std::sync::Arc;
@@ -58,7 +59,7 @@ impl Durables {
         let Some((at, client)) = consumer.next_delivery() else { return false };
         let Some(open) = consumer.get(at) else { return false };
         let Some(event) = open.event.clone() else {
-            self.read_for(name, Some(at), journal, &mut net.cx);
+            self.reread(name, at, journal, &mut net.cx);
             return false;
         };
         let (id, tries, age) = (open.id, open.tries, open.age + journal.age_with_downtime(at, open.stored, &net.cx));
@@ -99,19 +100,27 @@ impl Durables {
         }
         if consumer.offset >= stored {
             consumer.is_live = consumer.has_members();
-            consumer.read_ahead = Default::default();
+            self.catch_up.queues.remove(name);
             return false;
         }
         if !consumer.wants_more() {
             return false;
         }
-        let Some(entry) = consumer.read_ahead.pop_front() else {
-            self.read_for(name, None, journal, cx);
-            return false;
+        let next = match subscription.span.skip(consumer.offset, stored) {
+            start if start > consumer.offset => Next::SkipTo(start),
+            _ => self.catch_up.queues.next(name, &subscription.filter, consumer.offset),
         };
-        if entry.at <= consumer.offset {
-            return true;
-        }
+        let entry = match next {
+            Next::Entry(entry) => entry,
+            Next::SkipTo(offset) => {
+                consumer.offset = offset;
+                return true;
+            }
+            Next::Wait => {
+                self.read_backlogs(journal, cx);
+                return false;
+            }
+        };
         consumer.offset = entry.at;
         if subscription.acked.has(entry.at) {
             return true;
@@ -120,7 +129,7 @@ impl Durables {
             consumer.note_gap(entry.at, gap);
             self.notify_consumers(name, gap, cx);
         } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
-            && let Some(event) = entry.event.filter(|event| subscription.filter.matches(event))
+            && let Some(event) = entry.event.clone()
         {
             match is_expired(&event, age + journal.age_with_downtime(entry.at, entry.stored, cx)) {
                 true => expired.push(entry.at),
@@ -168,52 +177,45 @@ impl Durables {
         }
     }
 
-    /// Reads the next entries, or the open event at `needed`, unless a read is under way.
-    fn read_for(&mut self, name: &Arc<str>, needed: Option<Position>, journal: &mut Journal, cx: &mut Context) {
-        let Some(consumer) = self.consumers.get(name).filter(|it| it.pending_read.is_none()) else { return };
-        let (after, bytes) = needed.map_or((consumer.offset, READ_BYTES), |at| (before(at), REREAD_BYTES));
-        let read = journal.start_read(After::Position(after), bytes, cx);
-        self.reads.insert(read, ReadPurpose::Subscription(name.clone(), needed));
-        if let Some(consumer) = self.consumers.get_mut(name) {
-            consumer.pending_read = Some(read);
-        }
+    /// Reads an open event again, unless such a read is under way.
+    fn reread(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
+        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.pending_read.is_none()) else { return };
+        let read = journal.start_read(After::Position(before(at)), REREAD_BYTES, cx);
+        self.reads.insert(read, ReadPurpose::OpenEvent(name.clone(), at));
+        consumer.pending_read = Some(read);
     }
 
-    /// Takes the result of [`Durables::read_for`]. It is stale if the consumer has been replaced since.
-    pub(super) fn on_read_for_subscription(
+    /// Takes the result of [`Durables::reread`]. It is stale if the consumer has been replaced since.
+    pub(super) fn on_reread(
         &mut self,
         name: &Arc<str>,
         read: u64,
-        needed: Option<Position>,
-        found: ReadResult,
+        needed: Position,
+        found: &ReadResult,
         journal: &mut Journal,
         net: &mut Network,
     ) {
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.pending_read == Some(read)) else { return };
         consumer.pending_read = None;
-        let lost = found.lost.map(|(lost, _)| lost);
-        if found.entries.is_empty() && lost.is_none() {
+        if found.entries.is_empty() && found.lost.is_none() {
             // The disk does not return the entries at the moment.
             return self.retry_read_later(name, &mut net.cx);
         }
-        match needed {
-            Some(needed) => {
-                for entry in &found.entries {
-                    consumer.cache(entry, needed);
-                }
-                if consumer.get(needed).is_some_and(|open| open.event.is_none()) {
-                    self.report_unreadable(name, before(needed), needed, journal, &mut net.cx);
-                    self.end_event(name, needed, journal, &mut net.cx);
-                }
-            }
-            None => {
-                let offset = consumer.offset;
-                consumer.read_ahead = found.entries.into();
-                if let Some(lost) = lost.filter(|lost| *lost > offset) {
-                    consumer.offset = lost;
-                    self.report_unreadable(name, offset, lost, journal, &mut net.cx);
-                }
-            }
+        for entry in &found.entries {
+            consumer.cache(entry, needed);
+        }
+        if consumer.get(needed).is_some_and(|open| open.event.is_none()) {
+            self.report_unreadable(name, before(needed), needed, journal, &mut net.cx);
+            self.end_event(name, needed, journal, &mut net.cx);
+        }
+        self.dispatch(name, journal, net);
+    }
+
+    /// Moves a consumer past the entries up to `lost`, which the log does not have.
+    pub(super) fn skip_lost(&mut self, name: &Arc<str>, lost: Position, journal: &mut Journal, net: &mut Network) {
+        if let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.offset < lost) {
+            let offset = std::mem::replace(&mut consumer.offset, lost);
+            self.report_unreadable(name, offset, lost, journal, &mut net.cx);
         }
         self.dispatch(name, journal, net);
     }
@@ -261,7 +263,7 @@ impl Durables {
     ) {
         let now = net.cx.uptime();
         for name in names {
-            let Some(subscription) = journal.count_stored(name) else { continue };
+            let Some(subscription) = journal.count_stored(name, at) else { continue };
             let is_wanted = !subscription.acked.has(at);
             let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.is_live && is_wanted) else {
                 continue;

@@ -117,7 +117,7 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
-        journal.count_waiting(&names, None, cx);
+        journal.count_waiting(&names, cx);
         journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), names), cx);
         self.collect_appended(journal);
     }

@@ -5,6 +5,7 @@
 
 mod admin;
 mod backfill;
+mod catch_up;
 mod compat;
 mod consumer;
 mod counting;
@@ -16,6 +17,7 @@ mod intake;
 mod lookup;
 mod losses;
 mod producers;
+mod read_ahead;
 mod redelivery;
 mod retained;
 mod retention;
@@ -41,6 +43,7 @@ use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::{BrokerId, ClientId, Fetched, Gap, LogEntry, Position, Time};
 use backfill::Backfill;
+use catch_up::CatchUp;
 use compat::Adoptions;
 use consumer::ConsumerSet;
 use counting::Counting;
@@ -70,6 +73,7 @@ pub(crate) struct Durables {
     subscriptions: FilterIndex<Arc<str>>,
     /// The consumers of each durable subscription.
     consumers: BTreeMap<Arc<str>, ConsumerSet>,
+    catch_up: CatchUp,
     /// The scheduled tasks, each with its time and subscription.
     due: BTreeSet<(Time, Arc<str>, ScheduledTask)>,
     /// Whether this incarnation has published a dead letter.
@@ -115,8 +119,10 @@ struct ClientState {
 /// The purpose of a read from the log.
 #[derive(Debug)]
 enum ReadPurpose {
-    /// The next entries of a durable subscription, or its open event at this position.
-    Subscription(Arc<str>, Option<Position>),
+    /// The entries after a position, for the subscriptions that are behind.
+    Backlogs(Position),
+    /// An open event of a subscription that is no longer in memory.
+    OpenEvent(Arc<str>, Position),
     Scan(Box<Scan>),
 }
 
@@ -165,15 +171,15 @@ impl Durables {
         match (record, event) {
             (LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_), Some(event)) => {
                 let names = self.subscriptions.matches(event);
-                journal.count_waiting(&names, Some(stored), &net.cx);
+                journal.count_recovered(&names, at, stored);
             }
             (LogRecord::Backfilled { name, .. } | LogRecord::Redelivered { name, .. }, Some(_)) => {
-                journal.count_waiting(std::slice::from_ref(name), Some(stored), &net.cx);
+                journal.count_recovered(std::slice::from_ref(name), at, stored);
             }
             (LogRecord::Received { excluded, .. } | LogRecord::ReceivedLate { excluded, .. }, Some(event)) => {
                 let mut names = self.subscriptions.matches(event);
                 names.retain(|name| !excluded.contains(name));
-                journal.count_waiting(&names, Some(stored), &net.cx);
+                journal.count_recovered(&names, at, stored);
             }
             (LogRecord::Subscribed { name, filter } | LogRecord::Defined { name, filter, .. }, _) => {
                 self.register_durable(name, &Arc::new(filter.clone()), net)
@@ -277,22 +283,23 @@ impl Durables {
         } else if let Some(purpose) = self.reads.remove(&read) {
             let found = lower.journal.decode_read(fetched, &mut net.cx);
             match purpose {
-                ReadPurpose::Subscription(name, needed) => {
-                    self.on_read_for_subscription(&name, read, needed, found, lower.journal, net)
-                }
+                ReadPurpose::Backlogs(after) => self.on_read_for_backlogs(read, after, found, lower.journal, net),
+                ReadPurpose::OpenEvent(name, at) => self.on_reread(&name, read, at, &found, lower.journal, net),
                 ReadPurpose::Scan(scan) => self.on_read_for_scan(scan, found, lower, net),
             }
         }
     }
 
-    /// The filter of a pending read, if that is for the backlog of one subscription.
-    pub(super) fn filter_of_read(&self, read: u64, journal: &Journal) -> Option<Arc<PeerFilter>> {
-        let name = match self.reads.get(&read)? {
-            ReadPurpose::Subscription(name, None) => name,
-            ReadPurpose::Scan(scan) if let Task::Count(count) = &scan.task => count.only_name()?,
-            ReadPurpose::Subscription(_, Some(_)) | ReadPurpose::Scan(_) => return None,
-        };
-        Some(Arc::new(PeerFilter::exact(&journal.ledger().subscriptions.get(name)?.filter)))
+    /// The filters of a pending read, if that needs only the events of certain subscriptions.
+    pub(super) fn filters_of_read(&self, read: u64, journal: &Journal) -> Option<Vec<Arc<PeerFilter>>> {
+        match self.reads.get(&read)? {
+            ReadPurpose::Backlogs(_) => Some(self.catch_up.queues.filters_of(read)),
+            ReadPurpose::Scan(scan) if let Task::Count(count) = &scan.task => {
+                let subscription = journal.ledger().subscriptions.get(count.only_name()?)?;
+                Some(vec![Arc::new(PeerFilter::exact(&subscription.filter))])
+            }
+            ReadPurpose::OpenEvent(..) | ReadPurpose::Scan(_) => None,
+        }
     }
 
     pub(super) fn on_store_cursors_due(&mut self, readers: &Readers, journal: &mut Journal, cx: &mut Context) {

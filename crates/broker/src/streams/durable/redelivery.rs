@@ -42,6 +42,10 @@ pub(super) enum ScheduledTask {
     Announce,
     /// Events that were dropped for lack of room are reported. It belongs to no subscription.
     Dropped,
+    /// The shared read of backlogs has taken too long. It belongs to no subscription.
+    ReadOverdue,
+    /// The entries that were read for absent consumers are dropped. It belongs to no subscription.
+    StopExpecting,
 }
 
 impl Durables {
@@ -71,8 +75,16 @@ impl Durables {
 
     pub(super) fn schedule(&mut self, at: Time, name: &Arc<str>, due: ScheduledTask, cx: &mut Context) {
         self.due.insert((at, name.clone(), due));
-        let first = self.due.first().map(|(at, ..)| *at);
-        cx.timers.set(Timer::Redelivery, first);
+        self.set_task_timer(cx);
+    }
+
+    pub(super) fn cancel(&mut self, at: Time, name: &Arc<str>, due: ScheduledTask, cx: &mut Context) {
+        self.due.remove(&(at, name.clone(), due));
+        self.set_task_timer(cx);
+    }
+
+    fn set_task_timer(&self, cx: &mut Context) {
+        cx.timers.set(Timer::Redelivery, self.due.first().map(|(at, ..)| *at));
     }
 
     pub(super) fn retry_read_later(&mut self, name: &Arc<str>, cx: &mut Context) {
@@ -137,14 +149,15 @@ impl Durables {
                 (ScheduledTask::SessionRead, _) => self.sessions.end_session_read(&name),
                 (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, lower, net),
                 (ScheduledTask::Dropped, _) => self.report_dropped(lower.journal, &mut net.cx),
+                (ScheduledTask::ReadOverdue, _) => self.on_read_overdue(lower.journal, &mut net.cx),
+                (ScheduledTask::StopExpecting, _) => self.catch_up.stop_expecting(),
                 (ScheduledTask::Count, _) => self.count_backlogs(lower, net),
                 (ScheduledTask::Announce, _) => self.announce_some_homes(lower.journal, net),
                 (ScheduledTask::Retry(_) | ScheduledTask::Handover | ScheduledTask::Read, _) => {}
             }
             self.dispatch(&name, lower.journal, net);
         }
-        let first = self.due.first().map(|(at, ..)| *at);
-        net.cx.timers.set(Timer::Redelivery, first);
+        self.set_task_timer(&mut net.cx);
     }
 }
 

@@ -39,6 +39,8 @@ impl Durables {
 
     /// Registers a subscription's filter with the matcher and the network, in place of its previous one.
     pub(super) fn register_durable(&mut self, name: &Arc<str>, filter: &Arc<Filter>, net: &mut Network) {
+        // Earlier reads have omitted the events that only the new filter matches.
+        self.catch_up.queues.remove(name);
         let id = net.cx.new_subscription_id();
         let replaced = self.subscriptions.insert(id, name.clone(), filter);
         net.interest.replace_subscriptions(&[(id, filter.clone())], replaced.as_slice(), &mut net.router, &mut net.cx);
@@ -52,7 +54,7 @@ impl Durables {
     /// Adds an event that is about to be appended to the backlogs of the subscriptions that match it, and returns them.
     pub(super) fn add_to_backlog(&mut self, event: &Event, journal: &mut Journal, cx: &Context) -> Vec<Arc<str>> {
         let names = self.subscriptions.matches(event);
-        journal.count_waiting(&names, None, cx);
+        journal.count_waiting(&names, cx);
         names
     }
 
@@ -115,6 +117,7 @@ impl Durables {
         consumer.add(client, limits, net.cx.now);
         self.fence_consumer(client, name, journal, &mut net.cx);
         self.check_ack_timeout(client, name, &mut net.cx);
+        self.expect_consumers(name, journal, &mut net.cx);
         self.dispatch(name, journal, net);
     }
 
@@ -153,6 +156,7 @@ impl Durables {
 
     /// Detaches all consumers, and notifies all but `except`.
     pub(super) fn end_consumers(&mut self, name: &Arc<str>, except: Option<ClientId>, cx: &mut Context) {
+        self.catch_up.queues.remove(name);
         let consumer = self.consumers.remove(name);
         let others = consumer.iter().flat_map(ConsumerSet::clients).filter(|client| Some(*client) != except);
         cx.out.extend(others.map(|client| Output::TakenOver { client, name: name.clone() }));
@@ -178,6 +182,9 @@ impl Durables {
         net: &mut Network,
     ) -> bool {
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
+        if consumer.clients().all(|it| it == client) {
+            self.catch_up.queues.remove(name);
+        }
         if consumer.is_shared {
             consumer.remove(client, crashed);
             self.dispatch(name, journal, net);
@@ -323,10 +330,6 @@ impl Durables {
             && let Some(consumer) = self.consumers.get_mut(name)
         {
             consumer.is_live &= !subscription.details.needs_count;
-            if has_new_filter {
-                // Earlier reads may have omitted events that only the new filter matches.
-                (consumer.read_ahead, consumer.pending_read) = Default::default();
-            }
             if is_moved {
                 consumer.discard_upto(subscription.cursor(), net.cx.now);
             }

@@ -12,6 +12,7 @@ use super::lineage::Lineage;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
 use super::scope::{StoredScope, is_publication};
+use super::span::Span;
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
@@ -59,6 +60,9 @@ pub(crate) struct Subscription {
     /// The entry that last changed the filter or the settings.
     #[serde(skip)]
     pub(crate) defined_at: Position,
+    /// The part of the log that its consumers have to read.
+    #[serde(skip)]
+    pub(crate) span: Span,
 }
 
 /// The state of a subscription that release 0.1.1 did not store.
@@ -90,7 +94,8 @@ impl Subscription {
     fn new(filter: Arc<Filter>, at: Position) -> Subscription {
         let details = Details { complete_after: Some(at), redelivered_upto: at, ..Details::default() };
         let acked = AckedRanges::upto(at);
-        Subscription { filter, acked, waiting: 0, oldest: None, details, added: 0, unstored: 0, defined_at: at }
+        let span = Span::default();
+        Subscription { filter, acked, waiting: 0, oldest: None, details, added: 0, unstored: 0, defined_at: at, span }
     }
 
     /// The position up to which everything is acknowledged.
@@ -103,6 +108,17 @@ impl Subscription {
         self.waiting += 1;
         self.added += 1;
         self.oldest.get_or_insert(stored);
+    }
+
+    /// Notes the position of an event or a gap for this subscription.
+    pub(super) fn extend_span(&mut self, at: Position) {
+        self.span.include(at, self.cursor());
+    }
+
+    /// Whether the log is known to have no event and no gap for it. Release 0.1.1 did not record where gaps are.
+    pub(super) fn has_nothing_to_read(&self, last_missing: Position) -> bool {
+        let is_known = !self.details.needs_count && self.details.complete_after.is_some();
+        is_known && self.waiting == 0 && last_missing <= self.cursor()
     }
 
     /// Whether a durable event of another broker comes, or has come, from a backfill instead of its stream.
@@ -149,12 +165,14 @@ impl Subscription {
         if *self.filter != *filter {
             self.filter = Arc::new(filter.clone());
             (self.details.needs_count, self.details.complete_after) = (true, Some(at));
+            self.span = Span::upto(at);
         }
         self.defined_at = at;
     }
 
     fn seek(&mut self, seek: &Seek, at: Position) {
         self.details.finished_upto = self.details.finished_upto.max(self.cursor());
+        self.span = Span::upto(at);
         let details = &mut self.details;
         details.needs_count = *seek != Seek::End;
         match seek {
@@ -290,6 +308,13 @@ impl Ledger {
         Some(ledger)
     }
 
+    /// A checkpoint has no spans, so its backlogs may be anywhere in the log, which ends at `stored`.
+    pub(super) fn assume_spans(&mut self, stored: Position) {
+        for subscription in self.subscriptions.values_mut().filter(|it| !it.has_nothing_to_read(self.last_missing)) {
+            subscription.span = Span::upto(stored);
+        }
+    }
+
     pub(super) fn to_checkpoint(&self) -> Bytes {
         let mut bytes = Vec::new();
         encode(self, &mut bytes);
@@ -357,6 +382,7 @@ impl Ledger {
                 self.last_missing = at;
                 for subscription in self.subscriptions.values_mut() {
                     subscription.details.gaps += 1;
+                    subscription.extend_span(at);
                 }
             }
             LogRecord::Subscribed { name, filter } => _ = self.define(name, filter, at),
@@ -455,7 +481,7 @@ impl Ledger {
                 // A lost tail may have held the first durable events.
                 self.publishes |= until.number == 0;
                 for subscription in self.subscriptions.values_mut() {
-                    subscription.details.needs_count = true;
+                    (subscription.details.needs_count, subscription.span) = (true, Span::upto(at));
                 }
             }
         }

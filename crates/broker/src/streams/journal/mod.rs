@@ -28,6 +28,7 @@ mod scope;
 mod segments;
 mod sessions;
 mod space;
+mod span;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,7 @@ pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings
 pub(crate) use keys::KeyRecord;
 pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
 pub(crate) use lineage::{Branch, Loss, OPEN_END};
+pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use retained::{
     RetainedMap, RetainedRecord, SourcePositions, fingerprint, hidden_from_maps, is_deletion, old_retained_filter,
     retained_filter, retained_topic, stated_time,
@@ -131,7 +133,8 @@ impl ReadResult {
 impl Journal {
     /// Opens a log that is stored up to a position. Returns `None` if a newer release wrote its checkpoint.
     pub(super) fn open(checkpoint: &[u8], stored: Position) -> Option<Journal> {
-        let ledger = Ledger::from_checkpoint(checkpoint)?;
+        let mut ledger = Ledger::from_checkpoint(checkpoint)?;
+        ledger.assume_spans(stored);
         Some(Journal { has_log: true, ledger, stored, recovered: stored, ..Journal::default() })
     }
 

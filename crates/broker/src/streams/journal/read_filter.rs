@@ -10,6 +10,9 @@ use crate::envelope::EntryKind;
 use bytes::Bytes;
 use enroute_filter::Event;
 
+/// The most filters of one read that are tested one by one. For more, the core uses its matcher.
+pub(crate) const MAX_TESTED_FILTERS: usize = 8;
+
 /// The meaning of an entry for a filtered read.
 pub(super) enum Content {
     Event(Event),
@@ -31,10 +34,13 @@ impl Content {
 }
 
 impl ReadFilter {
-    /// Whether the read needs an entry.
+    /// Whether the read may need an entry.
     pub fn needs(&self, entry: &Bytes) -> bool {
+        if self.filters.len() > MAX_TESTED_FILTERS {
+            return true;
+        }
         match Content::of(entry) {
-            Content::Event(event) => self.filter.may_match(&event),
+            Content::Event(event) => self.filters.iter().any(|filter| filter.may_match(&event)),
             Content::Required => true,
             Content::Other => false,
         }
@@ -49,7 +55,7 @@ impl ReadFilter {
     /// Prepares the test of whole blocks of entries. This takes time in proportion to the size of the filter.
     pub fn for_blocks(&self) -> BlockFilter {
         let mut blocks = BlockFilter::default();
-        for constraints in self.filter.necessary_constraints() {
+        for constraints in self.filters.iter().flat_map(|filter| filter.necessary_constraints()) {
             blocks.add_conjunction(&constraints);
         }
         blocks

@@ -5,6 +5,7 @@ use super::Journal;
 use super::ledger::Subscription;
 use super::retained::RetainedRecord;
 use super::sessions::SessionTable;
+use super::span::Span;
 use crate::context::Context;
 use crate::{BrokerId, Position, Time};
 use enroute_filter::Event;
@@ -12,22 +13,40 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Journal {
-    /// Adds an event to backlogs. `stored` is `None` for an event that is about to be appended.
-    pub(crate) fn count_waiting(&mut self, names: &[Arc<str>], stored: Option<Time>, cx: &Context) {
-        let time = stored.unwrap_or_else(|| cx.uptime());
+    /// Adds an event that is about to be appended to backlogs.
+    pub(crate) fn count_waiting(&mut self, names: &[Arc<str>], cx: &Context) {
         for name in names {
             if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
-                subscription.add_to_backlog(time);
-                subscription.unstored += u64::from(stored.is_none());
+                subscription.add_to_backlog(cx.uptime());
+                subscription.unstored += 1;
+            }
+        }
+    }
+
+    /// Adds an event that an earlier incarnation has stored to backlogs.
+    pub(crate) fn count_recovered(&mut self, names: &[Arc<str>], at: Position, stored: Time) {
+        for name in names {
+            if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
+                subscription.add_to_backlog(stored);
+                subscription.extend_span(at);
             }
         }
     }
 
     /// Counts an event of a subscription's backlog as stored, and returns the subscription.
-    pub(crate) fn count_stored(&mut self, name: &str) -> Option<&Subscription> {
+    pub(crate) fn count_stored(&mut self, name: &str, at: Position) -> Option<&Subscription> {
         let subscription = self.ledger.subscriptions.get_mut(name)?;
         subscription.unstored = subscription.unstored.saturating_sub(1);
+        subscription.extend_span(at);
         Some(subscription)
+    }
+
+    /// Notes that a count has read a subscription's whole span. If it found nothing, no consumer has to read it again.
+    pub(crate) fn note_complete_count(&mut self, name: &str) {
+        let subscription = self.ledger.subscriptions.get_mut(name);
+        if let Some(subscription) = subscription.filter(|it| it.has_nothing_to_read(self.ledger.last_missing)) {
+            subscription.span = Span::default();
+        }
     }
 
     /// Removes a subscription whose backlog a session has adopted.

@@ -2,6 +2,7 @@
 
 mod administration;
 mod archive;
+mod catch_up;
 pub(crate) mod durable;
 mod eviction;
 mod fleet;

@@ -23,7 +23,7 @@ fn summary_of(entries: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
 }
 
 fn replay_filter(filter: Filter) -> ReadFilter {
-    ReadFilter { filter: Arc::new(PeerFilter::new(Arc::new(filter))), is_optional: false }
+    ReadFilter { filters: vec![Arc::new(PeerFilter::new(Arc::new(filter)))], is_optional: false }
 }
 
 fn may_need(text: &str, summary: &[u8]) -> bool {
@@ -49,7 +49,8 @@ fn compare_with_scan(filter_of: fn(&mut Random) -> Filter, event_of: fn(&mut Ran
     let (mut matching, mut skipped) = (0, 0);
     for _ in 0..400 {
         let filter = filter_of(&mut random);
-        let exact = ReadFilter { filter: Arc::new(PeerFilter::exact(&Arc::new(filter.clone()))), is_optional: false };
+        let exact =
+            ReadFilter { filters: vec![Arc::new(PeerFilter::exact(&Arc::new(filter.clone())))], is_optional: false };
         let reads = [replay_filter(filter.clone()), replay_filter(for_request(&filter)), exact];
         let reads = reads.map(|read| (read.for_blocks(), read));
         for (summary, events) in &blocks {

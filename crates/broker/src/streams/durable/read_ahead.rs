@@ -1,0 +1,263 @@
+//! The entries that have been read ahead for durable subscriptions, and the choice of the next read.
+//!
+//! 1. Each subscription that is behind has a queue with its entries up to some position of the log.
+//! 2. One read runs at a time. It starts at a queue whose consumer waits, and also fills the queues that end a little
+//!    later and have room. A slow consumer therefore holds up no other, and reads again when its queue is empty.
+//! 3. The queue that is furthest behind goes first, so that it reaches the others and shares their reads from then on.
+//!    Some reads go to the consumer that has waited longest instead, so that none starves.
+
+use crate::Position;
+use crate::common::{FilterIndex, PeerFilter};
+use crate::streams::journal::{Entry, LogRecord, MAX_TESTED_FILTERS, READ_BYTES};
+use enroute_filter::{Event, Filter};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// A queue of this size takes part in no further read.
+const MAX_QUEUE_BYTES: usize = READ_BYTES;
+/// The same limit for the sum of all queues that have no consumer yet.
+const MAX_UNCLAIMED_BYTES: usize = 32 << 20;
+/// A queue takes part in a read that starts at most this many positions before its end. The filters of queues that the
+/// read cannot reach would only keep it from skipping blocks.
+const MAX_LEAD: u64 = 65_536;
+/// The rest of a read is dropped after this many additions to queues, which limits the deliveries for one input.
+const MAX_ADDITIONS: usize = 16_384;
+/// One of this many reads is for the consumer that has waited longest.
+const FAIR_TURN: u64 = 4;
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct ReadAhead {
+    queues: BTreeMap<Arc<str>, Queue>,
+    /// The number of reads so far.
+    turn: u64,
+}
+
+#[derive(Debug)]
+struct Queue {
+    filter: Arc<PeerFilter>,
+    /// The gaps and matching events after the consumer's offset, up to `upto`.
+    entries: VecDeque<Arc<Entry>>,
+    upto: Position,
+    bytes: usize,
+    /// Whether a consumer has asked for an entry.
+    is_claimed: bool,
+    /// The turn since which the consumer has been waiting for a read.
+    waiting_since: Option<u64>,
+    /// The pending read in which it takes part.
+    read: Option<u64>,
+}
+
+/// The next step of a consumer.
+#[derive(Debug)]
+pub(super) enum Next {
+    Entry(Arc<Entry>),
+    /// The log has nothing for it up to this position.
+    SkipTo(Position),
+    Wait,
+}
+
+fn size_of_entry(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.event.as_ref().map_or(0, |event| event.as_bytes().len())
+}
+
+impl ReadAhead {
+    /// Gives a subscription a queue that starts after `offset`, unless it has one.
+    pub(super) fn add(&mut self, name: &Arc<str>, filter: &Arc<Filter>, offset: Position) {
+        self.queue(name, filter, offset);
+    }
+
+    fn queue(&mut self, name: &Arc<str>, filter: &Arc<Filter>, offset: Position) -> &mut Queue {
+        self.queues.entry(name.clone()).or_insert_with(|| Queue {
+            filter: Arc::new(PeerFilter::exact(filter)),
+            entries: VecDeque::new(),
+            upto: offset,
+            bytes: 0,
+            is_claimed: false,
+            waiting_since: None,
+            read: None,
+        })
+    }
+
+    /// Drops a queue. This is required whenever the subscription's filter changes or its offset may move back.
+    pub(super) fn remove(&mut self, name: &str) {
+        self.queues.remove(name);
+    }
+
+    pub(super) fn remove_unclaimed(&mut self) {
+        self.queues.retain(|_, queue| queue.is_claimed);
+    }
+
+    /// Takes the next step of a consumer that has passed `offset`, which is before the end of the log.
+    pub(super) fn next(&mut self, name: &Arc<str>, filter: &Arc<Filter>, offset: Position) -> Next {
+        let turn = self.turn;
+        let queue = self.queue(name, filter, offset);
+        queue.is_claimed = true;
+        while let Some(entry) = queue.entries.pop_front() {
+            queue.bytes -= size_of_entry(&entry);
+            if entry.at > offset {
+                return Next::Entry(entry);
+            }
+        }
+        if queue.upto > offset {
+            return Next::SkipTo(queue.upto);
+        }
+        queue.upto = offset;
+        queue.waiting_since.get_or_insert(turn);
+        Next::Wait
+    }
+
+    /// The position after which the next read starts, if any consumer waits for one.
+    pub(super) fn next_start(&self) -> Option<Position> {
+        let is_fair_turn = (self.turn + 1).is_multiple_of(FAIR_TURN);
+        let rank = |queue: &Queue| Some((is_fair_turn.then_some(queue.waiting_since?), queue.upto));
+        self.queues.values().filter(|queue| queue.read.is_none()).filter_map(rank).min().map(|(_, after)| after)
+    }
+
+    /// Chooses the queues that take part in a read.
+    pub(super) fn begin_read(&mut self, read: u64, after: Position) {
+        self.turn += 1;
+        let unclaimed: usize = self.queues.values().filter(|queue| !queue.is_claimed).map(|queue| queue.bytes).sum();
+        let reach = after..=Position { number: after.number.saturating_add(MAX_LEAD), ..after };
+        for queue in self.queues.values_mut() {
+            let has_room = queue.bytes < MAX_QUEUE_BYTES && (queue.is_claimed || unclaimed < MAX_UNCLAIMED_BYTES);
+            if has_room && reach.contains(&queue.upto) {
+                queue.read.get_or_insert(read);
+            }
+        }
+    }
+
+    /// The filters of the queues that take part in a read.
+    pub(super) fn filters_of(&self, read: u64) -> Vec<Arc<PeerFilter>> {
+        self.queues.values().filter(|queue| queue.read == Some(read)).map(|queue| queue.filter.clone()).collect()
+    }
+
+    fn in_read(&mut self, read: u64) -> impl Iterator<Item = (&Arc<str>, &mut Queue)> {
+        self.queues.iter_mut().filter(move |(_, queue)| queue.read == Some(read))
+    }
+
+    /// Frees the queues that do not depend on the start of a read, so that they can take part in others.
+    pub(super) fn leave_read(&mut self, read: u64, after: Position) {
+        for (_, queue) in self.in_read(read).filter(|(_, queue)| queue.upto > after) {
+            queue.read = None;
+        }
+    }
+
+    /// Ends a read whose start was unreadable, and returns the subscriptions that were waiting exactly there.
+    pub(super) fn fail_read(&mut self, read: u64, after: Position) -> Vec<Arc<str>> {
+        let mut failed = Vec::new();
+        for (name, queue) in self.in_read(read) {
+            queue.read = None;
+            if queue.upto == after && queue.waiting_since.take().is_some() {
+                failed.push(name.clone());
+            }
+        }
+        failed
+    }
+
+    /// Distributes the entries of a read, and returns the subscriptions whose wait is over. `index` has the filters of
+    /// all subscriptions.
+    pub(super) fn finish_read(
+        &mut self,
+        read: u64,
+        entries: Vec<Entry>,
+        index: &mut FilterIndex<Arc<str>>,
+    ) -> Vec<Arc<str>> {
+        let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
+        let (mut end, mut additions, mut places) = (Position::default(), 0, Vec::new());
+        for entry in entries {
+            if additions >= MAX_ADDITIONS {
+                break;
+            }
+            end = entry.at;
+            match &entry.event {
+                Some(event) if queues.len() > MAX_TESTED_FILTERS => {
+                    places.extend(index.matches(event).iter().filter_map(|name| names.binary_search(&name).ok()));
+                }
+                Some(event) => {
+                    places.extend((0..queues.len()).filter(|it| queues[*it].filter.requested.matches(event)))
+                }
+                None if matches!(entry.record, LogRecord::GapForAll(_)) => places.extend(0..queues.len()),
+                None => {}
+            }
+            places.retain(|place| queues[*place].upto < entry.at);
+            if places.is_empty() {
+                continue;
+            }
+            additions += places.len();
+            // A queue of rare events must not keep all read buffers alive.
+            let entry = Arc::new(Entry { event: entry.event.as_ref().map(Event::unshared), ..entry });
+            for place in places.drain(..) {
+                queues[place].bytes += size_of_entry(&entry);
+                queues[place].entries.push_back(entry.clone());
+            }
+        }
+        let mut served = Vec::new();
+        for (name, queue) in names.into_iter().zip(queues) {
+            queue.read = None;
+            if queue.upto < end {
+                queue.upto = end;
+                served.extend(queue.waiting_since.take().map(|_| name.clone()));
+            }
+        }
+        served
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Time;
+    use crate::streams::fixtures::{at, event};
+
+    /// Takes all entries of a consumer, and returns its new offset.
+    fn drain(ahead: &mut ReadAhead, name: &str, mut offset: u64) -> u64 {
+        while let Next::Entry(entry) = ahead.next(&name.into(), &Arc::new(Filter::always()), at(offset)) {
+            offset += 1;
+            assert_eq!(entry.at, at(offset));
+        }
+        offset
+    }
+
+    /// Performs the next read, and returns its start.
+    fn read(ahead: &mut ReadAhead, length: u64) -> u64 {
+        let (after, event) = (ahead.next_start().expect("a consumer waits").number, Some(event(0)));
+        let entry = Entry { at: at(0), stored: Time(0), record: LogRecord::Published { publisher: None }, event };
+        let entries = (1..=length).map(|n| Entry { at: at(after + n), ..entry.clone() }).collect();
+        ahead.begin_read(1, at(after));
+        ahead.finish_read(1, entries, &mut FilterIndex::default());
+        after
+    }
+
+    #[test]
+    fn a_late_consumer_reaches_an_earlier_one_without_starving_it() {
+        let (mut ahead, mut early, mut late) = (ReadAhead::default(), 35, 0);
+        let starts = [(); 8].map(|()| {
+            (early, late) = (drain(&mut ahead, "early", early), drain(&mut ahead, "late", late));
+            read(&mut ahead, 10)
+        });
+        assert_eq!((starts, early, late), ([0, 10, 20, 35, 30, 40, 50, 60], 60, 60));
+    }
+
+    #[test]
+    fn a_slow_consumer_is_left_behind_with_a_limited_queue() {
+        let (mut ahead, mut fast) = (ReadAhead::default(), 0);
+        drain(&mut ahead, "slow", 0);
+        for _ in 0..20 {
+            fast = drain(&mut ahead, "fast", fast);
+            assert_eq!(read(&mut ahead, 1_000), fast);
+        }
+        let slow = drain(&mut ahead, "slow", 0);
+        assert!((2_000..10_000).contains(&slow), "{slow}");
+        assert_eq!(read(&mut ahead, 1), slow);
+    }
+
+    #[test]
+    fn one_read_causes_a_limited_number_of_deliveries() {
+        let (mut ahead, names) = (ReadAhead::default(), ["a", "b", "c", "d"]);
+        assert_eq!(names.map(|name| drain(&mut ahead, name, 0)), [0; 4]);
+        read(&mut ahead, 5_000);
+        assert_eq!(names.map(|name| drain(&mut ahead, name, 0)), [MAX_ADDITIONS as u64 / 4; 4]);
+        assert_eq!(ahead.next_start(), Some(at(MAX_ADDITIONS as u64 / 4)));
+    }
+}
