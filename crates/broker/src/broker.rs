@@ -1,6 +1,6 @@
 //! The public API of the broker. Its methods delegate to the subsystems.
 
-use crate::common::{EVENTS_PER_THREAD, PREFETCH_BATCH, PublicationQueue};
+use crate::common::{PREFETCH_BATCH, PublicationQueue};
 use crate::compat::OutputAdapter;
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
@@ -180,12 +180,12 @@ impl Broker {
 
     /// Whether [`Broker::match_batch`] is worthwhile for this number of inputs.
     pub fn should_match_batch(&self, inputs: usize) -> bool {
-        inputs >= 2 * EVENTS_PER_THREAD
+        inputs > 1
             && (self.local.clients.index.should_match_batch() || self.net.interest.remote.filters.looking_ahead_pays())
     }
 
     /// Matches the events of the next inputs on several threads. This does not change the outputs. It saves time if
-    /// events are compared with many filters and CPU cores are idle.
+    /// events are compared with many filters and CPU cores are idle. The threads stay until the broker is dropped.
     pub fn match_batch(&mut self, inputs: &[Input], threads: usize) {
         let published: Vec<Event> = inputs.iter().filter_map(published_event).cloned().collect();
         self.net.interest.remote.filters.look_ahead(&published, threads);

@@ -6,11 +6,12 @@ mod bound;
 mod cleanup;
 mod consumer;
 mod cover;
+mod match_pool;
 mod peer_tests;
 mod publications;
 
 pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
-pub(crate) use batch_match::{EVENTS_PER_THREAD, MatchCache, PREFETCH_BATCH};
+pub(crate) use batch_match::{MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};

@@ -5,7 +5,7 @@ use crate::common::{CleanupBudget, MatchCache, PREFETCH_BATCH, PeerIndex};
 use crate::envelope::{has_reserved_constraint, has_tests};
 use crate::{AnnouncedFilter, BrokerId};
 use enroute_filter::{Event, Filter};
-use enroute_matcher::{Enindex, Owner, Scratch};
+use enroute_matcher::{Enindex, Owner};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A store with one set of filters for each remote broker, called its origin. The broker itself tracks versions and
@@ -190,10 +190,9 @@ impl RemoteFilters for PrivateFilters {
     }
 
     fn look_ahead(&mut self, events: &[Event], threads: usize) {
-        let matcher = &self.matcher;
-        let answer =
-            |event: &Event, scratch: &mut Scratch, out: &mut Vec<Owner>| matcher.interested(event, scratch, out);
-        self.cache.fill(events, threads, answer);
+        if let Some(threads) = self.cache.begin_batch(events.len(), threads) {
+            self.matcher = self.cache.fill(std::mem::take(&mut self.matcher), events, threads, Enindex::interested);
+        }
     }
 
     fn looking_ahead_pays(&self) -> bool {

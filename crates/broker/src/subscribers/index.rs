@@ -194,9 +194,10 @@ impl SubscriptionIndex {
 
     /// Matches the next events on several threads, and caches their recipients.
     pub(crate) fn match_batch(&mut self, events: &[Event], threads: usize) {
-        let SubscriptionIndex { owners, matcher, cache, .. } = self;
-        let matcher = &*matcher.index();
-        cache.fill(events, threads, |event: &Event, scratch: &mut Scratch, out: &mut Vec<Receiver>| {
+        let Some(threads) = self.cache.begin_batch(events.len(), threads) else { return };
+        let lent = (std::mem::take(self.matcher.index()), std::mem::take(&mut self.owners));
+        (*self.matcher.index(), self.owners) = self.cache.fill(lent, events, threads, |lent, event, scratch, out| {
+            let (matcher, owners) = lent;
             let mut matching = Vec::new();
             matcher.matches(event, scratch, &mut matching);
             match owners.only_receiver(&matching, ANY_TIME) {

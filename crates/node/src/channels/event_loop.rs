@@ -132,6 +132,14 @@ pub(crate) enum ClientRequest {
 }
 
 impl ClientRequest {
+    /// Whether this is a publication or an acknowledgement. Other requests may take long, or change the filters.
+    pub(crate) fn is_quick(&self) -> bool {
+        matches!(
+            self,
+            ClientRequest::Publish { .. } | ClientRequest::Command { command: Command::Acknowledge { .. }, .. }
+        )
+    }
+
     /// The name and the filter, if this request creates a plain subscription.
     pub(crate) fn subscription(&self) -> Option<(&str, &Filter)> {
         match self {

@@ -3,6 +3,7 @@
 
 mod fan_out;
 mod inserter;
+mod matching;
 mod outputs;
 mod traffic;
 
@@ -86,6 +87,8 @@ pub(crate) struct EventLoop {
     outputs: Vec<Output>,
     /// The number of threads that may match a batch of events.
     threads: usize,
+    /// The time per event that they have taken, while the batches that they have matched are handled.
+    match_time: Option<Duration>,
     inserter: Inserter,
     signer: Signer,
     mac_keys: MacKeys,
@@ -162,6 +165,7 @@ impl EventLoop {
             joining: Vec::new(),
             outputs: Vec::new(),
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
+            match_time: None,
             inserter: Inserter::default(),
             overflowed: Vec::new(),
             backpressure: None,
@@ -191,10 +195,10 @@ impl EventLoop {
                 Some(input) = control.recv() => {
                     self.on_control(input);
                     if let Ok(item) = traffic.try_recv() {
-                        self.on_traffic_after_control(item, &mut control);
+                        self.on_batches(item, &mut traffic, &mut control);
                     }
                 }
-                Some(item) = traffic.recv() => self.on_traffic_after_control(item, &mut control),
+                Some(item) = traffic.recv() => self.on_batches(item, &mut traffic, &mut control),
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                     self.handle(Input::Timer);
                 }

@@ -122,6 +122,31 @@ async fn a_slow_batch_keeps_no_writer_waiting() {
 }
 
 #[test]
+fn expensive_events_of_different_publishers_are_matched_together() {
+    for (filters, handled) in [(0, 1), (1_000, 24)] {
+        let (mut event_loop, subscriber) = event_loop(1_000);
+        event_loop.threads = 3;
+        for number in 0..filters {
+            let filter = format!("n >= -{number}").parse().unwrap();
+            let command = Command::Subscribe { name: number.to_string().into(), filter };
+            event_loop.handle(Input::Command { client: PUBLISHER, request: RequestId(1), command });
+        }
+        // These measure the cost of matching.
+        for number in 0..40 {
+            event_loop.handle(publication(PUBLISHER, number));
+        }
+        let permits = Arc::new(tokio::sync::Semaphore::new(30));
+        let ((sender, mut traffic), (_, mut control)) = (mpsc::channel(30), mpsc::channel(1));
+        for number in 10..40 {
+            let (requests, permit) = (vec![publish_request(number)], permits.clone().try_acquire_owned().unwrap());
+            assert!(sender.try_send(Traffic::Requests { client: ClientId(number.into()), requests, permit }).is_ok());
+        }
+        event_loop.on_batches(traffic.try_recv().unwrap(), &mut traffic, &mut control);
+        assert_eq!((subscriber.outbox.counts().waiting, permits.available_permits()), (40 + handled, handled));
+    }
+}
+
+#[test]
 fn a_long_batch_is_interleaved_and_keeps_its_order() {
     const OTHER: ClientId = ClientId(3);
     let (mut event_loop, subscriber) = event_loop(1_000);

@@ -6,7 +6,8 @@
 
 use super::{Endpoint, EventLoop, WAKE_INTERVAL, has_several_workers};
 use crate::channels::event_loop::{ClientRequest, ExtensionRequest, Traffic};
-use enroute_broker::{Broker, ClientId, Command, Input, InputExt};
+use crate::queues::batches::BatchSizer;
+use enroute_broker::{Broker, ClientId, Input, InputExt};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use tokio::time::Instant;
 /// The longest uninterrupted time for a batch: twice the [target](super::batches) for its length. It is zero in unit
 /// tests, so that only the number of inputs between clock checks matters.
 const TIME_SLICE: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_millis(4) };
+/// The same for a batch that threads have matched, whose remaining results an interruption would discard.
+const MATCHED_TIME_SLICE: Duration = Duration::from_millis(100);
 /// Reading the clock is cheap, but handling an event costs little more.
 pub(super) const EVENTS_PER_CLOCK_CHECK: u32 = 8;
 
@@ -74,6 +77,11 @@ impl EventLoop {
         }
     }
 
+    /// Whether a batch has to wait for an earlier one of its source.
+    pub(super) fn is_interrupted(&self, item: &Traffic) -> bool {
+        self.interrupted.iter().any(|it| it.source == item.source())
+    }
+
     /// Gives a turn to the next interrupted source, if one can run.
     pub(super) fn resume_next(&mut self) {
         let Poll::Ready(place) = poll_turn(&mut self.interrupted, &mut Context::from_waker(Waker::noop())) else {
@@ -81,7 +89,7 @@ impl EventLoop {
         };
         let Some(mut next) = self.interrupted.remove(place) else { return };
         self.backpressure = next.backpressure.take().or(self.backpressure);
-        if let Some(rest) = next.waiting.pop_front().and_then(|item| self.take_turn(item)) {
+        if let Some(rest) = next.waiting.pop_front().and_then(|item| self.resume_batch(item)) {
             next.waiting.push_front(rest);
             self.interrupt(&mut next);
         }
@@ -123,7 +131,7 @@ impl EventLoop {
     }
 
     /// Handles a batch for one time slice, and returns the rest.
-    fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
+    pub(super) fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
         let started_at = Instant::now();
         self.nearly_full = None;
         match item {
@@ -132,7 +140,7 @@ impl EventLoop {
                 self.record_event_traffic();
                 self.handle_events(frames.by_ref().map(|frame| Input::Event { link, frame }), started_at);
                 if let Some(link) = self.links.get(&link) {
-                    link.batch_sizer.record(length - frames.len(), started_at.elapsed());
+                    self.record_turn(&link.batch_sizer, length - frames.len(), started_at);
                 }
                 self.flush_notifications();
                 if frames.len() > 0 {
@@ -144,7 +152,7 @@ impl EventLoop {
                 let (length, mut requests) = (requests.len(), requests.into_iter());
                 self.handle_requests(client, &mut requests, started_at);
                 if let Some(entry) = self.clients.get(&client) {
-                    entry.batch_sizer.record(length - requests.len(), started_at.elapsed());
+                    self.record_turn(&entry.batch_sizer, length - requests.len(), started_at);
                 }
                 self.flush_notifications();
                 if requests.len() > 0 {
@@ -168,6 +176,10 @@ impl EventLoop {
         None
     }
 
+    fn record_turn(&self, sizer: &BatchSizer, handled: usize, started_at: Instant) {
+        sizer.record(handled, started_at.elapsed() + self.match_time.unwrap_or_default() * handled as u32);
+    }
+
     fn record_event_traffic(&mut self) {
         self.context.long_filters.record_event_traffic();
         self.last_event = Some(Instant::now());
@@ -177,13 +189,7 @@ impl EventLoop {
         if requests.as_slice().iter().any(|it| matches!(it, ClientRequest::Publish { .. })) {
             self.record_event_traffic();
         }
-        let is_quick = |it: &ClientRequest| {
-            matches!(
-                it,
-                ClientRequest::Publish { .. } | ClientRequest::Command { command: Command::Acknowledge { .. }, .. }
-            )
-        };
-        if requests.as_slice().iter().all(is_quick) {
+        if requests.as_slice().iter().all(ClientRequest::is_quick) {
             return self.handle_events(requests.map(|request| request.into_input(client)), started_at);
         }
         // Insertions are deferred only while no events flow. Events need the matcher immediately, and the other CPUs
@@ -207,15 +213,11 @@ impl EventLoop {
     }
 
     fn handle_events(&mut self, inputs: impl ExactSizeIterator<Item = Input>, started_at: Instant) {
-        if self.threads > 1 && self.broker.should_match_batch(inputs.len()) {
-            let inputs: Vec<Input> = inputs.collect();
-            self.broker.match_batch(&inputs, self.threads);
-            // The batch is not interrupted, because another source's turn would discard the results of the threads.
-            self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs.into_iter(), None);
-        } else if inputs.len() > 1 && self.broker.should_prefetch_events() {
-            self.handle_prefetched(inputs, started_at + TIME_SLICE);
+        let end = started_at + if self.match_time.is_some() { MATCHED_TIME_SLICE } else { TIME_SLICE };
+        if inputs.len() > 1 && self.broker.should_prefetch_events() {
+            self.handle_prefetched(inputs, end);
         } else {
-            self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs, Some(started_at + TIME_SLICE));
+            self.handle_until::<EVENTS_PER_CLOCK_CHECK>(inputs, Some(end));
         }
     }
 

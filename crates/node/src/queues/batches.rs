@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) const MAX_PENDING_BATCHES: usize = 2;
 /// A batch ends with the read that takes it to this size.
 const MAX_BATCH_BYTES: usize = 256 << 10;
-/// The range of batch lengths. The minimum is the smallest batch that is worth matching on several threads.
+/// The range of batch lengths. The minimum lets a single source keep several matching threads busy.
 const MIN_BATCH_LENGTH: usize = 16;
 const MAX_BATCH_LENGTH: usize = 1_024;
 const TARGET_BATCH_TIME: Duration = Duration::from_millis(2);
