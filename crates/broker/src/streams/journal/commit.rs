@@ -1,6 +1,7 @@
 //! The actions that wait until an entry is stored. The journal keeps them in order, and its caller runs them.
 
 use super::Journal;
+use super::span::Span;
 use crate::context::Context;
 use crate::envelope::{LostRange, Verdict};
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Reply, ReplyExt, RequestId};
@@ -44,6 +45,13 @@ pub(crate) enum OnCommit {
 }
 
 impl OnCommit {
+    fn recipients(&self) -> &[Arc<str>] {
+        match self {
+            OnCommit::Publish(.., names) | OnCommit::DeadLetter(_, names) | OnCommit::Deliver(.., names) => names,
+            _ => &[],
+        }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         match self {
             OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, _, event, _) => {
@@ -99,12 +107,19 @@ impl Journal {
 
     /// The subscriptions that get the event of the last entry when it is stored.
     pub(crate) fn last_recipients(&self) -> &[Arc<str>] {
-        match self.unstored.back() {
-            Some((_, OnCommit::Publish(.., names) | OnCommit::DeadLetter(_, names) | OnCommit::Deliver(.., names))) => {
-                names
+        self.unstored.back().map_or(&[], |(_, action)| action.recipients())
+    }
+
+    /// The spans for a checkpoint, which also covers the events that are not stored yet.
+    pub(super) fn spans_with_unstored(&mut self) -> Vec<Span> {
+        for (at, action) in &self.unstored {
+            for name in action.recipients() {
+                if let Some(subscription) = self.ledger.subscriptions.get_mut(name) {
+                    subscription.extend_span(*at);
+                }
             }
-            _ => &[],
         }
+        self.ledger.subscriptions.values().map(|subscription| subscription.span).collect()
     }
 
     /// Marks the log as failed, and returns the actions whose entries will never be stored.

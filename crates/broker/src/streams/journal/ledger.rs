@@ -35,6 +35,7 @@ const SCOPE_SECTION: u8 = 7;
 const ARCHIVE_SECTION: u8 = 8;
 const DISPENSABLE_SECTION: u8 = 9;
 const EXPIRY_SECTION: u8 = 10;
+const SPANS_SECTION: u8 = 11;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(crate) const MAX_PENDING_GAPS: usize = 64;
@@ -264,6 +265,9 @@ pub(crate) struct Ledger {
     /// At a leaf, the running time plus downtime at which the last event with a time to live expires.
     #[serde(skip)]
     pub(super) last_expiry: Option<Duration>,
+    /// The spans of the subscriptions in order, on their way to or from a checkpoint.
+    #[serde(skip)]
+    pub(super) spans: Vec<Span>,
     /// The session store applies their entries, because that needs the matcher.
     #[serde(skip)]
     pub(crate) sessions: super::sessions::SessionTable,
@@ -301,6 +305,7 @@ impl Ledger {
                 }
                 ARCHIVE_SECTION => (ledger.archive, rest) = decode(section)?,
                 DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
+                SPANS_SECTION => (ledger.spans, rest) = decode(section)?,
                 ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
                 _ => return None,
             }
@@ -308,10 +313,12 @@ impl Ledger {
         Some(ledger)
     }
 
-    /// A checkpoint has no spans, so its backlogs may be anywhere in the log, which ends at `stored`.
-    pub(super) fn assume_spans(&mut self, stored: Position) {
-        for subscription in self.subscriptions.values_mut().filter(|it| !it.has_nothing_to_read(self.last_missing)) {
-            subscription.span = Span::upto(stored);
+    /// Gives the subscriptions the spans of their checkpoint. Without one, a backlog may be anywhere up to `stored`,
+    /// even if its count is zero: earlier releases could count too few events.
+    pub(super) fn restore_spans(&mut self, stored: Position) {
+        let mut spans = std::mem::take(&mut self.spans).into_iter();
+        for subscription in self.subscriptions.values_mut() {
+            subscription.span = spans.next().unwrap_or(Span::upto(stored));
         }
     }
 
@@ -351,6 +358,9 @@ impl Ledger {
         }
         if !self.roster.is_empty() {
             encode(&(ROSTER_SECTION, &self.roster), &mut bytes);
+        }
+        if !self.spans.is_empty() {
+            encode(&(SPANS_SECTION, &self.spans), &mut bytes);
         }
         bytes.into()
     }

@@ -134,7 +134,7 @@ impl Journal {
     /// Opens a log that is stored up to a position. Returns `None` if a newer release wrote its checkpoint.
     pub(super) fn open(checkpoint: &[u8], stored: Position) -> Option<Journal> {
         let mut ledger = Ledger::from_checkpoint(checkpoint)?;
-        ledger.assume_spans(stored);
+        ledger.restore_spans(stored);
         Some(Journal { has_log: true, ledger, stored, recovered: stored, ..Journal::default() })
     }
 
@@ -228,7 +228,8 @@ impl Journal {
         self.ledger.offsets.extend(offsets);
         self.ledger.archive.entries.note_checkpoint(self.ledger.evicted_upto);
         self.ledger.lineage.published.note_checkpoint(self.ledger.evicted_upto);
-        // A checkpoint of format 1 must not have the roster.
+        // A checkpoint of format 1 must not have the spans or the roster.
+        self.ledger.spans = if self.log_format < LOG_FORMAT { Vec::new() } else { self.spans_with_unstored() };
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
         cx.out.push(Output::Checkpoint(self.ledger.to_checkpoint()));
         self.ledger.roster.extend(withheld.into_iter().flatten());

@@ -2,9 +2,10 @@
 
 use super::acked::before;
 use crate::Position;
+use serde::{Deserialize, Serialize};
 
 /// A range that contains all stored events and gaps which a subscription has not acknowledged. The default is empty.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     after: Position,
     upto: Position,
