@@ -123,7 +123,9 @@ pub use files::{LogFiles, Opening, Strictness};
 pub use log::{Log, SegmentInfo, Settings};
 pub use reader::{After, Entries, Entry, ReadResult, Reader};
 pub use recovery::Recovered;
-pub use summaries::{SelectiveReader, Selector, Summariser, SummarySettings};
+#[doc(hidden)]
+pub use summaries::SelectiveReader;
+pub use summaries::{Selector, Summariser, SummarySettings};
 
 /// Old name of [`SegmentInfo`].
 #[doc(hidden)]

@@ -438,6 +438,8 @@ impl Log {
     }
 
     /// Returns a reader that skips blocks on other threads. Call it after [`Log::keep_summaries`].
+    /// Only this project's drivers use it, and it may change.
+    #[doc(hidden)]
     pub fn selective_reader(&mut self) -> SelectiveReader {
         self.summarise();
         SelectiveReader { reader: self.reader(), summaries: self.summaries.clone() }
