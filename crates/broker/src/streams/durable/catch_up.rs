@@ -9,12 +9,15 @@ use super::{Durables, ReadPurpose};
 use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::Network;
-use crate::streams::journal::{Journal, READ_BYTES, ReadResult, Subscription};
+use crate::streams::journal::{Entry, Journal, READ_BYTES, ReadResult, Subscription};
 use crate::{After, Position, Time};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 const RETURN_WINDOW: Duration = Duration::from_secs(30);
+/// The pause between two steps of distributing a read, in which the core handles other inputs.
+const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// The most subscriptions that get a queue before their consumer asks for one.
 const MAX_EXPECTED: usize = 4_096;
 
@@ -24,6 +27,8 @@ pub(super) struct CatchUp {
     pub(super) queues: ReadAhead,
     /// The read that the next one waits for.
     current: Option<Read>,
+    /// The entries that have not been distributed yet, by the number of their read.
+    found: BTreeMap<u64, VecDeque<Entry>>,
     /// The last subscription whose consumer returned to a backlog, and the time.
     last_return: Option<(Arc<str>, Time)>,
     /// Whether absent consumers have been given queues.
@@ -108,12 +113,28 @@ impl Durables {
                     None => self.retry_read_later(&name, &mut net.cx),
                 }
             }
+            self.end_read(read, journal, net);
         } else {
-            for name in self.catch_up.queues.finish_read(read, found.entries, &mut self.subscriptions) {
-                self.dispatch(&name, journal, net);
-            }
+            self.catch_up.found.insert(read, found.entries.into());
+            self.distribute_read(read, journal, net);
         }
-        // The next read is chosen only now, when all consumers have taken what they can.
+    }
+
+    /// Passes the next entries of a read to the consumers.
+    pub(super) fn distribute_read(&mut self, read: u64, journal: &mut Journal, net: &mut Network) {
+        let Some(mut entries) = self.catch_up.found.remove(&read) else { return };
+        for name in self.catch_up.queues.distribute(read, &mut entries, &mut self.subscriptions) {
+            self.dispatch(&name, journal, net);
+        }
+        if entries.is_empty() {
+            return self.end_read(read, journal, net);
+        }
+        self.catch_up.found.insert(read, entries);
+        self.schedule(net.cx.now + STEP_PAUSE, &"".into(), ScheduledTask::Distribute(read), &mut net.cx);
+    }
+
+    /// Chooses the next read, after all consumers have taken what they can from this one.
+    fn end_read(&mut self, read: u64, journal: &mut Journal, net: &mut Network) {
         if let Some(done) = self.catch_up.current.take_if(|current| current.number == read) {
             self.cancel(done.overdue_at, &"".into(), ScheduledTask::ReadOverdue, &mut net.cx);
         }

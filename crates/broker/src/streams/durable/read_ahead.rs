@@ -20,7 +20,7 @@ const MAX_UNCLAIMED_BYTES: usize = 32 << 20;
 /// A queue takes part in a read that starts at most this many positions before its end. The filters of queues that the
 /// read cannot reach would only keep it from skipping blocks.
 const MAX_LEAD: u64 = 65_536;
-/// The rest of a read is dropped after this many additions to queues, which limits the deliveries for one input.
+/// The distribution of a read pauses after this many additions to queues, which limits the deliveries for one input.
 const MAX_ADDITIONS: usize = 16_384;
 /// One of this many reads is for the consumer that has waited longest.
 const FAIR_TURN: u64 = 4;
@@ -155,20 +155,19 @@ impl ReadAhead {
         failed
     }
 
-    /// Distributes the entries of a read, and returns the subscriptions whose wait is over. `index` has the filters of
-    /// all subscriptions.
-    pub(super) fn finish_read(
+    /// Distributes the first entries of a read, which ends when none are left. Returns the subscriptions whose wait is
+    /// over. `index` has the filters of all subscriptions.
+    pub(super) fn distribute(
         &mut self,
         read: u64,
-        entries: Vec<Entry>,
+        entries: &mut VecDeque<Entry>,
         index: &mut FilterIndex<Arc<str>>,
     ) -> Vec<Arc<str>> {
         let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
         let (mut end, mut additions, mut places) = (Position::default(), 0, Vec::new());
-        for entry in entries {
-            if additions >= MAX_ADDITIONS {
-                break;
-            }
+        while additions < MAX_ADDITIONS
+            && let Some(entry) = entries.pop_front()
+        {
             end = entry.at;
             match &entry.event {
                 Some(event) if queues.len() > MAX_TESTED_FILTERS => {
@@ -194,7 +193,7 @@ impl ReadAhead {
         }
         let mut served = Vec::new();
         for (name, queue) in names.into_iter().zip(queues) {
-            queue.read = None;
+            queue.read.take_if(|_| entries.is_empty());
             if queue.upto < end {
                 queue.upto = end;
                 served.extend(queue.waiting_since.take().map(|_| name.clone()));
@@ -223,9 +222,9 @@ mod tests {
     fn read(ahead: &mut ReadAhead, length: u64) -> u64 {
         let (after, event) = (ahead.next_start().expect("a consumer waits").number, Some(event(0)));
         let entry = Entry { at: at(0), stored: Time(0), record: LogRecord::Published { publisher: None }, event };
-        let entries = (1..=length).map(|n| Entry { at: at(after + n), ..entry.clone() }).collect();
+        let entries = &mut (1..=length).map(|n| Entry { at: at(after + n), ..entry.clone() }).collect();
         ahead.begin_read(1, at(after));
-        ahead.finish_read(1, entries, &mut FilterIndex::default());
+        ahead.distribute(1, entries, &mut FilterIndex::default());
         after
     }
 
@@ -253,11 +252,11 @@ mod tests {
     }
 
     #[test]
-    fn one_read_causes_a_limited_number_of_deliveries() {
+    fn one_step_causes_a_limited_number_of_deliveries() {
         let (mut ahead, names) = (ReadAhead::default(), ["a", "b", "c", "d"]);
         assert_eq!(names.map(|name| drain(&mut ahead, name, 0)), [0; 4]);
         read(&mut ahead, 5_000);
         assert_eq!(names.map(|name| drain(&mut ahead, name, 0)), [MAX_ADDITIONS as u64 / 4; 4]);
-        assert_eq!(ahead.next_start(), Some(at(MAX_ADDITIONS as u64 / 4)));
+        assert_eq!(ahead.next_start(), None, "the rest is not read again");
     }
 }

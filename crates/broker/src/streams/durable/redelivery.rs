@@ -44,6 +44,8 @@ pub(super) enum ScheduledTask {
     Dropped,
     /// The shared read of backlogs has taken too long. It belongs to no subscription.
     ReadOverdue,
+    /// More entries of this shared read are distributed. It belongs to no subscription.
+    Distribute(u64),
     /// The entries that were read for absent consumers are dropped. It belongs to no subscription.
     StopExpecting,
 }
@@ -150,6 +152,7 @@ impl Durables {
                 (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, lower, net),
                 (ScheduledTask::Dropped, _) => self.report_dropped(lower.journal, &mut net.cx),
                 (ScheduledTask::ReadOverdue, _) => self.on_read_overdue(lower.journal, &mut net.cx),
+                (ScheduledTask::Distribute(read), _) => self.distribute_read(read, lower.journal, net),
                 (ScheduledTask::StopExpecting, _) => self.catch_up.stop_expecting(),
                 (ScheduledTask::Count, _) => self.count_backlogs(lower, net),
                 (ScheduledTask::Announce, _) => self.announce_some_homes(lower.journal, net),

@@ -19,6 +19,7 @@ impl Home {
     fn new() -> Home {
         let mut world = World::new();
         let id = world.start_with_log("home");
+        world.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
         let mut home = Home { world, id, published: Default::default() };
         for tenant in 0..TENANTS {
             home.attach(tenant, None);
@@ -108,10 +109,51 @@ fn a_consumer_reads_only_where_its_backlog_is() {
         home.attach(2, None);
         assert_eq!(home.entries_read(), 0, "an empty backlog");
         home.attach(1, None);
-        assert!(home.entries_read() < 25 || has_checkpoint);
+        assert!(home.entries_read() < 25);
         home.publish([1, 2]);
         assert!(home.has_all(1) && home.has_all(2));
     }
+}
+
+#[test]
+fn a_checkpoint_of_either_format_covers_an_event_that_is_not_stored_yet() {
+    for format in [1, LOG_FORMAT] {
+        let mut world = World::new();
+        let id = world.start_with_log("home");
+        world.input_ext(id, InputExt::LogFormat(format));
+        world.subscribe_durably(id, 1);
+        world.disconnect(id, 1);
+        world.advance(SETTLE_TIME);
+        world.publish_as(id, 9, Purpose::Event(Mode::Durable), event("x", 1));
+        world.input(id, Input::Stored { upto: world.disks[&id].end(), is_full: true });
+        world.advance(SECOND);
+        world.kill(id);
+        world.start("home");
+        world.subscribe_durably(id, 1);
+        world.advance(SECOND);
+        assert_eq!(world.consumed(id, 1), [1]);
+    }
+}
+
+#[test]
+fn consumers_with_the_same_filter_share_a_scan() {
+    let mut home = Home::new();
+    let (world, id) = (&mut home.world, home.id);
+    let attach =
+        |world: &mut World, client| world.command(id, client, durable_subscription(&format!("c{client}"), "x < 0"));
+    for client in 0..50 {
+        attach(world, client);
+        world.disconnect(id, client);
+    }
+    for x in -700..0 {
+        world.publish_as(id, 99, Purpose::Event(Mode::Durable), event("x", x));
+    }
+    world.advance(SECOND);
+    for client in 0..50 {
+        attach(world, client);
+    }
+    assert_eq!(home.entries_read(), 2 * 700, "one read for the first consumer, and one for all others");
+    assert!((0..50).all(|client| home.world.consumed(id, client).into_iter().eq(-700..0)));
 }
 
 #[test]
