@@ -600,6 +600,7 @@ pub fn encode_delivery(delivery: &Delivery, out: &mut BytesMut) -> Result<(), Wi
 ///
 /// # Errors
 /// As [`encode_delivery`].
+#[doc(hidden)]
 pub fn encode_named_delivery(
     id: EventId,
     event: &[u8],

@@ -243,6 +243,7 @@ impl FrameReader {
     }
 
     /// A reader that starts with these bytes, without copying them.
+    #[doc(hidden)]
     pub fn with_bytes(traffic: Traffic, bytes: BytesMut) -> FrameReader {
         FrameReader { buffer: bytes, ..FrameReader::new(traffic) }
     }

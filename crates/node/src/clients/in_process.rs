@@ -3,6 +3,7 @@
 use crate::endpoints::client::ClientEntry;
 use bytes::BytesMut;
 use enroute_session::in_process::{BrokerQueue, DirectInbox, SharedDelivery};
+use enroute_wire::Goodbye;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::{Semaphore, oneshot};
@@ -18,8 +19,8 @@ struct LentOutbox {
     _returned: oneshot::Sender<()>,
 }
 
-/// Ends the session's connection even if the client's task is cancelled.
-struct CloseOnDrop<'a>(&'a ClientEntry);
+/// Ends the session's connection even if the client's task is cancelled. The queued frames can still be read.
+struct FinishOnDrop<'a>(&'a ClientEntry);
 
 /// Lends the outbox. The future completes when the session has dropped it, which it does after the goodbye.
 pub(super) fn lend_outbox(
@@ -27,7 +28,7 @@ pub(super) fn lend_outbox(
     window: Arc<Semaphore>,
     session: QueueSender,
 ) -> impl Future<Output = ()> {
-    let (guard, (_returned, returned)) = (CloseOnDrop(entry), oneshot::channel());
+    let (guard, (_returned, returned)) = (FinishOnDrop(entry), oneshot::channel());
     // If the session is gone, this returns the outbox immediately.
     let _ = session.send(Box::new(LentOutbox { entry: Arc::clone(entry), window, _returned }));
     async move {
@@ -58,8 +59,33 @@ impl Drop for LentOutbox {
     }
 }
 
-impl Drop for CloseOnDrop<'_> {
+impl Drop for FinishOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.outbox.close();
+        self.0.outbox.finish(Goodbye::ShuttingDown);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queues::outbox::Outbox;
+    use enroute_broker::{ClientId, Reply, RequestId};
+    use enroute_session::SlowSubscriber;
+    use enroute_wire::ServerFrame;
+
+    #[test]
+    fn a_session_gets_its_queued_replies_after_the_task_is_cancelled() {
+        let outbox = Outbox::new(1, SlowSubscriber::DropOldest, 1, 1);
+        let entry = Arc::new(ClientEntry::new(ClientId(1), outbox, String::new(), String::new()));
+        let reply = ServerFrame::Reply { request: RequestId(1), reply: Reply::Withdrawn };
+        entry.outbox.send(reply.clone());
+        let (sender, mut queue) = oneshot::channel();
+        drop(lend_outbox(&entry, Arc::new(Semaphore::new(0)), sender));
+        let (queue, context) = (queue.try_recv().unwrap(), Context::from_waker(std::task::Waker::noop()));
+        for frame in [reply, ServerFrame::Goodbye(Goodbye::ShuttingDown)] {
+            let mut expected = BytesMut::new();
+            frame.encode(&mut expected).unwrap();
+            assert!(matches!(queue.poll_take(&context), Poll::Ready(Some((bytes, _))) if bytes == expected));
+        }
     }
 }
