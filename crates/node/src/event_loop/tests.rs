@@ -142,6 +142,7 @@ fn expensive_events_of_different_publishers_are_matched_together() {
             assert!(sender.try_send(Traffic::Requests { client: ClientId(number.into()), requests, permit }).is_ok());
         }
         event_loop.on_batches(traffic.try_recv().unwrap(), &mut traffic, &mut control);
+        event_loop.flush_fan_out(false);
         assert_eq!((subscriber.outbox.counts().waiting, permits.available_permits()), (40 + handled, handled));
     }
 }
