@@ -1,7 +1,7 @@
 //! The entries that have been read ahead for durable subscriptions, and the choice of the next read.
 //!
 //! 1. Each subscription that is behind has a queue with its entries up to some position of the log.
-//! 2. One read runs at a time. It starts at a queue whose consumer waits, and also fills the queues that end a little
+//! 2. One read runs at a time. It is for a queue whose consumer waits, and also fills the queues that end a little
 //!    later and have room. A slow consumer therefore holds up no other, and reads again when its queue is empty.
 //! 3. The queue that is furthest behind goes first, so that it reaches the others and shares their reads from then on.
 //!    Some reads go to the consumer that has waited longest instead, so that none starves.
@@ -111,17 +111,28 @@ impl ReadAhead {
     pub(super) fn next_start(&self) -> Option<Position> {
         let is_fair_turn = (self.turn + 1).is_multiple_of(FAIR_TURN);
         let rank = |queue: &Queue| Some((is_fair_turn.then_some(queue.waiting_since?), queue.upto));
-        self.queues.values().filter(|queue| queue.read.is_none()).filter_map(rank).min().map(|(_, after)| after)
+        let idle = || self.queues.values().filter(|queue| queue.read.is_none());
+        let (_, after) = idle().filter_map(rank).min()?;
+        // The backlogs of absent consumers may begin a little earlier, and would otherwise need another scan.
+        let (near, has_room) =
+            (Position { number: after.number.saturating_sub(MAX_LEAD), ..after }..after, self.room_test());
+        let earlier = idle().filter(|queue| !is_fair_turn && !queue.is_claimed && has_room(queue));
+        earlier.map(|queue| queue.upto).filter(|upto| near.contains(upto)).min().or(Some(after))
+    }
+
+    /// Returns the test of whether a queue may take part in the next read.
+    fn room_test(&self) -> impl Fn(&Queue) -> bool + use<> {
+        let unclaimed: usize = self.queues.values().filter(|it| !it.is_claimed).map(|it| it.bytes).sum();
+        move |queue| queue.bytes < MAX_QUEUE_BYTES && (queue.is_claimed || unclaimed < MAX_UNCLAIMED_BYTES)
     }
 
     /// Chooses the queues that take part in a read.
     pub(super) fn begin_read(&mut self, read: u64, after: Position) {
         self.turn += 1;
-        let unclaimed: usize = self.queues.values().filter(|queue| !queue.is_claimed).map(|queue| queue.bytes).sum();
+        let has_room = self.room_test();
         let reach = after..=Position { number: after.number.saturating_add(MAX_LEAD), ..after };
         for queue in self.queues.values_mut() {
-            let has_room = queue.bytes < MAX_QUEUE_BYTES && (queue.is_claimed || unclaimed < MAX_UNCLAIMED_BYTES);
-            if has_room && reach.contains(&queue.upto) {
+            if has_room(queue) && reach.contains(&queue.upto) {
                 queue.read.get_or_insert(read);
             }
         }
@@ -145,6 +156,7 @@ impl ReadAhead {
 
     /// Ends a read whose start was unreadable, and returns the subscriptions that were waiting exactly there.
     pub(super) fn fail_read(&mut self, read: u64, after: Position) -> Vec<Arc<str>> {
+        self.queues.retain(|_, queue| queue.is_claimed || queue.read != Some(read));
         let mut failed = Vec::new();
         for (name, queue) in self.in_read(read) {
             queue.read = None;

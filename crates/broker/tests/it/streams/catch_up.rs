@@ -72,7 +72,7 @@ impl Home {
 fn consumers_share_a_scan_whether_they_return_together_or_one_by_one() {
     for (pause, limit) in [(Duration::ZERO, 150), (Duration::from_millis(3), 190), (SECOND, 240)] {
         let mut home = Home::new();
-        home.publish((0..120).map(|n| n % TENANTS));
+        home.publish((0..120).rev().map(|n| n % TENANTS));
         for tenant in 0..TENANTS {
             home.attach(tenant, None);
             home.world.advance(pause);
