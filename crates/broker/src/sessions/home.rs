@@ -139,7 +139,11 @@ impl Sessions {
     pub(super) fn admit_claimants(&mut self, name: &Arc<str>, lower: &mut Layers) {
         while let Some(occupied) = self.home.occupied.get_mut(name) {
             let Some(&(circuit, Opening { access, .. })) = occupied.claimants.front() else {
-                if occupied.holders.is_empty() {
+                // Most sessions keep their one holder for a long time.
+                occupied.claimants.shrink_to_fit();
+                if occupied.holders.len() == 1 {
+                    occupied.holders.shrink_to_fit();
+                } else if occupied.holders.is_empty() {
                     self.home.occupied.remove(name);
                 }
                 return;

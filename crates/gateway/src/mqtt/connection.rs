@@ -36,7 +36,7 @@ pub(super) struct Connection {
     /// The client's name in the broker's status and in logs.
     pub(super) software: String,
     pub(super) owner: ClientEntry,
-    pub(super) will: Option<Will>,
+    pub(super) will: Option<Box<Will>>,
     pub(super) wire: Wire,
     pub(super) service: Arc<Service>,
     pub(super) device: Device,

@@ -117,6 +117,9 @@ impl Feed {
                         tracing::warn!(%error, "cannot read the retained messages for an MQTT subscription");
                     }
                     self.retained.pop_front();
+                    if self.retained.is_empty() {
+                        self.retained.shrink_to_fit();
+                    }
                 }
             }
         }

@@ -149,7 +149,7 @@ impl Incoming {
             && std::mem::replace(&mut self.was_retained, publish.retain)
             && !publish.retain
         {
-            let _ = timeout(ORDERING_TIMEOUT, poll_fn(|context| self.poll_unconfirmed(context))).await;
+            let _ = Box::pin(timeout(ORDERING_TIMEOUT, poll_fn(|context| self.poll_unconfirmed(context)))).await;
         }
         self.received.extend(once);
         if let Some((id, session)) = once.zip(self.sender.session.as_ref()) {

@@ -290,7 +290,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
         system: SystemFeed::new(service.app.clone(), caller.clone()),
         software,
         owner,
-        will,
+        will: will.map(Box::new),
         wire,
         service,
         device,

@@ -124,7 +124,7 @@ struct Departure {
 
 impl Departure {
     /// Gives up the session. `change` is `None` if the connection has lost it already.
-    async fn complete(self, will: Option<Will>, change: Option<SessionChange>) {
+    async fn complete(self, will: Option<Box<Will>>, change: Option<SessionChange>) {
         let Some(change) = change else { return };
         if let Ok(Err(error)) = timeout(CLOSE_TIMEOUT, self.release(will, change)).await {
             tracing::debug!(caller = %self.caller, %error, "cannot release an MQTT session");
@@ -135,7 +135,7 @@ impl Departure {
     ///
     /// Each write fails if another connection has the session by now. A will is published only with or after one, so it
     /// cannot report a connected client as gone.
-    async fn release(&self, will: Option<Will>, mut change: SessionChange) -> Result<(), ClientError> {
+    async fn release(&self, will: Option<Box<Will>>, mut change: SessionChange) -> Result<(), ClientError> {
         let will = will.and_then(|will| Some((will.authorized_event(&self.caller)?, will)));
         change.put.push(self.owner.entry());
         if let Some((_, will)) = will.as_ref().filter(|(_, will)| will.delay > 0 && !self.ends) {

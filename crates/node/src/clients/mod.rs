@@ -142,7 +142,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
     let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
-    let authorizer = ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules);
+    let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules));
     // Boxed, because the task would otherwise hold several copies of these futures, and there may be ten thousand
     // tasks.
     Box::pin(run(&context, &entry, authorizer, frames, expires, location)).instrument(span).await;
@@ -198,7 +198,7 @@ async fn read_hello<S: AsyncRead + Unpin>(
 async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     context: &Arc<ClientContext>,
     entry: &Arc<ClientEntry>,
-    authorizer: ClientAuthorizer,
+    authorizer: Box<ClientAuthorizer>,
     frames: FramedReader<S>,
     expires: Option<u64>,
     location: Location,
@@ -208,21 +208,8 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
         Location::Remote(connection) => (Some(connection), None),
         Location::InProcess(session) => (None, Some(session)),
     };
-    let (frames, mut writer) = frames.split();
-    let hello = ServerHello {
-        version,
-        broker: context.local.broker,
-        max_requests: MAX_REQUESTS as u32,
-        limits: context.local.limits.clone(),
-        software: context.local.software.clone(),
-    };
-    let mut bytes = BytesMut::new();
-    let encoded = if connection.is_some() && enroute_broker::is_replicated(context.local.start_nonce) {
-        ReplicaHello::new(FAILOVER_KEEP_ALIVE, context.local.announced_addresses()).encode(&hello, &mut bytes)
-    } else {
-        ServerFrame::Hello(hello).encode(&mut bytes)
-    };
-    if encoded.is_err() || write(&mut writer, &bytes).await.is_err() {
+    let (mut frames, mut writer) = frames.split();
+    if !greet(context, version, connection.is_some(), &mut writer).await {
         return;
     }
     if context.core.control.send(ControlInput::ClientConnected(Arc::clone(entry))).await.is_err() {
@@ -245,7 +232,8 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     };
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     let mut input = Box::pin(
-        RequestReader::new(context, entry, authorizer, &window, &permits, &interval).run(frames, idle_timeout),
+        RequestReader::new(context, entry, authorizer, &window, &permits, &interval)
+            .run(&mut frames, &mut idle_timeout),
     );
     let end = tokio::select! {
         Err(end) = &mut input => end,
@@ -262,6 +250,7 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
         },
     };
     drop(input);
+    drop(frames);
     match end {
         ConnectionEnd::Gone(reason) => tracing::info!(reason, "client disconnected"),
         ConnectionEnd::Unreadable(reason) => {
@@ -276,6 +265,29 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let _ = context.core.traffic.send(Traffic::ClientEnded(entry.id)).await;
     // The client keeps its slot until the core has handled all of its requests.
     let _ = permits.acquire_many(MAX_PENDING_BATCHES as u32).await;
+}
+
+/// Sends the broker's hello. Returns whether that has worked.
+async fn greet<S: AsyncWrite>(
+    context: &ClientContext,
+    version: u16,
+    is_remote: bool,
+    writer: &mut WriteHalf<S>,
+) -> bool {
+    let hello = ServerHello {
+        version,
+        broker: context.local.broker,
+        max_requests: MAX_REQUESTS as u32,
+        limits: context.local.limits.clone(),
+        software: context.local.software.clone(),
+    };
+    let mut bytes = BytesMut::new();
+    let encoded = if is_remote && enroute_broker::is_replicated(context.local.start_nonce) {
+        ReplicaHello::new(FAILOVER_KEEP_ALIVE, context.local.announced_addresses()).encode(&hello, &mut bytes)
+    } else {
+        ServerFrame::Hello(hello).encode(&mut bytes)
+    };
+    encoded.is_ok() && write(writer, &bytes).await.is_ok()
 }
 
 /// Says goodbye to the client when its invitation expires, which ends the writer and with it the connection.

@@ -83,7 +83,7 @@ fn stopped<E>(_: E) -> ConnectionEnd {
 pub(super) struct RequestReader<'a> {
     context: &'a Arc<ClientContext>,
     entry: &'a Arc<ClientEntry>,
-    authorizer: ClientAuthorizer,
+    authorizer: Box<ClientAuthorizer>,
     window: Window<'a>,
     /// One permit for each batch that may wait for the core.
     permits: &'a Arc<Semaphore>,
@@ -98,7 +98,7 @@ impl<'a> RequestReader<'a> {
     pub(super) fn new(
         context: &'a Arc<ClientContext>,
         entry: &'a Arc<ClientEntry>,
-        authorizer: ClientAuthorizer,
+        authorizer: Box<ClientAuthorizer>,
         window: &'a Semaphore,
         permits: &'a Arc<Semaphore>,
         interval: &'a watch::Sender<Duration>,
@@ -118,8 +118,8 @@ impl<'a> RequestReader<'a> {
     /// Reads requests until the connection ends, and returns the reason.
     pub(super) async fn run<R: AsyncRead + Unpin>(
         mut self,
-        mut frames: FramedReader<R>,
-        mut idle_timeout: IdleTimeout,
+        frames: &mut FramedReader<R>,
+        idle_timeout: &mut IdleTimeout,
     ) -> Result<Infallible, ConnectionEnd> {
         let (reads, mut intervals) = (frames.reads(), self.interval.subscribe());
         loop {
@@ -137,7 +137,8 @@ impl<'a> RequestReader<'a> {
             };
             // The requests before a bad frame still reach the core.
             let mut batch = Vec::new();
-            let filled = self.fill(&mut batch, first, &mut frames).await;
+            // Boxed, so that an idle client does not keep its memory.
+            let filled = Box::pin(self.fill(&mut batch, first, frames)).await;
             self.submit(batch).await?;
             filled?;
             self.authorizer.rate_limiter.throttle().await;

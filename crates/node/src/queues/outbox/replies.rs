@@ -29,6 +29,10 @@ impl ReplyQueue {
         if let ServerFrame::Answer { event, .. } = &frame {
             self.event_bytes += event.len();
         }
+        // Most clients of a gateway never have more than one frame here.
+        if self.waiting.capacity() == 0 {
+            self.waiting.reserve_exact(1);
+        }
         self.waiting.push_back(QueuedFrame { frame, _permit: permit });
         self.waiting.len() == 1
     }
