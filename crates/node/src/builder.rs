@@ -51,7 +51,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct NodeBuilder {
     config: NodeConfig,
     settings: Settings,
-    core: Config,
+    core: Option<Config>,
     keypair: Option<Keypair>,
     access: RuleSource,
     /// The source of a replica's connections, and the addresses of all replicas.
@@ -138,11 +138,10 @@ impl NodeBuilder {
     }
 
     /// Sets the timeouts and limits of the protocol core, for tests and unusual networks. The leaf role, the offline
-    /// buffer and filter merging still come from the [`NodeConfig`]. The default limit on clients grows with the
-    /// open-file limit.
+    /// buffer and filter merging still come from the [`NodeConfig`].
     #[must_use]
     pub fn core(mut self, core: Config) -> NodeBuilder {
-        self.core = core;
+        self.core = Some(core);
         self
     }
 
@@ -226,7 +225,13 @@ impl NodeBuilder {
     ) -> Result<Node, NodeError> {
         let mut replicated = replicated.filter(|_| FULL_FEATURED);
         let replicated_files = replicated.as_ref().map(|storage| storage.files());
-        let NodeBuilder { mut config, mut settings, mut core, keypair, access, proxied } = self;
+        let NodeBuilder { mut config, mut settings, core, keypair, access, proxied } = self;
+        let mut core = core.unwrap_or_else(|| {
+            let mut core = Config::default();
+            // Each connection to a gateway may become a client, and these must not lock out the others.
+            core.clients += raise_open_file_limit().min(MAX_COUNTED_FILES) as usize;
+            core
+        });
         config.check()?;
         let mut transport_options = settings.transport_options()?;
         if FULL_FEATURED && let Some((handover, mut replicas)) = proxied {
@@ -249,10 +254,6 @@ impl NodeBuilder {
         if settings.archive && (core.leaf || config.data_dir.is_none() && replicated.is_none()) {
             let reason = "archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it";
             return Err(NodeError::Config(reason.into()));
-        }
-        if core.clients == Config::default().clients {
-            // Each connection to a gateway may become a client, and these must not lock out the others.
-            core.clients += raise_open_file_limit().min(MAX_COUNTED_FILES) as usize;
         }
         core.merging = config.merging();
         (core.kept_events, core.kept_bytes) = (config.kept_events, config.kept_bytes);

@@ -17,7 +17,7 @@ pub struct HttpLimits {
     pub max_streams: Option<NonZeroUsize>,
     /// Maximum streams of one user. All anonymous clients count as one user. Default: only `max_streams` applies.
     pub max_streams_per_user: Option<NonZeroUsize>,
-    /// Maximum live queries. Default: only `max_streams` applies.
+    /// Maximum live queries. Default: derived from the open-file limit, and at least 1,000.
     pub max_live_queries: Option<NonZeroUsize>,
     /// Maximum consumers. Default: derived from the open-file limit, and at least 1,000.
     pub max_consumers: Option<NonZeroUsize>,

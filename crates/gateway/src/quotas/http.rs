@@ -47,7 +47,7 @@ impl Limits {
             connections: or(settings.max_connections, default_connections),
             streams,
             streams_per_user: or(settings.max_streams_per_user, usize::MAX),
-            live_queries: or(settings.max_live_queries, usize::MAX),
+            live_queries: or(settings.max_live_queries, (2 * eighth).max(MIN_STREAMS)),
             consumers: or(settings.max_consumers, eighth.max(MIN_CONSUMERS)),
         }
     }
@@ -147,6 +147,7 @@ mod tests {
         ] {
             let limits = Limits::new(&toml::from_str(settings).unwrap(), descriptors);
             assert_eq!([limits.connections, limits.streams, limits.consumers], expected, "{settings} {descriptors}");
+            assert_eq!(limits.live_queries, (descriptors / 4).clamp(1_000, 65_536));
         }
     }
 }
