@@ -26,6 +26,8 @@ use std::time::Duration;
 
 /// The most fetches that are remembered. The requester of a further one retries.
 const MAX_FETCHES: usize = 16_384;
+/// Each stream may have this many even then, so that the ended fetches of a large fleet hold up no leaf.
+const RESERVED_FETCHES: usize = 2 * MAX_ENDED_FETCHES;
 /// The most ended fetches of one stream whose events are kept.
 const MAX_ENDED_FETCHES: usize = 4;
 /// The bytes that a fetch keeps of the events that its fastest reader has been sent.
@@ -196,7 +198,8 @@ impl Sources {
         if let Some((key, index)) = self.leaf_fetches.serving(&response, interest_version, keys_of(origin), None) {
             return self.follow_fetch(response, key, index, outlets, net);
         }
-        if self.leaf_fetches.fetches.len() >= MAX_FETCHES {
+        let fetches = &self.leaf_fetches.fetches;
+        if fetches.len() >= MAX_FETCHES && fetches.range(keys_of(origin)).count() >= RESERVED_FETCHES {
             return;
         }
         self.leaf_fetches.last_number += 1;
