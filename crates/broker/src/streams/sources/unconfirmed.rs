@@ -60,11 +60,23 @@ impl Sources {
             Some(_) => net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered(),
             None => {
                 let are_all_here = !self.unconfirmed.has_purged && net.router.topology().unreachable().next().is_none();
-                are_all_here && source.is_known_to_all_readers()
+                are_all_here && !remembers_absent_broker(journal, net) && source.is_known_to_all_readers()
             }
         };
         if is_drained {
             journal.confirm_reliable_events(&mut net.cx);
         }
     }
+}
+
+/// Whether the log knows of a core broker that is unreachable. A start in a partition never learns its link state.
+fn remembers_absent_broker(journal: &Journal, net: &Network) -> bool {
+    let ledger = journal.ledger();
+    let listed = ledger.roster.keys().chain(ledger.homes.keys()).copied();
+    journal.remembered_sources(&net.cx).chain(listed).any(|broker| {
+        broker != net.cx.identity.id
+            && !journal.is_retired(broker)
+            && net.router.topology().route(broker).is_none()
+            && !journal.roster_record(broker).is_some_and(|it| it.entry.is_leaf())
+    })
 }
