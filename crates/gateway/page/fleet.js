@@ -34,7 +34,8 @@ function showFleet(fleet) {
   if (!fleet) return;
   const { online, asleep, overdue, brokers } = fleet;
   const rest = online + asleep + overdue > brokers.length ? " Run “enroute fleet list” to see them all." : "";
-  setText(byId("fleet-summary"), `${number(online)} online, ${number(asleep)} asleep, ${number(overdue)} overdue.${rest}`);
+  const counts = `${number(online)} online, ${number(asleep)} asleep, ${number(overdue)} overdue.`;
+  setText(byId("fleet-summary"), counts + rest);
   const body = byId("fleet-rows");
   while (body.children.length > brokers.length) body.lastElementChild?.remove();
   while (body.children.length < brokers.length) {
