@@ -39,7 +39,7 @@ pub use formula::{ArrayCache, Constants, Formula, FormulaTest, Outline, OutlineS
 #[doc(hidden)]
 pub use json::PayloadFields;
 pub use json::{JsonBoundary, JsonError, JsonEvent, JsonEvents, JsonReader, JsonScanner, JsonSelector, JsonWarning};
-pub use language::{EventBridgeError, EventBridgeFilter, Hint};
+pub use language::{Bindings, EventBridgeError, EventBridgeFilter, Hint};
 pub use language::{Explanation, Expression, Operator, ParseError, ParseErrorKind, Warning, WarningKind};
 pub use limits::{Limit, LimitExceeded, Limits};
 pub use number::Number;

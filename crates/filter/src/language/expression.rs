@@ -3,7 +3,7 @@
 use super::condition::Condition;
 use super::error::{ParseError, ParseErrorKind};
 use super::parse_condition;
-use crate::{Comparison, Event, Limits, Value, ValueRef};
+use crate::{Bindings, Comparison, Event, Limits, Value, ValueRef};
 use std::cmp::Ordering;
 
 /// The syntax tree of a filter that only compares single attributes with literals. It cannot represent a
@@ -69,7 +69,7 @@ impl Expression {
     /// # Errors
     /// Fails if the text is invalid, exceeds a limit, or compares anything but a single attribute with literals.
     pub fn parse_with(text: &str, limits: &Limits) -> Result<Expression, ParseError> {
-        parse_condition(text, &[], limits)?.into_expression().ok_or_else(|| {
+        parse_condition(text, &Bindings::new(), limits)?.into_expression().ok_or_else(|| {
             let kind = ParseErrorKind::NotAttributeAndLiteral("expressions");
             ParseError::new(kind, 0..text.len(), "one attribute and literals in each comparison")
         })

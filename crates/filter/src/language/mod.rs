@@ -9,7 +9,7 @@
 //!            | "EXISTS" ( attr [".*"] | "(" attr [".*"] ")" )
 //!            | "IN_CIDR" "(" value "," string ")" | "IN_POLYGON" "(" value "," value "," string ")" ;
 //! test       = value cmp value
-//!            | value ["NOT"] "IN" "(" value { "," value } ")" | literal ["NOT"] "IN" attr
+//!            | value ["NOT"] "IN" ( "(" value { "," value } ")" | parameter ) | literal ["NOT"] "IN" attr
 //!            | value ["NOT"] "BETWEEN" value "AND" value
 //!            | value ["NOT"] ("LIKE" | "ILIKE") string [ "ESCAPE" string ]
 //!            | value ["NOT"] ("PREFIX" | "SUFFIX" | "CONTAINS" | "MATCHES") string
@@ -63,11 +63,11 @@ pub use explain::{Explanation, Warning, WarningKind};
 pub(crate) use expression::order_of_int_and_float;
 pub use expression::{Expression, Operator};
 pub use hints::Hint;
+pub use parameters::Bindings;
 
 use crate::formula::MAX_REGEXES;
 use crate::{Filter, Limit, Limits};
 use condition::Condition;
-use parameters::Parameters;
 use std::str::FromStr;
 
 impl Filter {
@@ -84,13 +84,13 @@ impl Filter {
     /// # Errors
     /// Fails if the text is invalid, or if the text or its canonical form exceeds a limit.
     pub fn parse_with(text: &str, limits: &Limits) -> Result<Filter, ParseError> {
-        let condition = parse_condition(text, &[], limits)?;
+        let condition = parse_condition(text, &Bindings::new(), limits)?;
         canonical(&condition, text, limits)
     }
 }
 
 /// Parses a text into a syntax tree, substituting parameters. Errors include a suggested correction if there is one.
-fn parse_condition(text: &str, parameters: Parameters<'_>, limits: &Limits) -> Result<Condition, ParseError> {
+fn parse_condition(text: &str, parameters: &Bindings, limits: &Limits) -> Result<Condition, ParseError> {
     parser::parse(text, parameters, limits).map_err(|error| suggest::add(error, text, parameters, limits))
 }
 

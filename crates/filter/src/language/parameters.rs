@@ -2,11 +2,116 @@
 
 use super::error::{ParseError, ParseErrorKind};
 use super::{canonical, parse_condition};
-use crate::{Filter, Limits, Value};
+use crate::{Event, Explanation, Filter, Hint, Limits, Value};
 use std::ops::Range;
 
-/// Parameter names with their values.
-pub(super) type Parameters<'p> = &'p [(&'p str, Value)];
+/// The values of a filter's parameters. Unlike [`Filter::parse_bound`], this also binds lists.
+///
+/// ```
+/// use enroute_filter::{Bindings, Filter};
+///
+/// let mut bindings = Bindings::new();
+/// bindings.bind("least", 60).bind_list("places", ["SFO", "LAX"]);
+/// let filter = bindings.parse("dest IN :places AND delay >= :least")?;
+/// assert_eq!(filter, Filter::parse("dest IN ('LAX', 'SFO') AND delay >= 60")?);
+/// # Ok::<(), enroute_filter::ParseError>(())
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Bindings(Vec<(String, Binding)>);
+
+#[derive(Clone, Debug)]
+enum Binding {
+    One(Value),
+    List(Vec<Value>),
+}
+
+impl Bindings {
+    /// Returns bindings without any value.
+    pub fn new() -> Bindings {
+        Bindings::default()
+    }
+
+    /// Binds `:name` to a value. If a name is bound twice, the first binding applies.
+    pub fn bind(&mut self, name: impl Into<String>, value: impl Into<Value>) -> &mut Bindings {
+        self.0.push((name.into(), Binding::One(value.into())));
+        self
+    }
+
+    /// Binds `:name` to a list, for `IN :name`. With an empty list, `IN` is always false and `NOT IN` is always true.
+    pub fn bind_list(
+        &mut self,
+        name: impl Into<String>,
+        values: impl IntoIterator<Item = impl Into<Value>>,
+    ) -> &mut Bindings {
+        self.0.push((name.into(), Binding::List(values.into_iter().map(Into::into).collect())));
+        self
+    }
+
+    /// Returns whether no parameter is bound.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Parses a filter with these values.
+    ///
+    /// # Errors
+    /// Fails as [`Filter::parse_bound`] does, or if a list is used anywhere but directly after `IN`.
+    pub fn parse(&self, text: &str) -> Result<Filter, ParseError> {
+        let limits = Limits::default();
+        canonical(&parse_condition(text, self, &limits)?, text, &limits)
+    }
+
+    /// Parses and explains a filter with these values.
+    ///
+    /// # Errors
+    /// See [`Bindings::parse`].
+    pub fn explain(&self, text: &str) -> Result<Explanation, ParseError> {
+        Explanation::with_bindings(text, self, &Limits::default())
+    }
+
+    /// Returns the hints of [`Hint::find`] for a filter with these values.
+    pub fn hints(&self, text: &str, event: &Event) -> Vec<Hint> {
+        Hint::with_bindings(text, self, event)
+    }
+
+    /// Looks up the single value of the parameter at `span`.
+    pub(super) fn value(&self, name: &str, span: &Range<usize>) -> Result<Value, ParseError> {
+        match self.get(name, span)? {
+            Binding::One(value) => finite(value, span),
+            Binding::List(_) => {
+                let expected = format!("a single value (for a list, write IN :{name} without parentheses)");
+                Err(unexpected(name, span, expected))
+            }
+        }
+    }
+
+    /// Looks up the values of the parameter at `span`. A single value counts as a list of one.
+    pub(super) fn list(&self, name: &str, span: &Range<usize>) -> Result<Vec<Value>, ParseError> {
+        match self.get(name, span)? {
+            Binding::One(value) => Ok(vec![finite(value, span)?]),
+            Binding::List(values) => values.iter().map(|value| finite(value, span)).collect(),
+        }
+    }
+
+    fn get(&self, name: &str, span: &Range<usize>) -> Result<&Binding, ParseError> {
+        if let Some((_, binding)) = self.0.iter().find(|(other, _)| other == name) {
+            return Ok(binding);
+        }
+        let known: Vec<String> = self.0.iter().map(|(name, _)| format!(":{name}")).collect();
+        let known = if known.is_empty() {
+            "no parameters are bound".to_owned()
+        } else {
+            format!("bound: {}", known.join(", "))
+        };
+        Err(unexpected(name, span, format!("a parameter that has a value ({known})")))
+    }
+}
+
+impl<'p> FromIterator<(&'p str, Value)> for Bindings {
+    fn from_iter<I: IntoIterator<Item = (&'p str, Value)>>(values: I) -> Bindings {
+        Bindings(values.into_iter().map(|(name, value)| (name.to_owned(), Binding::One(value))).collect())
+    }
+}
 
 impl Filter {
     /// Parses a filter and binds its parameters, such as `:owner`, to values. A value is never parsed as filter text,
@@ -24,7 +129,7 @@ impl Filter {
     /// ```
     ///
     /// A parameter is allowed wherever a literal is, and after `PREFIX`, `SUFFIX`, `CONTAINS` and `MATCHES`. It cannot
-    /// be a `LIKE` or `ILIKE` pattern.
+    /// be a `LIKE` or `ILIKE` pattern. To bind a list, use [`Bindings`].
     ///
     /// # Errors
     /// Fails as [`Filter::parse_with`] does, or if a parameter is unbound, NaN or infinite.
@@ -32,24 +137,15 @@ impl Filter {
         text: &str,
         parameters: impl IntoIterator<Item = (&'p str, Value)>,
     ) -> Result<Filter, ParseError> {
-        let (parameters, limits): (Vec<_>, _) = (parameters.into_iter().collect(), Limits::default());
-        let condition = parse_condition(text, &parameters, &limits)?;
-        canonical(&condition, text, &limits)
+        Bindings::from_iter(parameters).parse(text)
     }
 }
 
-/// Looks up the value of the parameter at `span`.
-pub(super) fn value(parameters: Parameters<'_>, name: &str, span: &Range<usize>) -> Result<Value, ParseError> {
-    let Some((_, value)) = parameters.iter().find(|(other, _)| *other == name) else {
-        let known: Vec<String> = parameters.iter().map(|(name, _)| format!(":{name}")).collect();
-        let known = if known.is_empty() {
-            "no parameters are bound".to_owned()
-        } else {
-            format!("bound: {}", known.join(", "))
-        };
-        let kind = ParseErrorKind::UnexpectedToken(format!("`:{name}`"));
-        return Err(ParseError::new(kind, span.clone(), format!("a parameter that has a value ({known})")));
-    };
+fn unexpected(name: &str, span: &Range<usize>, expected: String) -> ParseError {
+    ParseError::new(ParseErrorKind::UnexpectedToken(format!("`:{name}`")), span.clone(), expected)
+}
+
+fn finite(value: &Value, span: &Range<usize>) -> Result<Value, ParseError> {
     match value {
         Value::Float(float) if !float.is_finite() => {
             Err(ParseError::new(ParseErrorKind::NumberOutOfRange(float.to_string()), span.clone(), "a finite number"))
@@ -77,6 +173,40 @@ mod tests {
             let listed = Filter::parse_bound("a IN (:text, :other)", [("text", (&text).into()), ("other", (&other).into())]);
             let one_of = crate::Test::one_of([text.as_str().into(), other.as_str().into()]);
             prop_assert_eq!(listed.unwrap(), Filter::builder().test("a", one_of).build().unwrap());
+        }
+    }
+
+    #[test]
+    fn a_bound_list_means_the_same_as_a_written_one() {
+        let mut bindings = Bindings::new();
+        bindings.bind_list("two", ["x", "y') OR (b"]).bind_list("none", [0; 0]).bind("one", 1);
+        for (bound, written) in [
+            ("a IN :two", "a IN ('x', 'y'') OR (b')"),
+            ("LOWER(a) NOT IN :two AND b", "LOWER(a) NOT IN ('x', 'y'') OR (b') AND b"),
+            ("ANY(t IN tags WHERE t IN :two)", "ANY(t IN tags WHERE t IN ('x', 'y'') OR (b'))"),
+            ("'x' IN :two", "TRUE"),
+            ("a IN :one", "a = 1"),
+            ("a IN :none", "FALSE"),
+            ("a NOT IN :none", "TRUE"),
+        ] {
+            assert_eq!(bindings.parse(bound).unwrap(), Filter::parse(written).unwrap(), "{bound}");
+        }
+    }
+
+    #[test]
+    fn bound_lists_are_checked() {
+        let mut bindings = Bindings::new();
+        bindings.bind_list("most", 0..1000).bind_list("more", 0..1001).bind_list("nan", [1.0, f64::NAN]);
+        assert!(bindings.parse("a IN :most OR b IN :most").is_ok());
+        let repeated = ["a IN :most"; 9].join(" OR ");
+        for (text, error) in [
+            ("a IN (:most)", "write IN :most without parentheses"),
+            ("a IN :more", "limit in_values exceeded"),
+            ("a IN :nan", "a finite number"),
+            (repeated.as_str(), "limit filter_bytes exceeded"),
+        ] {
+            let message = bindings.parse(text).unwrap_err().message();
+            assert!(message.contains(error), "{text}: {message}");
         }
     }
 

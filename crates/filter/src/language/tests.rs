@@ -150,7 +150,7 @@ proptest! {
 
     #[test]
     fn formulas_agree_with_the_reference(text in filter(), events in proptest::collection::vec(event(), 30)) {
-        let condition = parse_condition(&text, &[], &Limits::default()).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
+        let condition = parse_condition(&text, &Bindings::new(), &Limits::default()).map_err(|error| TestCaseError::fail(format!("{text}: {error}")))?;
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         let wider = filter.conjunctions().iter().map(Conjunction::without_formulas);
         let wider: Vec<_> = wider.collect();
@@ -229,7 +229,7 @@ proptest! {
         }
         prop_assert_eq!(Filter::from_bytes(&filter.to_bytes()), Ok(filter), "{} as {}", text, written);
         // Nested ORs are printed without parentheses and parse back as one, so compare after one round trip.
-        let written = |text: &str| parse_condition(text, &[], &Limits::default()).map(|condition| condition.to_string());
+        let written = |text: &str| parse_condition(text, &Bindings::new(), &Limits::default()).map(|condition| condition.to_string());
         let once = written(&text).expect("a filter");
         prop_assume!(is_within_text_limits(&once));
         prop_assert_eq!(written(&once), Ok(once), "{}", text);
@@ -237,7 +237,7 @@ proptest! {
 }
 
 fn is_within_text_limits(text: &str) -> bool {
-    !parse_condition(text, &[], &Limits::default()).is_err_and(|error| {
+    !parse_condition(text, &Bindings::new(), &Limits::default()).is_err_and(|error| {
         matches!(error.kind, ParseErrorKind::Limit(it) if matches!(it.limit, Limit::Tokens | Limit::FilterText))
     })
 }
@@ -245,7 +245,7 @@ fn is_within_text_limits(text: &str) -> bool {
 /// Checks a condition and its negation against the reference, after a round trip through their encoding.
 fn assert_agrees_with_reference(text: &str, events: &[Event]) {
     for text in [text.to_owned(), format!("NOT ({text})")] {
-        let condition = parse_condition(&text, &[], &Limits::default()).unwrap();
+        let condition = parse_condition(&text, &Bindings::new(), &Limits::default()).unwrap();
         let filter = Filter::from_bytes(&Filter::parse(&text).unwrap().to_bytes()).unwrap();
         for event in events {
             assert_eq!(filter.matches(event), condition.evaluate(event) == Some(true), "{event:?} in {text}");
@@ -302,7 +302,7 @@ fn distances_agree_with_the_reference() {
     for (latitude, longitude) in places.chain(near).chain([(40.6, 286.2), (91.0, 0.0), (0.0, f64::INFINITY)]) {
         let event = Event::builder().attribute("lat", latitude).attribute("lon", longitude).build().unwrap();
         for text in ["DISTANCE(lat, lon, 40.6, -73.8) < 50.5", "distance(lat, lon, -90, 0) BETWEEN 100 AND 20001.5"] {
-            let condition = parse_condition(text, &[], &Limits::default()).unwrap();
+            let condition = parse_condition(text, &Bindings::new(), &Limits::default()).unwrap();
             let truth = condition.evaluate(&event) == Some(true);
             assert_eq!(Filter::parse(text).unwrap().matches(&event), truth, "{text} at {latitude} {longitude}");
         }
@@ -353,7 +353,7 @@ fn the_bounds_of_a_distance_contain_the_circle() {
 fn a_float_zero_equals_its_own_sum() {
     let event = Event::builder().attribute("a", 0.0).build().unwrap();
     let text = "NOT (a = (a + a))";
-    assert_eq!(parse_condition(text, &[], &Limits::default()).unwrap().evaluate(&event), Some(false));
+    assert_eq!(parse_condition(text, &Bindings::new(), &Limits::default()).unwrap().evaluate(&event), Some(false));
     assert!(!Filter::parse(text).unwrap().matches(&event));
 }
 

@@ -8,7 +8,7 @@ use crate::language::expression::Operator;
 use crate::language::lexer::{Lexer, TokenKind};
 use crate::language::parser;
 use crate::language::print::{attribute as named, string_literal};
-use crate::{Class, Comparison, Limits, Value};
+use crate::{Bindings, Class, Comparison, Limits, Value};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,7 +142,7 @@ fn unquoted_string(
     };
     let (subject, other) = (named(left), named(right));
     let list = format!("{subject} {is_in} ({})", right.split(',').map(as_literal).collect::<Vec<_>>().join(", "));
-    let advice = if right.contains(',') && parser::parse(&list, &[], limits).is_ok() {
+    let advice = if right.contains(',') && parser::parse(&list, &Bindings::new(), limits).is_ok() {
         format!("for a list of values, write {list}")
     } else if usage.constrained.contains_key(right) || are_related(left, right) {
         return None;

@@ -7,7 +7,7 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-use super::{ParseError, canonical, lints, parse_condition};
+use super::{Bindings, ParseError, canonical, lints, parse_condition};
 use crate::{Filter, Limits, Value};
 use review::{Review, is_impossible};
 use serde::Serialize;
@@ -79,8 +79,11 @@ impl Explanation {
         parameters: impl IntoIterator<Item = (&'p str, Value)>,
         limits: &Limits,
     ) -> Result<Explanation, ParseError> {
-        let parameters: Vec<_> = parameters.into_iter().collect();
-        let condition = parse_condition(text, &parameters, limits)?;
+        Explanation::with_bindings(text, &Bindings::from_iter(parameters), limits)
+    }
+
+    pub(super) fn with_bindings(text: &str, bindings: &Bindings, limits: &Limits) -> Result<Explanation, ParseError> {
+        let condition = parse_condition(text, bindings, limits)?;
         let filter = canonical(&condition, text, limits)?;
         let mut review = Review::of(&condition, text, limits);
         let has_said_so = review.warnings.iter().any(|warning| warning.kind == WarningKind::NeverTrue);

@@ -12,7 +12,7 @@ mod tests;
 
 use super::condition::Condition;
 use super::lower::lower;
-use super::{canonical, parse_condition};
+use super::{Bindings, canonical, parse_condition};
 use crate::{Event, Filter, Limits, Value};
 use atom::Atom;
 use sample::Sample;
@@ -44,8 +44,12 @@ impl Hint {
     /// Returns the hints for a filter's text, in the order of its conditions. There are none for an invalid text, or
     /// for a condition whose alternative covers the event's shape, as in `tags = 'a' OR 'a' IN tags`.
     pub fn find<'p>(text: &str, parameters: impl IntoIterator<Item = (&'p str, Value)>, event: &Event) -> Vec<Hint> {
-        let (parameters, limits): (Vec<_>, _) = (parameters.into_iter().collect(), Limits::default());
-        let Ok(condition) = parse_condition(text, &parameters, &limits) else { return Vec::new() };
+        Hint::with_bindings(text, &Bindings::from_iter(parameters), event)
+    }
+
+    pub(super) fn with_bindings(text: &str, bindings: &Bindings, event: &Event) -> Vec<Hint> {
+        let limits = Limits::default();
+        let Ok(condition) = parse_condition(text, bindings, &limits) else { return Vec::new() };
         let Ok(filter) = canonical(&condition, text, &limits) else { return Vec::new() };
         let mut atoms = Vec::new();
         collect_atoms(&condition, false, &mut atoms);

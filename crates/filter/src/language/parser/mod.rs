@@ -11,7 +11,7 @@ use super::condition::Condition;
 use super::error::{ParseError, ParseErrorKind};
 use super::expression::Operator;
 use super::lexer::{Keyword, Lexer, Token, TokenKind};
-use super::parameters::Parameters;
+use super::parameters::Bindings;
 use crate::formula::{CheckKind, Operation, Step};
 use crate::{Comparison, Limit, Limits, Test, Value};
 use operand::{Operand, apply_test, compare};
@@ -20,10 +20,11 @@ use std::ops::Range;
 const NO_INDEX: &str = "an attribute without an index (to test the length of an array, use SIZE)";
 
 /// Parses a whole text, substituting parameters.
-pub(super) fn parse(source: &str, parameters: Parameters<'_>, limits: &Limits) -> Result<Condition, ParseError> {
+pub(super) fn parse(source: &str, parameters: &Bindings, limits: &Limits) -> Result<Condition, ParseError> {
     let mut lexer = Lexer::new(source, limits)?;
     let token = lexer.next_token()?;
-    let mut parser = Parser { source, parameters, lexer, token, nesting: 0, variables: Vec::new(), limits };
+    let mut parser =
+        Parser { source, parameters, list_bytes: 0, lexer, token, nesting: 0, variables: Vec::new(), limits };
     let node = parser.or()?;
     match parser.token.kind {
         TokenKind::End => parser.condition(node),
@@ -33,7 +34,9 @@ pub(super) fn parse(source: &str, parameters: Parameters<'_>, limits: &Limits) -
 
 struct Parser<'a> {
     source: &'a str,
-    parameters: Parameters<'a>,
+    parameters: &'a Bindings,
+    /// The size of the lists that have been substituted so far.
+    list_bytes: usize,
     lexer: Lexer<'a>,
     /// The next token, not yet consumed.
     token: Token<'a>,
@@ -277,6 +280,9 @@ impl<'a> Parser<'a> {
     /// Parses IN. The literals form one list, and each other operand becomes a separate comparison.
     fn one_of(&mut self, subject: Operand) -> Result<Condition, ParseError> {
         self.advance()?;
+        if let TokenKind::Parameter(name) = self.token.kind {
+            return self.one_of_bound(subject, name);
+        }
         if let (Operand::Literal { .. }, TokenKind::Attribute(_) | TokenKind::Indexed(..)) =
             (&subject, &self.token.kind)
         {
@@ -311,6 +317,20 @@ impl<'a> Parser<'a> {
             others.insert(0, apply_test(subject, Operator::In(values))?);
         }
         Ok(if others.len() == 1 { others.remove(0) } else { Condition::Or(others) })
+    }
+
+    /// Parses the parameter of `IN :name`.
+    fn one_of_bound(&mut self, subject: Operand, name: &str) -> Result<Condition, ParseError> {
+        let span = self.advance()?.span;
+        let values = self.parameters.list(name, &span)?;
+        // A list is a single token, so the limit on tokens does not restrict the work that repeating it causes.
+        let size = |value: &Value| size_of::<u64>() + value.as_ref().as_str().map_or(0, str::len);
+        self.list_bytes += values.iter().map(size).sum::<usize>();
+        for (limit, found) in [(Limit::InValues, values.len()), (Limit::FilterBytes, self.list_bytes)] {
+            self.limits.check(limit, found).map_err(|excess| ParseError::limit(excess, span.clone()))?;
+        }
+        subject.check_not_a_name(&values.iter().collect::<Vec<_>>(), self.source)?;
+        if values.is_empty() { Ok(Condition::Constant(false)) } else { apply_test(subject, Operator::In(values)) }
     }
 
     fn between(&mut self, subject: Operand) -> Result<Condition, ParseError> {

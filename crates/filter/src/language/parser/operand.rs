@@ -6,7 +6,6 @@ use crate::language::condition::Condition;
 use crate::language::error::{ParseError, ParseErrorKind};
 use crate::language::expression::Operator;
 use crate::language::lexer::{Keyword, TokenKind};
-use crate::language::parameters;
 use crate::language::print::{attribute, string_literal};
 use crate::{Class, Comparison, Number, Timestamp, Value};
 use std::ops::Range;
@@ -236,7 +235,7 @@ impl Parser<'_> {
             TokenKind::Indexed(..) => return self.indexed().map(Node::Operand),
             TokenKind::Below(_) => return Err(self.unexpected("EXISTS or NOT EXISTS before a name that ends in .*")),
             TokenKind::String(text) => Value::String(text.clone().into_owned()),
-            TokenKind::Parameter(name) => parameters::value(self.parameters, name, &span)?,
+            TokenKind::Parameter(name) => self.parameters.value(name, &span)?,
             TokenKind::Keyword(Keyword::True) => Value::Bool(true),
             TokenKind::Keyword(Keyword::False) => Value::Bool(false),
             TokenKind::Keyword(Keyword::Timestamp) => return self.timestamp().map(Node::Operand),

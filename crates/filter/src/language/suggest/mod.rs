@@ -13,7 +13,7 @@ pub(super) use spellings::character;
 
 use super::error::{ParseError, ParseErrorKind};
 use super::lexer::is_bare_name;
-use super::parameters::Parameters;
+use super::parameters::Bindings;
 use super::parser;
 use crate::{Explanation, Limits, WarningKind};
 use pieces::{Dates, Piece};
@@ -23,7 +23,7 @@ use spellings::{begins_condition, ends_condition};
 const MAX_SOURCE_BYTES: usize = 1_000;
 
 /// Appends a suggested correction to the error, if there is one.
-pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_>, limits: &Limits) -> ParseError {
+pub(super) fn add(mut error: ParseError, source: &str, parameters: &Bindings, limits: &Limits) -> ParseError {
     if source.len() > MAX_SOURCE_BYTES
         || matches!(error.kind, ParseErrorKind::Limit(_))
         || unsupported::has_unsupported_syntax(&pieces::tokenise(source, Dates::Times))
@@ -53,8 +53,8 @@ pub(super) fn add(mut error: ParseError, source: &str, parameters: Parameters<'_
 }
 
 /// Whether a suggestion that parses exceeds a limit, or would itself draw a warning that it cannot match.
-fn misleads(suggestion: &str, parameters: Parameters<'_>, limits: &Limits) -> bool {
-    match Explanation::of_bound(suggestion, parameters.iter().cloned(), limits) {
+fn misleads(suggestion: &str, parameters: &Bindings, limits: &Limits) -> bool {
+    match Explanation::with_bindings(suggestion, parameters, limits) {
         Ok(explanation) => explanation.warnings.iter().any(|warning| warning.kind == WarningKind::NeverTrue),
         Err(_) => true,
     }
