@@ -1,6 +1,7 @@
 //! Parameters: values that are bound to a filter's text instead of being spliced into it.
 
 use super::error::{ParseError, ParseErrorKind};
+use super::lexer::{Lexer, TokenKind};
 use super::{canonical, parse_condition};
 use crate::{Event, Explanation, Filter, Hint, Limits, Value};
 use std::ops::Range;
@@ -72,6 +73,21 @@ impl Bindings {
     /// Returns the hints of [`Hint::find`] for a filter with these values.
     pub fn hints(&self, text: &str, event: &Event) -> Vec<Hint> {
         Hint::with_bindings(text, self, event)
+    }
+
+    /// Returns the names of the parameters in a text, in order and without repetitions. It stops at an invalid token.
+    #[doc(hidden)]
+    pub fn names_in(text: &str) -> Vec<String> {
+        let (limits, mut names) = (Limits::default(), Vec::<String>::new());
+        let Ok(mut lexer) = Lexer::new(text, &limits) else { return names };
+        while let Ok(token) = lexer.next_token() {
+            match token.kind {
+                TokenKind::End => break,
+                TokenKind::Parameter(name) if !names.iter().any(|known| known == name) => names.push(name.to_owned()),
+                _ => {}
+            }
+        }
+        names
     }
 
     /// Looks up the single value of the parameter at `span`.
@@ -191,6 +207,11 @@ mod tests {
         ] {
             assert_eq!(bindings.parse(bound).unwrap(), Filter::parse(written).unwrap(), "{bound}");
         }
+    }
+
+    #[test]
+    fn names_in_strings_are_not_parameters() {
+        assert_eq!(Bindings::names_in("a = :x AND b = ':y' AND c IN :z OR d = :x"), ["x", "z"]);
     }
 
     #[test]
