@@ -31,7 +31,7 @@ use enroute_filter::Filter;
 use intake::{Intake, is_for_intake};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use sync::{Path, Peer, UNASKED, UNASKED_WITH_EVENT};
+use sync::{Path, Peer, UNASKED, UNASKED_WITH_EVENT, upstream_peers};
 use waste::Waste;
 use withheld::Withheld;
 
@@ -146,8 +146,7 @@ impl Retained {
     }
 
     fn is_caught_up(&self, net: &Network) -> bool {
-        let is_synced = |peer: &Peer| matches!(peer.path, Path::Leaf(_)) || peer.is_synced();
-        !net.router.is_starting() && self.intake.is_caught_up() && self.peers.values().all(is_synced)
+        !net.router.is_starting() && self.intake.is_caught_up() && upstream_peers(&self.peers, net).all(Peer::is_synced)
     }
 
     /// Whether retention has to wait, because the log may have retained messages that the map lacks.

@@ -373,6 +373,13 @@ impl Peer {
     }
 }
 
+/// The peers that are not leaves of this broker. The cost does not depend on the number of those.
+pub(super) fn upstream_peers<'a>(peers: &'a BTreeMap<BrokerId, Peer>, net: &Network) -> impl Iterator<Item = &'a Peer> {
+    let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
+    let known = net.router.topology().reachable().chain(parent).filter_map(|id| peers.get(&id));
+    known.filter(|peer| !matches!(peer.path, Path::Leaf(_)))
+}
+
 /// Handles a message from a peer.
 pub(super) fn on_message(
     peers: &mut BTreeMap<BrokerId, Peer>,
@@ -393,8 +400,7 @@ pub(super) fn on_message(
         RetainedMessage::Offer(offer) => {
             // A new broker would otherwise download the whole map from every peer. It does not wait for a leaf, whose
             // link may be slow.
-            let others = peers.values().filter(|other| !matches!(other.path, Path::Leaf(_)));
-            let pulls: Vec<&Pull> = others.filter_map(|other| other.pull.as_ref()).collect();
+            let pulls: Vec<&Pull> = upstream_peers(peers, net).filter_map(|other| other.pull.as_ref()).collect();
             peer.on_offer(offer, |wanted| pulls.iter().any(|pull| pull.wanted.contains(&wanted)), streams, net);
         }
     }

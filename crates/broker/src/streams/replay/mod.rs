@@ -100,6 +100,8 @@ pub(crate) struct Replays {
     pub(super) archive: Archive,
     /// The replays that may ask a source although the archive covers it.
     askers: BTreeSet<Key>,
+    /// The covered sources of which this broker may have read events that the archive has not stored yet.
+    unarchived: BTreeSet<BrokerId>,
     /// The pending reads from the archive, each with its replay and the last entry at its start.
     scans: BTreeMap<u64, (Key, Position)>,
     /// The entries that are appended, and the findings that reach their audits, at the end of the current input.
@@ -562,6 +564,9 @@ impl Replays {
         let mut keys = self.index.matches(event);
         let replays = &self.replays;
         let is_durable = stream == Some(Stream::Durable);
+        if is_durable && self.archive.covers(id.origin) {
+            self.unarchived.insert(id.origin);
+        }
         let takes = |target| match target {
             Target::Client => true,
             Target::Feed(leaf, _) | Target::Relay(leaf, _) => is_durable && leaf != id.origin,

@@ -57,6 +57,7 @@ impl Replays {
         };
         let has_room = base.journal.archive().heads.len() < net.cx.config.brokers;
         let is_covered = is_archived && self.archive.is_active() && head.map_or(has_room, |it| !it.has_diverged);
+        self.unarchived.extend(is_covered.then_some(source));
         if self.archive.set_covered(source, is_covered)
             && !base.readers.is_source_retired(source, base.journal, &net.cx)
         {

@@ -114,13 +114,15 @@ impl Replays {
             && !reading.asks_all
         {
             // A relay must not catch up without the events that have passed this broker, and still await the archive.
-            for ((source, _), read) in
-                base.readers.offsets().filter(|((source, stream), _)| *stream == Stream::Durable && *source != leaf)
-            {
-                let head = self.archive.stored_head(source, base.journal);
-                if head < read && self.archive.covers(source) && reading.detached.insert(source) {
+            let head = |source| self.archive.stored_head(source, base.journal);
+            self.unarchived.retain(|&source| {
+                let cursor = base.readers.cursors().get(&(source, Stream::Durable));
+                self.archive.covers(source) && cursor.is_some_and(|cursor| head(source) < cursor.offset())
+            });
+            for &source in &self.unarchived {
+                if source != leaf && reading.detached.insert(source) {
                     let progress = sources.entry(source).or_insert(Progress::after(Position::default()));
-                    progress.offset = progress.offset.max(head);
+                    progress.offset = progress.offset.max(head(source));
                     self.askers.insert(key.clone());
                 }
             }
