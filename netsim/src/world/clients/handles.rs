@@ -2,7 +2,7 @@
 
 use crate::World;
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, Delivery, EventId, Handles};
+use enroute_broker::{ClientId, Delivery, EventId, Handles, MatchedSubscriptions};
 use std::sync::Arc;
 
 /// One connection in this many is that of an older client, which receives only names.
@@ -18,8 +18,11 @@ impl World {
         }
     }
 
-    /// Replaces the handles of deliveries with names, so that the oracle checks them like all others.
-    pub(crate) fn resolve_handles(&mut self, outputs: &mut [Output]) {
+    /// Gives each recipient a delivery with names, so that the oracle checks shared events and handles like all others.
+    pub(crate) fn resolve_handles(&mut self, outputs: &mut Vec<Output>) {
+        if outputs.iter().any(|output| matches!(output, Output::FanOut { .. })) {
+            *outputs = outputs.drain(..).flat_map(split_fan_out).collect();
+        }
         for output in outputs {
             if let Output::DeliverByHandles { client, id, event, handles } = output {
                 let subscriptions = self.names_of_handles(*client, *id, std::mem::take(handles)).into();
@@ -41,4 +44,18 @@ impl World {
         names.sort_unstable();
         names
     }
+}
+
+fn split_fan_out(output: Output) -> Vec<Output> {
+    let Output::FanOut { id, event, recipients } = output else { return vec![output] };
+    let deliver = |(client, subscriptions)| {
+        let event = event.as_bytes().clone();
+        match subscriptions {
+            MatchedSubscriptions::Names(subscriptions) => {
+                Output::Deliver { client, delivery: Delivery { id, event, subscriptions } }
+            }
+            MatchedSubscriptions::Handles(handles) => Output::DeliverByHandles { client, id, event, handles: *handles },
+        }
+    };
+    recipients.into_iter().map(deliver).collect()
 }

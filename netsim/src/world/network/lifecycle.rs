@@ -108,6 +108,10 @@ impl World {
         core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive)));
         core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         core.set_wall_clock(wall_clock, self.now);
+        // A full node shares events between their recipients, and a small one does not.
+        if host.is_multiple_of(2) {
+            core.use_fan_out();
+        }
         broker.core = Some(core);
         self.recover(host);
         self.send_restrictions(host);
