@@ -1,7 +1,7 @@
 //! One matcher for the subscriptions of clients and the filters of leaves.
 
 use super::insertions::DeferredMatcher;
-use super::owners::{Holder, Owners, Receiver};
+use super::owners::{Audience, Holder, Owners, Receiver};
 use crate::common::{MatchCache, PeerIndex};
 use crate::envelope::has_tests;
 use crate::interest::Subscribed;
@@ -168,17 +168,28 @@ impl SubscriptionIndex {
 
     /// Calls `each` with the recipients of an event. Each client occurs once and in order, with its subscriptions that
     /// existed at `latest`. The second argument is the number of recipients that the matcher has found, or 0 before that.
-    pub(crate) fn receivers(&mut self, event: &Event, latest: Time, mut each: impl FnMut(Receiver, usize)) {
+    ///
+    /// If the caller `may_share` the event, it may get all clients as the result instead.
+    pub(crate) fn receivers(
+        &mut self,
+        event: &Event,
+        latest: Time,
+        may_share: bool,
+        mut each: impl FnMut(Receiver, usize),
+    ) -> Option<Audience> {
         for link in self.leaves_by_tests(event) {
             each(Receiver::Leaf(link), 0);
         }
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => self.receivers = receivers,
-            None if self.matcher.len() == 0 => return,
+            None if self.matcher.len() == 0 => return None,
             None => {
                 self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
                 if let Some(receiver) = self.owners.only_receiver(&self.matching, latest) {
-                    return each(receiver, 1);
+                    each(receiver, 1);
+                    return None;
+                } else if may_share && let Some(audience) = self.owners.repeated_audience(&self.matching, latest) {
+                    return Some(audience);
                 }
                 self.owners.receivers(&self.matching, latest, &mut self.receivers);
             }
@@ -190,6 +201,7 @@ impl SubscriptionIndex {
             }
             each(receiver, count);
         }
+        None
     }
 
     /// Matches the next events on several threads, and caches their recipients.
@@ -250,6 +262,24 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
+    fn a_repeated_audience_follows_the_subscriptions() {
+        let (mut index, event) = (SubscriptionIndex::default(), Event::builder().build().expect("an event"));
+        let insert = |index: &mut SubscriptionIndex, client: u64| {
+            let subscription =
+                Subscription { name: Name::new("all".into(), 0), created_at: Time(client), filter: Filter::always() };
+            index.insert(Holder { client: ClientId(client), uses_handles: true }, subscription)
+        };
+        let audience = |index: &mut SubscriptionIndex, latest| {
+            Some(Vec::from_iter(index.receivers(&event, latest, true, |_, _| {})?.iter().map(|(client, _)| client.0)))
+        };
+        let slots = [1, 2].map(|client| insert(&mut index, client));
+        assert_eq!([ANY_TIME, ANY_TIME, Time(1)].map(|at| audience(&mut index, at)), [None, Some(vec![1, 2]), None]);
+        index.remove(slots[1]);
+        assert_eq!(insert(&mut index, 3).0, slots[1].0, "the matches stay the same");
+        assert_eq!([ANY_TIME; 2].map(|at| audience(&mut index, at)), [None, Some(vec![1, 3])]);
+    }
+
+    #[test]
     fn each_client_occurs_once_with_its_names_or_handles() {
         let mut index = SubscriptionIndex::default();
         let name = |number: u64| Arc::<str>::from(format!("{}{number}", "é, ".repeat(number as usize % 7)));
@@ -271,7 +301,7 @@ mod tests {
         let (event, mut defined) = (Event::builder().build().expect("an event"), BTreeMap::new());
         for end in [2_400, 2_400, 2_500] {
             let (mut clients, mut leaves) = (Vec::new(), Vec::new());
-            index.receivers(&event, Time(end - 1), |receiver, _| match receiver {
+            index.receivers(&event, Time(end - 1), false, |receiver, _| match receiver {
                 Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
                 Receiver::Handles(client, handles) => {
                     for (handle, name) in handles.definitions {

@@ -12,6 +12,7 @@ pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 
 use crate::common::CleanupBudget;
+use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::envelope::uses_reserved_attribute;
@@ -121,9 +122,10 @@ impl Clients {
             recipients.reserve_exact(count - recipients.len());
             recipients.push(recipient);
         };
-        self.index.receivers(
+        let audience = self.index.receivers(
             event,
             latest,
+            !IS_BARE_LEAF && self.uses_fan_out && self.departed.is_empty(),
             #[inline(always)]
             |receiver, count| match receiver {
                 Receiver::Client(client, _) | Receiver::Handles(client, _)
@@ -145,6 +147,7 @@ impl Clients {
                 Receiver::Leaf(link) => leaves.push(link),
             },
         );
+        let recipients = audience.unwrap_or(recipients);
         let clients = out.len() - before + recipients.len();
         if !recipients.is_empty() {
             out.push(Output::FanOut { id, event: event.clone(), recipients });

@@ -6,7 +6,8 @@
 //! handle, or for a delivery that lists names.
 
 use super::index::{Slot, Subscription};
-use crate::{ClientId, Handles, LinkId, Time};
+use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::{ClientId, Handles, LinkId, MatchedSubscriptions, Time};
 use enroute_filter::RawText;
 use enroute_matcher::SubscriptionId;
 use enroute_tables::{Order, Pages, prefetch};
@@ -107,6 +108,17 @@ impl Run {
     }
 }
 
+/// The clients that share an event, each with its matching subscriptions.
+pub(super) type Audience = Vec<(ClientId, MatchedSubscriptions)>;
+
+/// The latest event with several matches, unless a subscription has changed since.
+#[derive(Default)]
+struct Previous {
+    matching: Vec<SubscriptionId>,
+    /// It is computed when the matches recur, and is empty if some recipient cannot share events.
+    audience: Option<Audience>,
+}
+
 /// See the [module documentation](self).
 #[derive(Default)]
 pub(super) struct Owners {
@@ -118,10 +130,12 @@ pub(super) struct Owners {
     /// No subscription was created after this time.
     newest: Time,
     pub(super) leaves: BTreeMap<SubscriptionId, LinkId>,
+    previous: Previous,
 }
 
 impl Owners {
     pub(super) fn insert(&mut self, Holder { client, uses_handles }: Holder, new: Subscription) -> Slot {
+        self.previous = Previous::default();
         let number = *self.subscriber_numbers.entry(client).or_insert_with(|| {
             let (open_blocks, handle_ranges) = (BTreeSet::new(), Pages::default());
             self.subscribers.insert(Subscriber { client, uses_handles, subscriptions: 0, open_blocks, handle_ranges })
@@ -150,6 +164,7 @@ impl Owners {
     }
 
     pub(super) fn remove(&mut self, slot: Slot) -> Subscription {
+        self.previous = Previous::default();
         let (block, offset) = locate(slot);
         let contents = &mut self.contents[block];
         let subscription = contents.subscriptions[offset as usize].take().expect("a subscription is removed once");
@@ -261,6 +276,28 @@ impl Owners {
                 Receiver::Client(subscriber.client, self.sorted_names(slots, count))
             });
         }
+    }
+
+    /// The recipients of an event that has the same matches as the previous one, as in a broadcast. Returns `None` unless
+    /// they are several clients that get names.
+    pub(super) fn repeated_audience(&mut self, matching: &[SubscriptionId], latest: Time) -> Option<Audience> {
+        if matching.len() < 2 || latest < self.newest {
+            return None;
+        } else if self.previous.matching != matching {
+            matching.clone_into(&mut self.previous.matching);
+            self.previous.audience = None;
+        } else if self.previous.audience.is_none() {
+            let mut receivers = Vec::new();
+            self.receivers(matching, latest, &mut receivers);
+            let sharing = receivers.into_iter().map(|receiver| match receiver {
+                Receiver::Client(client, names) if client != RETAINED_CLIENT => {
+                    Some((client, MatchedSubscriptions::Names(names)))
+                }
+                _ => None,
+            });
+            self.previous.audience = Some(sharing.collect::<Option<_>>().unwrap_or_default());
+        }
+        self.previous.audience.as_ref().filter(|audience| audience.len() > 1).cloned()
     }
 
     /// The key of each match.
