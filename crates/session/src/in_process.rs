@@ -3,12 +3,14 @@
 //! The session takes the broker's output straight from its queue, and shares each event with the other recipients.
 //! Neither side sends heartbeats.
 
+use crate::connection::in_flight::InFlight;
 use crate::connection::reader::dispatch_durable;
+use crate::connection::request_queue::RequestQueue;
 use crate::consume::inbox::Inbox;
 use crate::{ClientError, Delivery};
 use bytes::{Bytes, BytesMut};
 use enroute_filter::{Event, Limits};
-use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions};
+use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions, Receipt, RequestId};
 use enroute_wire::ServerFrame;
 use std::fmt;
 use std::sync::Arc;
@@ -44,6 +46,8 @@ pub type PendingQueue = oneshot::Receiver<Box<dyn BrokerQueue>>;
 /// Delivers to the application without waking the session's task.
 pub struct DirectInbox {
     pub(crate) inbox: Arc<Inbox>,
+    pub(crate) requests: Arc<RequestQueue>,
+    pub(crate) pending: Arc<InFlight>,
     pub(crate) broker: BrokerId,
 }
 
@@ -64,6 +68,13 @@ impl DirectInbox {
         };
         let had_credit = self.inbox.push(&mut deliveries.into_iter().map(convert).collect());
         debug_assert!(had_credit);
+    }
+
+    /// Passes on a receipt if that wakes no task, and returns whether it has done so.
+    pub fn push_receipt(&self, request: RequestId, receipt: Receipt) -> bool {
+        let watched = self.pending.oldest_ticket(request).filter(|ticket| self.requests.is_watched(*ticket));
+        let answered = watched.filter(|_| self.pending.answered(request, 1, |_, _| {}).is_ok());
+        answered.map(|ticket| self.requests.answer([(ticket, Ok(receipt))])).is_some()
     }
 
     /// Delivers an event that the application acknowledges.

@@ -209,6 +209,7 @@ impl Incoming {
     pub(super) async fn acknowledgement(&mut self) -> Result<Packet, Malformed> {
         poll_fn(|context| {
             let _ = self.poll_unconfirmed(context);
+            self.unconfirmed.ignore_success();
             if self.open.is_empty() { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;

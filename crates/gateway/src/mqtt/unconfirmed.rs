@@ -22,6 +22,13 @@ impl Unconfirmed {
         self.0.push_back((publication, topic.to_owned()));
     }
 
+    /// Spares the connection a wake-up if its only message succeeds. The next poll undoes that.
+    pub(super) fn ignore_success(&self) {
+        if self.0.len() == 1 {
+            self.0[0].0.wake_only_on_failure();
+        }
+    }
+
     /// Removes the messages that have their answers, and reports each refusal. It is ready when none is left.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, refused: impl Fn(&str, ClientError)) -> Poll<()> {
         while let Some((publication, topic)) = self.0.front_mut() {

@@ -49,7 +49,7 @@ impl BrokerQueue for LentOutbox {
     }
 
     fn attach(&self, inbox: DirectInbox) {
-        self.entry.outbox.set_inbox(Some(inbox));
+        self.entry.outbox.set_inbox(Some((inbox, Arc::clone(&self.window))));
     }
 }
 

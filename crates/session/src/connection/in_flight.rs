@@ -2,6 +2,7 @@
 
 use super::request::{Request, Waiter};
 use crate::ClientError;
+use crate::publish::receipts::Ticket;
 use enroute_protocol::RequestId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -89,6 +90,15 @@ impl InFlight {
             self.answered.notify_one();
         }
         Ok(())
+    }
+
+    /// The ticket of a request, if it is the oldest one and a publication.
+    pub(crate) fn oldest_ticket(&self, request: RequestId) -> Option<Ticket> {
+        let sent = self.lock();
+        match sent.waiters.front()? {
+            Some(Waiter::Publish { ticket, .. }) if sent.first == request.0 => Some(*ticket),
+            _ => None,
+        }
     }
 
     /// Takes all unfinished requests.

@@ -161,7 +161,12 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     ) -> Result<(), ClientError> {
         session.inbox.reset_credit();
         if let Some(queue) = &self.queue {
-            queue.attach(DirectInbox { inbox: Arc::clone(&session.inbox), broker: self.hello.broker });
+            queue.attach(DirectInbox {
+                inbox: Arc::clone(&session.inbox),
+                requests: Arc::clone(&session.requests),
+                pending: Arc::clone(pending),
+                broker: self.hello.broker,
+            });
         }
         let ServerHello { version, broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);

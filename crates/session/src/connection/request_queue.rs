@@ -283,6 +283,14 @@ impl RequestQueue {
         self.state.lock().receipts.poll(ticket, context)
     }
 
+    pub(crate) fn watch(&self, ticket: Ticket) {
+        self.state.lock().receipts.watch(ticket);
+    }
+
+    pub(crate) fn is_watched(&self, ticket: Ticket) -> bool {
+        self.state.lock().receipts.is_watched(ticket)
+    }
+
     /// Discards a receipt.
     pub(crate) fn drop_ticket(&self, ticket: Ticket) {
         self.state.lock().receipts.drop_ticket(ticket);

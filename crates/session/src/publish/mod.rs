@@ -129,6 +129,17 @@ fn warn_of_hidden_values(event: &Event) {
     }
 }
 
+impl Publication {
+    /// Makes only a failure wake the task that has just polled this publication. Only the gateway uses it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub fn wake_only_on_failure(&self) {
+        if let Some(ticket) = self.ticket {
+            self.requests.watch(ticket);
+        }
+    }
+}
+
 impl Future for Publication {
     type Output = Result<Receipt, ClientError>;
 

@@ -31,6 +31,8 @@ enum Slot {
     Open,
     /// The result is outstanding, and a task waits for it.
     Awaited,
+    /// The result is outstanding, and a task waits for it only if it is a failure.
+    Watched,
     /// The result is outstanding, and the publication has been dropped.
     Dropped,
     Answered,
@@ -71,10 +73,11 @@ impl Receipts {
     pub(crate) fn answer(&mut self, ticket: Ticket, answer: Result<Receipt, ClientError>) -> Option<Waker> {
         self.unanswered -= 1;
         match std::mem::replace(&mut self.slots[ticket.0 as usize], Slot::Answered) {
-            Slot::Open | Slot::Awaited => {
-                let outcome = &mut self.outcomes[ticket.0 as usize];
+            slot @ (Slot::Open | Slot::Awaited | Slot::Watched) => {
+                let (outcome, wakes) =
+                    (&mut self.outcomes[ticket.0 as usize], slot != Slot::Watched || answer.is_err());
                 outcome.answer = Some(answer.map_err(Box::new));
-                outcome.waker.take()
+                outcome.waker.take().filter(|_| wakes)
             }
             Slot::Dropped => {
                 self.release(ticket);
@@ -102,6 +105,17 @@ impl Receipts {
         outcome.waker.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
         self.slots[ticket.0 as usize] = Slot::Awaited;
         Poll::Pending
+    }
+
+    /// Makes only a failure wake the task that has polled for the result.
+    pub(crate) fn watch(&mut self, ticket: Ticket) {
+        if self.slots[ticket.0 as usize] == Slot::Awaited {
+            self.slots[ticket.0 as usize] = Slot::Watched;
+        }
+    }
+
+    pub(crate) fn is_watched(&self, ticket: Ticket) -> bool {
+        self.slots[ticket.0 as usize] == Slot::Watched
     }
 
     /// Discards the result, now or when it arrives.
@@ -149,6 +163,18 @@ mod tests {
             assert_eq!(receipts.poll(first, &context), Poll::Ready(receipt(round)));
             receipts.drop_ticket(third);
             assert_eq!((receipts.slots.len(), receipts.free.len()), (3, 3));
+        }
+    }
+
+    #[test]
+    fn only_a_failure_wakes_a_watching_task() {
+        let (mut receipts, context) = (Receipts::default(), Context::from_waker(Waker::noop()));
+        for answer in [receipt(1), Err(ClientError::disconnected("over"))] {
+            let ticket = receipts.open();
+            assert!(receipts.poll(ticket, &context).is_pending());
+            receipts.watch(ticket);
+            assert_eq!(receipts.answer(ticket, answer.clone()).is_some(), answer.is_err());
+            assert_eq!(receipts.poll(ticket, &context), Poll::Ready(answer));
         }
     }
 

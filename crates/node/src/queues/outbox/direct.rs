@@ -1,14 +1,26 @@
 //! Puts a few deliveries straight into the inbox of a session in this process, which costs less than waking its task.
 
-use super::State;
+use super::{Receipts, State};
 use crate::queues::backlog::Backlog;
 use crate::queues::frame_queue::CHUNK_BYTES;
 use enroute_session::in_process::DirectInbox;
 use enroute_wire::{Goodbye, ServerFrame, ShortText};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 const MAX_DELIVERIES: usize = 4;
 /// The event of a durable delivery is copied, so a larger one is left to the session's task.
 const MAX_COPIED_BYTES: usize = 4 << 10;
+
+/// The session's inbox, and the window for its unanswered requests.
+pub(crate) type Target = (DirectInbox, Arc<Semaphore>);
+
+/// Passes on a single receipt for which no task waits. Returns false if it has to be queued.
+pub(super) fn try_answer(state: &State, Receipts { first, count, receipt }: Receipts) -> bool {
+    let is_next = !cfg!(enroute_bare_leaf) && count == 1 && state.writer.is_some() && state.replies.len() == 0;
+    let answered = state.inbox.as_ref().filter(|(inbox, _)| is_next && inbox.push_receipt(first, receipt));
+    answered.map(|(_, window)| window.add_permits(1)).is_some()
+}
 
 /// Returns false if the session's task has to be woken. The caller holds the outbox's lock, so that task cannot take
 /// later deliveries first.
@@ -17,7 +29,7 @@ pub(super) fn try_deliver(state: &mut State) -> bool {
         return false;
     }
     let shared = state.take_shared(0);
-    let inbox = state.inbox.as_ref().expect("direct delivery is possible");
+    let (inbox, _) = state.inbox.as_ref().expect("direct delivery is possible");
     let mut result = Ok(());
     while result.is_ok()
         && let Some(frame) = state.replies.pop_delivery()

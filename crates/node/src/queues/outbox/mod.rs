@@ -13,7 +13,7 @@ use definitions::PendingDefinitions;
 use enroute_broker::{Delivery, EventId, Gap, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
 use enroute_filter::{Event, Limits};
 use enroute_session::SlowSubscriber;
-use enroute_session::in_process::{DirectInbox, SharedDelivery, SharedEvent};
+use enroute_session::in_process::{SharedDelivery, SharedEvent};
 use enroute_wire::{
     Goodbye, MAX_DELIVERY_NAMES, ServerFrame, ServerFrameExt, ShortText, WireError, can_encode, decode_reply_ext,
     encode_delivery, encode_handle_delivery, handle_delivery_size, refusal_for, supports_handles,
@@ -76,7 +76,7 @@ struct State {
     /// Present while the writer waits, and has passed on everything that it took.
     writer: Option<Waker>,
     /// The inbox of a session in this process. Such a session is its own writer.
-    inbox: Option<DirectInbox>,
+    inbox: Option<direct::Target>,
 }
 
 /// The next write to a client.
@@ -156,7 +156,10 @@ impl Outbox {
     #[must_use]
     pub(crate) fn push_receipts(&self, receipts: Receipts) -> bool {
         let mut state = self.state.lock();
-        receipts.first != INTERNAL_REQUEST && !state.deliveries.finished && state.replies.push_receipts(receipts)
+        receipts.first != INTERNAL_REQUEST
+            && !state.deliveries.finished
+            && !direct::try_answer(&state, receipts)
+            && state.replies.push_receipts(receipts)
     }
 
     /// Queues a frame that must not be dropped. Returns whether to wake the writer.
@@ -288,7 +291,7 @@ impl Outbox {
     }
 
     /// Sets or removes the inbox of a session in this process.
-    pub(crate) fn set_inbox(&self, inbox: Option<DirectInbox>) {
+    pub(crate) fn set_inbox(&self, inbox: Option<direct::Target>) {
         self.state.lock().inbox = inbox;
     }
 

@@ -100,7 +100,7 @@ impl ReplyQueue {
 pub(crate) struct Receipts {
     pub(super) first: RequestId,
     pub(crate) count: u32,
-    receipt: Receipt,
+    pub(super) receipt: Receipt,
 }
 
 impl Receipts {
