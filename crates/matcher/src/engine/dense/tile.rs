@@ -109,6 +109,12 @@ impl Tile {
         {
             narrow.widen(words);
         }
+        // With many views, short bitmaps fill up before each has had its turn.
+        if index.is_multiple_of(64 * STRIP) {
+            for full in self.failing.iter_mut().filter(|bitmaps| 64 * bitmaps.words <= index) {
+                full.widen(words);
+            }
+        }
         if index == self.records.bound() {
             self.records.insert(Record::NONE);
         }
@@ -198,5 +204,19 @@ impl Tile {
         self.records.memory_usage()
             + self.failing.capacity() * size_of::<Bitmaps>()
             + self.failing.iter().map(|bitmaps| size_of_val(&*bitmaps.bits)).sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bitmaps_of_all_views_grow_in_time() {
+        let mut tile = Tile { failing: vec![Bitmaps::new(MIN_BITMAP_WORDS); 2 * MAX_VIEWS], ..Tile::default() };
+        for entries in 1..=TILE {
+            tile.push(Record::NONE, MAX_VIEWS);
+            assert!(tile.failing.iter().all(|bitmaps| 64 * bitmaps.words >= entries), "{entries} entries");
+        }
     }
 }
