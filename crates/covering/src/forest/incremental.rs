@@ -97,6 +97,7 @@ impl Forest {
             }
             covered.push(root);
         }
+        self.index.note_search(query, !covered.is_empty());
         covered
     }
 

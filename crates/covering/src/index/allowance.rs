@@ -16,6 +16,25 @@ const SCREENED_COMPARISON_STEPS: usize = 2;
 /// The number of signatures that one step checks.
 const SIGNATURES_PER_STEP: usize = 16;
 
+/// A covered root lifts the limit for this many searches, unless the attribute has more than this many roots.
+const SEARCHES_PER_RESULT: u8 = 128;
+const MAX_FULLY_SEARCHED_ROOTS: usize = 16_384;
+
+/// The number of complete searches that an attribute has earned. Lists from a small domain, such as airports, often
+/// cover each other, whereas lists of ids do not.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct FullSearches(u8);
+
+impl FullSearches {
+    pub(super) fn note(&mut self, has_result: bool) {
+        self.0 = if has_result { SEARCHES_PER_RESULT } else { self.0.saturating_sub(1) };
+    }
+
+    pub(super) fn allow(self, roots: usize) -> bool {
+        self.0 > 0 && roots <= MAX_FULLY_SEARCHED_ROOTS
+    }
+}
+
 /// The steps that a search may still take until its next result.
 #[derive(Clone, Debug)]
 pub(super) struct Allowance(Cell<usize>);

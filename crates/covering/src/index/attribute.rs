@@ -1,5 +1,6 @@
 //! The predicates of all roots on one attribute.
 
+use super::allowance::FullSearches;
 use super::keyed::{Keyed, RootKeys};
 use super::predicate_forest::{BlockPosition, Found, NO_HINT, Posting, Postings, PredicateForest};
 use super::span::Span;
@@ -26,6 +27,7 @@ pub(super) type FoundBlocks = [Found; 3];
 /// Each root that constrains the attribute is in one of the three parts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Attribute {
+    pub(super) full_searches: FullSearches,
     pub(super) posted: PredicateForest<POSTED_BLOCK>,
     /// It exists only while it has roots.
     pub(super) keyed: Option<Box<Keyed>>,

@@ -212,14 +212,23 @@ impl RootIndex {
         span.is_unordered() && self.attributes.get(digest.attribute as usize).is_some_and(Attribute::is_crowded)
     }
 
+    /// Records whether a new root has covered others.
+    pub(crate) fn note_search(&mut self, query: &Query, has_result: bool) {
+        for (_, digest) in query.spans.iter().zip(&query.digests).filter(|(span, _)| span.is_unordered()) {
+            if let Some(attribute) = self.attributes.get_mut(digest.attribute as usize) {
+                attribute.full_searches.note(has_result);
+            }
+        }
+    }
+
     /// Returns the constraint that covers the fewest indexed predicates, or `None` if the query has no constraints.
     pub(crate) fn narrowest(&self, query: &Query) -> Option<Narrowest> {
         let mut narrowest: Option<Narrowest> = None;
         let mut fewest = usize::MAX;
         let constraints = || query.spans.iter().zip(&query.digests).enumerate();
         let crowded = constraints().find(|(_, (span, digest))| self.is_crowded(span, digest));
-        let allowance =
-            Allowance::new(crowded.map(|(_, (_, digest))| self.attributes[digest.attribute as usize].len()));
+        let crowded = crowded.map(|(_, (_, digest))| &self.attributes[digest.attribute as usize]);
+        let allowance = Allowance::new(crowded.filter(|it| !it.full_searches.allow(it.len())).map(Attribute::len));
         // Single values are the fastest to look up, and a rare one makes further lookups unnecessary.
         let points = constraints().filter(|(_, (_, digest))| digest.compact.is_point());
         let others = constraints().filter(|(_, (_, digest))| !digest.compact.is_point());

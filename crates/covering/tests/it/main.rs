@@ -2,6 +2,7 @@
 
 mod clustered;
 mod documents;
+mod lists;
 
 use enroute_covering::{Kind, Relation, filter_covers, filter_overlaps, relation};
 use enroute_filter::Filter;
