@@ -139,7 +139,9 @@ impl Chain {
             System::Jetstream => format!("jetstream {{ store_dir: '{path}' }}"),
             _ => {
                 let remote = remote.unwrap_or_default();
-                format!("leafnodes {{\nlisten: '127.0.0.1:{for_leaves}'\n{tls}\nremotes: [{remote}]\n}}")
+                // With the default limit, a saturated chain loses messages.
+                let limit = "max_pending: 1GB";
+                format!("{limit}\nleafnodes {{\nlisten: '127.0.0.1:{for_leaves}'\n{tls}\nremotes: [{remote}]\n}}")
             }
         };
         write(directory.join("nats.conf"), &format!("listen: '127.0.0.1:{port}'\n{tls}\n{more}\n"))
