@@ -19,9 +19,12 @@ pub(super) fn split_off_all(text: &str, names: &[&str]) -> (String, String) {
             collect_spans(value, &mut spans);
         }
     }
+    spans.sort_unstable_by_key(|span| span.start);
+    let mut spans = spans.into_iter().peekable();
     let (mut others, mut own, mut at) = (String::new(), String::new(), 0);
     for line in text.split_inclusive('\n') {
-        let is_own = spans.iter().any(|span| span.start < at + line.len() && span.end > at);
+        while spans.next_if(|span| span.end <= at).is_some() {}
+        let is_own = spans.peek().is_some_and(|span| span.start < at + line.len());
         at += line.len();
         let (has_it, has_not) = if is_own { (&mut own, &mut others) } else { (&mut others, &mut own) };
         has_it.push_str(line);
