@@ -5,7 +5,7 @@ use crate::common::IS_BARE_LEAF;
 use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
 use crate::streams::Selection;
-use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent};
+use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent, traced};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ impl Broker {
         }
     }
 
-    /// A snapshot of the broker's state. It takes O(links + brokers + their links), plus a few milliseconds for the
+    /// A snapshot of the broker's state. It takes O(links + brokers + their links + replays), plus a few milliseconds for the
     /// predicates of a large forest.
     pub fn status(&mut self) -> Status {
         let topology = self.net.router.topology();
@@ -120,7 +120,7 @@ impl Broker {
             clients: local.clients.count() as u64,
             leaves: net.interest.leaves.status(),
             uplink: net.interest.uplink.as_ref().map(|uplink| uplink.status(net.interest.remote().count(PARENT))),
-            subscriptions: subscriptions as u64,
+            subscriptions: (subscriptions + streams.client_replays().count()) as u64,
             forest_nodes: net.interest.local().clients().len() as u64,
             forest_roots: net.interest.local().root_count() as u64,
             announced: net.interest.announced_count() as u64,
@@ -159,7 +159,7 @@ impl Broker {
 
     /// Explains where an event would go if it were published here now. `now` is as for [`Broker::handle`].
     ///
-    /// This costs one match, plus a search for near misses in at most about 30,000 filters.
+    /// This costs one match, one test of each replay, and a search for near misses in at most about 30,000 filters.
     pub fn trace(&mut self, event: &Event, now: Time) -> Trace {
         let Broker { net, local, streams, .. } = self;
         net.cx.now = net.cx.now.max(now);
@@ -167,8 +167,11 @@ impl Broker {
         let mut here = Tracer::new(event, 0);
         let mut tracer = Tracer::new(event, brokers);
         let (slots, links) = local.clients.index.matches(event);
-        let subscriptions =
-            here.subscriptions(local.clients.subscriptions_at(&slots), local.clients.all_subscriptions());
+        let replays = streams.client_replays().filter(|(_, _, filter)| filter.matches(event));
+        let subscriptions = here.subscriptions(
+            local.clients.subscriptions_at(&slots).into_iter().map(traced).chain(replays),
+            streams.client_replays().chain(local.clients.all_subscriptions().map(traced)),
+        );
         let matching = net.interest.interested(event).iter().map(|owner| BrokerId(owner.0)).collect();
         Trace {
             complete: net.router.has_event_in_scope(event, &net.cx)

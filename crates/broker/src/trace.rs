@@ -7,7 +7,7 @@ use crate::interest::{FilterSet, Network};
 use crate::status::abbreviate;
 use crate::subscribers::Subscription;
 use crate::{BrokerId, BrokerTrace, ClientId, LinkId, SubscriptionTrace, Verdict};
-use enroute_filter::{Conjunction, Event, Test, Timestamp, Value, ValueRef, ValueSet};
+use enroute_filter::{Conjunction, Event, Filter, Test, Timestamp, Value, ValueRef, ValueSet};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -52,6 +52,13 @@ pub(super) fn trace_parent(
     Some(BrokerTrace { path: vec![id.clone()], id, verdict })
 }
 
+/// A subscription or a replay: its client, name and filter.
+type Traced<'a> = (ClientId, &'a str, &'a Filter);
+
+pub(super) fn traced((client, subscription): (ClientId, &Subscription)) -> Traced<'_> {
+    (client, subscription.name.text(), &subscription.filter)
+}
+
 /// Explains why filters match an event or not, within a budget.
 pub(super) struct Tracer<'e> {
     event: &'e Event,
@@ -94,25 +101,21 @@ impl<'e> Tracer<'e> {
         self.verdict(wants, filters.into_iter()).1
     }
 
-    fn subscription(
-        &mut self,
-        wants: bool,
-        (client, Subscription { name, filter, .. }): (ClientId, &Subscription),
-    ) -> (Distance, SubscriptionTrace) {
+    fn subscription(&mut self, wants: bool, (client, name, filter): Traced<'_>) -> (Distance, SubscriptionTrace) {
         let conjunctions = filter.conjunctions().iter().take(self.left.max(1));
         let (distance, verdict) = self.verdict(wants, conjunctions.cloned());
-        (distance, SubscriptionTrace { client: client.0, name: name.text().to_string(), verdict })
+        (distance, SubscriptionTrace { client: client.0, name: name.to_owned(), verdict })
     }
 
     /// Traces all matching subscriptions and the nearest misses.
     pub(super) fn subscriptions<'a>(
         &mut self,
-        matching: Vec<(ClientId, &Subscription)>,
-        all: impl Iterator<Item = (ClientId, &'a Subscription)>,
+        matching: impl Iterator<Item = Traced<'a>>,
+        all: impl Iterator<Item = Traced<'a>>,
     ) -> Vec<SubscriptionTrace> {
-        let matching = matching.into_iter().take(MAX_LISTED).map(|one| self.subscription(true, one));
+        let matching = matching.take(MAX_LISTED).map(|one| self.subscription(true, one));
         let matching: Vec<_> = matching.collect();
-        let others = all.filter(|(_, other)| !other.filter.matches(self.event)).take(self.left.max(MAX_NEAR_MISSES));
+        let others = all.filter(|(_, _, filter)| !filter.matches(self.event)).take(self.left.max(MAX_NEAR_MISSES));
         let others: Vec<_> = others.collect();
         let mut close: Vec<_> = others.into_iter().map(|one| self.subscription(false, one)).collect();
         close.sort_by_key(|(distance, _)| *distance);

@@ -184,6 +184,11 @@ pub(crate) const RETAINED_CLIENT: ClientId = ClientId(0x7e7a << 48);
 pub(crate) const RETRIEVAL_CLIENT: ClientId = ClientId(0x7e7b << 48);
 /// Stored sessions wait for the confirmation of their filters under this client id, which no driver reaches.
 pub(crate) const SESSIONS_CLIENT: u64 = 0xe5 << 56;
+
+/// Whether a client id is one of the broker's own. [`RETAINED_CLIENT`] is the lowest of them.
+pub(crate) fn is_internal_client(client: ClientId) -> bool {
+    client >= RETAINED_CLIENT
+}
 /// The key of a hidden value of a session that began with a clean start. The value is the stamp of that claim.
 pub(crate) const CLEAN_START_KEY: &str = "\u{1}clean";
 /// Marks the name of a stored session where the log lists durable subscriptions.

@@ -79,3 +79,17 @@ async fn metrics_measure_cpu_memory_and_disk() {
     assert!(value(&without_disk, "process_resident_memory_bytes").is_some());
     assert!(!without_disk.contains("enroute_disk_") && !without_disk.contains("enroute_log_size"), "{without_disk}");
 }
+
+#[tokio::test]
+async fn the_status_and_traces_count_browsers() {
+    let node = enroute_node::Node::builder().data_dir(enroute_testkit::TempDir::for_test("counted-browsers"));
+    let site = Site::of(node, "").await;
+    let open = |path| crate::site::Stream::open(&site, path, "accept: text/event-stream");
+    let _streams = (open("/v1/events?filter=n%3D1").await, open("/v1/events?filter=n%3D2").await);
+    assert_eq!(site.call("GET /status", "", "").await.json()["broker"]["subscriptions"], 2);
+    let event = enroute_filter::Event::builder().attribute("n", 2).build().unwrap();
+    let trace = site.node.client().await.unwrap().trace(event).await.unwrap();
+    let verdicts: Vec<_> =
+        trace.subscriptions.iter().map(|it| (it.verdict.wants, it.verdict.filter.as_deref())).collect();
+    assert_eq!(verdicts, [(true, Some("n = 2")), (false, Some("n = 1"))]);
+}

@@ -126,6 +126,10 @@ impl Streams {
         self.replays.end_replays(client, base!(self), net);
     }
 
+    pub(crate) fn client_replays(&self) -> impl Iterator<Item = (ClientId, &str, &Filter)> {
+        self.replays.of_clients()
+    }
+
     pub(crate) fn replay_without_relay(&mut self, key: &Key, filter: Filter, after: Vec<EventId>, net: &mut Network) {
         self.replays.replay_without_relay(key, filter, after, base!(self), net);
     }

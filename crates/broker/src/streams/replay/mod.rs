@@ -19,6 +19,7 @@ mod relay;
 mod resume;
 mod standby;
 mod starts;
+mod status;
 #[cfg(test)]
 mod tests;
 
