@@ -23,6 +23,7 @@ function show(status, now) {
   if (shownAt && now - shownAt > 5 * SECOND) beginAnew();
   if (!shownAt) showFilter(EXAMPLES[0][1]);
   network = readStatus(status, now);
+  showBacklogs(status);
   showResources(status.resources, now);
   showReplicas(status.replicas);
   showFleet(status.extension?.fleet);
@@ -74,6 +75,7 @@ function showMap() {
   shownShape = shape;
   findPlaces();
   byId("map").classList.toggle("few", network.brokers.size < 5);
+  byId("main").classList.toggle("alone", brokers.length + leaves.length === 1 && !network.broker.uplink);
   map.draw();
   eventMap.draw(ways);
   setAttribute(

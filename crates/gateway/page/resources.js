@@ -36,13 +36,14 @@ class ResourceCard {
    * @param {string} id
    * @param {string} title
    * @param {(value: number) => [string, string]} format
+   * @param {string} [section]
    */
-  constructor(id, title, format) {
+  constructor(id, title, format, section = "resources") {
     this.#key = id;
     this.#format = format;
     const figure = html("p", { class: "figure" }, this.#figure, " ", this.#unit);
     this.#card = html("div", { id }, html("h3", {}, title), this.#note, figure, this.#curve, this.#peak);
-    byId("resources").append(this.#card);
+    byId(section).append(this.#card);
   }
 
   /**

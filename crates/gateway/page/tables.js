@@ -274,6 +274,7 @@ const deviceSearch = html("input", {
   "aria-label": "Find an MQTT client",
   autocomplete: "off",
 });
+tables.durable.box.id = "durable-table";
 tables.durable.box.after(byId("durable"));
 tables.devices.heading.after(html("div", { class: "heading" }, deviceTotals, deviceSearch));
 

@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 const STYLE: &str = include_str!("../../page/style.css");
 /// The files form one module. Functions are hoisted, but a constant must precede its use.
-const SCRIPT: &str = concat!(
+const SOURCES: &str = concat!(
     include_str!("../../page/dom.js"),
     include_str!("../../page/words.js"),
     include_str!("../../page/meters.js"),
@@ -20,6 +20,7 @@ const SCRIPT: &str = concat!(
     include_str!("../../page/trouble.js"),
     include_str!("../../page/rates.js"),
     include_str!("../../page/resources.js"),
+    include_str!("../../page/backlog.js"),
     include_str!("../../page/replicas.js"),
     include_str!("../../page/fleet.js"),
     include_str!("../../page/places.js"),
@@ -34,8 +35,12 @@ const SCRIPT: &str = concat!(
     include_str!("../../page/main.js"),
 );
 
+/// The sources without their indentation.
+static SCRIPT: LazyLock<String> =
+    LazyLock::new(|| SOURCES.lines().flat_map(|line| [line.trim_start(), "\n"]).collect());
+
 static PAGE: LazyLock<String> =
-    LazyLock::new(|| include_str!("../../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", SCRIPT));
+    LazyLock::new(|| include_str!("../../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", &SCRIPT));
 
 /// The Content Security Policy allows only this script and style, and requests to this gateway. Even if a user-chosen
 /// name were injected into the page, it could not run.
@@ -44,7 +49,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     format!(
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; img-src data:; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
-        hash(SCRIPT),
+        hash(&SCRIPT),
         hash(STYLE)
     )
 });

@@ -271,6 +271,14 @@ async fn an_administrator_peeks_at_events_and_redelivers_dead_letters() {
     for (card, text) in [("#cpu", "%"), ("#memory", "iB"), ("#log-size", "iB"), ("#disk", "iB")] {
         browser.shows(&format!("{card} .figure"), text).await;
     }
+    for card in ["#backlog", "#dead-letters"] {
+        browser.shows(card, "most in <b>orders/?1 event").await;
+    }
+    assert_eq!(browser.get("document.querySelector('#backlog').offsetTop < innerHeight").await, true);
+    assert_eq!(browser.get("document.querySelector('#map').checkVisibility()").await, false);
+    let links =
+        "[...document.querySelectorAll('nav a')].every((a) => document.querySelector(a.hash).checkVisibility())";
+    assert_eq!(browser.get(links).await, true);
     let (backlog, age) = (".table:has(+ #durable) td:nth-child(3)", ".table:has(+ #durable) td:nth-child(4)");
     browser.shows(backlog, "1").await;
     browser.shows(age, "second").await;
