@@ -2,6 +2,7 @@
 
 use crate::auth_files::acl::{self, AclFile, ClientRules, Permission, TopicRights};
 use crate::config::User;
+use crate::jwt::{EXPIRED, Grant, Issuers, Rejection};
 use crate::problem::Problem;
 use crate::tls::ClientCertificate;
 use crate::token::{self, TokenHash};
@@ -49,10 +50,11 @@ pub(crate) async fn ended_by_rules(client: Option<Client>) -> ClientError {
     std::future::pending().await
 }
 
-/// The configured users, by token hash.
+/// The configured users, by token hash, and the issuers of further tokens.
 #[derive(Debug)]
 pub(crate) struct Access {
     users: HashMap<TokenHash, Caller>,
+    pub(crate) issuers: Issuers,
     /// Set if requests without a token are served.
     anonymous: Option<Caller>,
 }
@@ -72,7 +74,9 @@ pub(crate) struct Caller {
     address: Option<IpAddr>,
     /// Whether this is an anonymous HTTP client of a gateway that has users.
     is_guest: bool,
-    /// Cancelled when a reload changes or removes the entry that admitted this caller.
+    /// Set for a user with a JWT.
+    grant: Option<Arc<Grant>>,
+    /// Cancelled when a reload changes or removes the entry that admitted this caller, or when its JWT expires.
     revoked: CancellationToken,
 }
 
@@ -94,18 +98,10 @@ impl fmt::Display for Peer {
 }
 
 impl Access {
-    pub(crate) fn new(users: &[User], acl: Option<&AclFile>, is_open: bool) -> Access {
-        let topics = |name| acl.map(|acl| Arc::new(TopicRights::new(Some(acl.rules(name, None)))));
-        let mut callers = HashMap::new();
-        for entry in users {
-            let mut user = entry.clone();
-            user.publish = user.publish.map(|right| guard_publish(&right));
-            user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_tables(&guard_arrays(&right))));
-            let readable = user.subscribe.as_ref().map(|right| Arc::new(guard_unseen(right)));
-            let (user, topics) = (Some(Arc::new(user)), topics(Some(entry.name.as_str())));
-            callers.insert(entry.token, Caller { user, readable, topics, ..Caller::named(entry.name.as_str().into()) });
-        }
-        Access { users: callers, anonymous: is_open.then(|| Caller { topics: topics(None), ..Caller::default() }) }
+    pub(crate) fn new(users: &[User], issuers: Issuers, acl: Option<&AclFile>, is_open: bool) -> Access {
+        let users = users.iter().map(|user| (user.token, Caller::of_user(user.clone(), acl))).collect();
+        let anonymous = is_open.then(|| Caller { topics: topic_rights(acl, None), ..Caller::default() });
+        Access { users, issuers, anonymous }
     }
 
     /// Takes over the callers of the previous configuration whose entries are unchanged, and revokes all others.
@@ -113,13 +109,14 @@ impl Access {
         for (token, old) in &previous.users {
             old.carry_over(self.users.get_mut(token));
         }
+        self.issuers.carry_over(&previous.issuers);
         if let Some(old) = &previous.anonymous {
             old.carry_over(self.anonymous.as_mut());
         }
     }
 
     pub(crate) fn has_users(&self) -> bool {
-        !self.users.is_empty()
+        !self.users.is_empty() || !self.issuers.is_empty()
     }
 
     /// Returns the entries of the user with this name.
@@ -129,12 +126,15 @@ impl Access {
 
     /// Returns whether a caller's entry still exists, unchanged.
     pub(crate) fn has_user(&self, caller: &Caller) -> bool {
+        if let Some(grant) = &caller.grant {
+            return !grant.revoked.is_cancelled();
+        }
         caller.user.as_ref().and_then(|user| self.users.get(&user.token)).is_some_and(|now| now.user == caller.user)
     }
 
     /// Returns the user who has this token.
-    pub(crate) fn user(&self, token: &str) -> Option<&Caller> {
-        self.users.get(&TokenHash::of(token))
+    pub(crate) fn user(&self, token: &str) -> Result<Caller, Rejection> {
+        self.users.get(&TokenHash::of(token)).cloned().map_or_else(|| self.issuers.caller(token), Ok)
     }
 
     /// Returns whether clients without a token are served.
@@ -156,12 +156,19 @@ impl Access {
     }
 
     fn of_token(&self, token: Option<&str>) -> Result<Caller, Problem> {
-        let ignores_tokens = self.users.is_empty() && self.is_open();
+        let ignores_tokens = !self.has_users() && self.is_open();
         match token.filter(|_| !ignores_tokens) {
-            Some(token) => self.user(token).cloned().ok_or_else(|| unauthorised("invalid token")),
+            Some(token) => self.user(token).map_err(|Rejection { detail, hint }| match hint {
+                Some(hint) => unauthorised(detail).hint(hint),
+                None => unauthorised(detail),
+            }),
             None => self.anonymous.clone().ok_or_else(|| unauthorised("this gateway requires a token")),
         }
     }
+}
+
+fn topic_rights(acl: Option<&AclFile>, user: Option<&str>) -> Option<Arc<TopicRights>> {
+    acl.map(|acl| Arc::new(TopicRights::new(Some(acl.rules(user, None)))))
 }
 
 fn unauthorised(detail: &str) -> Problem {
@@ -176,9 +183,8 @@ fn topic(event: &Event) -> Option<&str> {
     event.get("topic").and_then(ValueRef::as_str)
 }
 
-/// The reason that a revoked caller is given.
-pub(crate) const REVOKED: &str =
-    "the gateway's configuration was reloaded, and this user or its rights were changed or removed";
+/// The reason that a caller is given when a reload revokes it.
+const REVOKED: &str = "the gateway's configuration was reloaded, and this user or its rights were changed or removed";
 
 impl Caller {
     /// Returns an unauthenticated caller with the request's address.
@@ -191,10 +197,24 @@ impl Caller {
         Caller { name: Some(name), ..Caller::default() }
     }
 
+    /// Returns a user with the rights of an entry.
+    pub(crate) fn of_user(mut user: User, acl: Option<&AclFile>) -> Caller {
+        user.publish = user.publish.map(|right| guard_publish(&right));
+        user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_tables(&guard_arrays(&right))));
+        let readable = user.subscribe.as_ref().map(|right| Arc::new(guard_unseen(right)));
+        let (topics, named) = (topic_rights(acl, Some(&user.name)), Caller::named(user.name.as_str().into()));
+        Caller { user: Some(Arc::new(user)), readable, topics, ..named }
+    }
+
+    pub(crate) fn with_grant(self, grant: Grant) -> Caller {
+        Caller { revoked: grant.revoked.clone(), grant: Some(Arc::new(grant)), ..self }
+    }
+
     /// Returns this caller for one MQTT connection, which has its own rules and can be revoked separately.
     pub(crate) fn for_connection(self, address: IpAddr, rules: Option<ClientRules>) -> Caller {
         let topics = Some(Arc::new(TopicRights::new(rules)));
-        Caller { address: Some(address), topics, revoked: CancellationToken::new(), ..self }
+        let revoked = self.grant().map(|grant| grant.revoked.child_token()).unwrap_or_default();
+        Caller { address: Some(address), topics, revoked, ..self }
     }
 
     /// Applies the rules of a reloaded ACL file. Returns `false` if the client must connect again.
@@ -215,6 +235,19 @@ impl Caller {
         &self.revoked
     }
 
+    /// Returns the reason that a revoked caller is given.
+    pub(crate) fn revocation(&self) -> &'static str {
+        if self.has_expired() { EXPIRED } else { REVOKED }
+    }
+
+    fn has_expired(&self) -> bool {
+        self.grant().is_some_and(Grant::has_expired)
+    }
+
+    pub(crate) fn grant(&self) -> Option<&Grant> {
+        self.grant.as_deref()
+    }
+
     pub(crate) fn is_known(&self) -> bool {
         self.name.is_some()
     }
@@ -228,11 +261,39 @@ impl Caller {
         self.name().map_or(Behalf::Anybody, |name| Behalf::User(name.to_owned()))
     }
 
+    /// Checks that the caller may use durable subscriptions, filter sets, groups and persistent sessions.
+    pub(crate) fn authorize_queues(&self) -> Result<(), Problem> {
+        if self.grant().is_some_and(|grant| !grant.issuer.queues) {
+            return Err(forbidden("this user may not use durable subscriptions, filter sets or groups")
+                .hint("set queues = true for the token's issuer"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller may read the status, the metrics and traces.
+    pub(crate) fn authorize_monitoring(&self) -> Result<(), Problem> {
+        if self.grant().is_some_and(|grant| !grant.issuer.monitor) {
+            return Err(
+                forbidden("this user may not monitor the broker").hint("set monitor = true for the token's issuer")
+            );
+        }
+        Ok(())
+    }
+
     /// Checks that the caller may publish this event.
     pub(crate) fn authorize_publish(&self, event: &Event) -> Result<(), Problem> {
         if self.revoked.is_cancelled() {
-            return Err(unauthorised(REVOKED));
+            return Err(unauthorised(self.revocation()));
         }
+        self.check_publish_rights(event)
+    }
+
+    /// As [`Caller::authorize_publish`], but a will outlives the token with which it was registered.
+    pub(crate) fn authorize_will(&self, event: &Event) -> Result<(), Problem> {
+        if self.has_expired() { self.check_publish_rights(event) } else { self.authorize_publish(event) }
+    }
+
+    fn check_publish_rights(&self, event: &Event) -> Result<(), Problem> {
         let topic = topic(event);
         if topic.is_some_and(|topic| acl::matches("$SYS/#", topic) && !acl::matches(BRIDGE_STATE, topic)) {
             return Err(forbidden("only the broker publishes to $SYS topics"));
@@ -276,6 +337,7 @@ impl Caller {
     /// As [`Caller::authorize_subscription`], for a group or a durable subscription. An event that the gateway withheld
     /// from one of their consumers would reach no other, so the caller must be able to read all that match.
     pub(crate) fn authorize_exclusive(&self, requested: Filter) -> Result<Filter, Problem> {
+        self.authorize_queues()?;
         Ok(self.narrow_to_readable(self.authorize_without_denials(requested)?))
     }
 

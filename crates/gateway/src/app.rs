@@ -4,7 +4,7 @@ use crate::access::{Behalf, Caller};
 use crate::devices::Devices;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
-use crate::quotas::{HttpQuotas, Permit, ReachedLimits, StreamKind, StreamPermit};
+use crate::quotas::{HttpQuotas, ReachedLimits, StreamKind, StreamPermit, UserQuotas};
 use crate::status::StatusClient;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, Options};
@@ -67,7 +67,7 @@ type UserSlot = Arc<OnceCell<Arc<UserSessions>>>;
 
 impl Users {
     fn slot(&mut self, name: Option<&str>, now: Instant) -> UserSlot {
-        // Certificates can name any number of users.
+        // Certificates and issuers can name any number of users.
         if now >= self.next_cleanup {
             self.next_cleanup = now + USER_IDLE_TIMEOUT;
             let is_held = |slot: &UserSlot| slot.get().is_some_and(|sessions| Arc::strong_count(sessions) > 1);
@@ -99,14 +99,14 @@ impl App {
         let own = connect(Behalf::Gateway, shared_options("gateway")).await?;
         let observer = StatusClient::new(connect(Behalf::Gateway, shared_options("observer")).await?);
         let users = Users { sessions: HashMap::new(), next_cleanup: Instant::now() + USER_IDLE_TIMEOUT }.into();
-        let reached_limits = ReachedLimits::default();
+        let (reached_limits, issued) = (ReachedLimits::default(), UserQuotas::default());
         let app = App(Arc::new(AppState {
             connect,
             own,
             observer,
             users,
-            devices: Devices::new(reached_limits.clone()),
-            quotas: HttpQuotas::new(policy, reached_limits.clone()),
+            devices: Devices::new(reached_limits.clone(), issued.clone()),
+            quotas: HttpQuotas::new(policy, reached_limits.clone(), issued),
             reached_limits,
             has_log: OnceCell::new(),
             stopping,
@@ -196,13 +196,13 @@ impl App {
         agent: &str,
         kind: StreamKind,
     ) -> Result<(Client, StreamPermit), Problem> {
-        let permit = self.0.quotas.admit_stream(caller.name(), kind)?;
+        let permit = self.0.quotas.admit_stream(caller, kind)?;
         Ok((self.dedicated(caller, agent, DELIVERY_WINDOW).await?, permit))
     }
 
     /// Connects a dedicated client for a consumer and returns it with the consumer's permit.
-    pub(crate) async fn consumer(&self, caller: &Caller, agent: &str) -> Result<(Client, Permit), Problem> {
-        let permit = self.0.quotas.admit_consumer()?;
+    pub(crate) async fn consumer(&self, caller: &Caller, agent: &str) -> Result<(Client, StreamPermit), Problem> {
+        let permit = self.0.quotas.admit_consumer(caller)?;
         Ok((self.dedicated(caller, agent, CONSUMER_WINDOW).await?, permit))
     }
 

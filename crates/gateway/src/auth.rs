@@ -2,13 +2,14 @@
 //!
 //! 1. The client's certificate, if the listener takes user names from certificates.
 //! 2. The user name, if the password file has it. The password must then match.
-//! 3. A token, sent as the password or the user name.
+//! 3. A token or a JWT, sent as the password or the user name.
 //! 4. Nothing, if the listener serves anonymous clients. Credentials that could be checked and are wrong never count as
 //!    anonymous.
 
 use crate::access::{Caller, Peer};
 use crate::auth_files::acl::ClientRules;
 use crate::auth_files::passwords::{PasswordHash, Verifier};
+use crate::jwt::StoredClaims;
 use crate::policy::{ListenerPolicy, Policy};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -37,6 +38,8 @@ pub(crate) struct FormerClient<'a> {
     pub(crate) stated_user: Option<&'a str>,
     /// The configured port of its listener, unless that was the main one.
     pub(crate) port: Option<u16>,
+    /// Set for a user with a JWT.
+    pub(crate) claims: Option<&'a StoredClaims>,
 }
 
 /// The reason why a client is refused, with a description for the log and the client.
@@ -46,6 +49,7 @@ pub(crate) enum Denied {
     NotAuthorized(&'static str),
     BadClientId(&'static str),
     Busy(&'static str),
+    OverQuota(&'static str),
 }
 
 /// The proof with which a client was admitted. A reload checks that it still holds.
@@ -63,7 +67,8 @@ impl Denied {
         let (Denied::BadCredentials(detail)
         | Denied::NotAuthorized(detail)
         | Denied::BadClientId(detail)
-        | Denied::Busy(detail)) = self;
+        | Denied::Busy(detail)
+        | Denied::OverQuota(detail)) = self;
         detail
     }
 }
@@ -94,14 +99,12 @@ pub(crate) async fn authenticate(
         };
     }
     let token = login.password.and_then(|password| std::str::from_utf8(password).ok()).or(login.user);
-    if let Some(caller) = token.and_then(|token| policy.access.user(token)) {
-        return Ok(Credential::Token(caller.clone()));
-    }
     let has_passwords = listener.passwords.is_some();
     let ignores_credentials = listener.settings.trust_user_names || !policy.access.has_users();
-    match token {
+    match token.map(|token| policy.access.user(token)) {
+        Some(Ok(caller)) => Ok(Credential::Token(caller)),
         Some(_) if has_passwords => Err(WRONG_PASSWORD),
-        Some(_) if !ignores_credentials => Err(Denied::BadCredentials("invalid token")),
+        Some(Err(rejection)) if !ignores_credentials => Err(Denied::BadCredentials(rejection.detail)),
         _ if listener.is_open() => {
             Ok(Credential::Anonymous(login.user.filter(|_| listener.settings.trust_user_names).map(Arc::from)))
         }
@@ -128,6 +131,10 @@ impl FormerClient<'_> {
                 callers.extend(listener.is_open().then(Caller::default).map(with_rules));
                 continue;
             };
+            if let Some(claims) = self.claims {
+                callers.extend(policy.access.issuers.former_caller(user, claims).map(with_rules));
+                continue;
+            }
             let has_password = listener.passwords.as_ref().is_some_and(|file| file.get(user).is_some());
             let is_known = has_password || listener.settings.user_from_certificate.is_some();
             let named = is_known.then(|| Caller::named(user.into()));

@@ -39,10 +39,10 @@ pub enum GatewayError {
         /// The cause.
         reason: String,
     },
-    /// The list of users is invalid, for example because two of them have the same token.
+    /// A user or an issuer is invalid, for example because two users have the same token.
     #[error("{0}")]
     Users(String),
-    /// A password file or an ACL file cannot be used.
+    /// A password file, an ACL file or an issuer's key file cannot be used.
     #[error("{}: {reason}", .file.display())]
     #[non_exhaustive]
     File {

@@ -31,7 +31,7 @@
 //! | --- | --- |
 //! | `server.rs`, `tls/` | accepts connections and shuts them down |
 //! | `config/`, `policy.rs` | the configuration, and the part of it that a reload replaces |
-//! | `access.rs`, `token.rs` | tokens and permissions |
+//! | `access.rs`, `token.rs`, `jwt/` | tokens and permissions |
 //! | `auth.rs`, `auth_files/` | the authentication of MQTT clients, password files and ACL files |
 //! | `devices/`, `directory/` | the connected MQTT clients; their listing and the `$SYS` topics |
 //! | `quotas/` | the limits on connections, streams and consumers |
@@ -56,6 +56,7 @@ mod directory;
 mod dormant;
 mod error;
 mod http;
+mod jwt;
 mod mqtt;
 mod payload;
 mod policy;
@@ -73,7 +74,7 @@ mod topics;
 
 pub use access::Behalf;
 pub use auth_files::passwords::hash_password;
-pub use config::{CertificateName, HttpLimits, Listener, MqttLimits};
+pub use config::{CertificateName, HttpLimits, Issuer, Listener, MqttLimits};
 pub use config::{DEFAULT_ADDRESS, DEFAULT_MQTT_ADDRESS, GatewayConfig, User, View, parse_address, parse_mqtt_address};
 pub use error::GatewayError;
 pub use probes::ReplicaProbes;

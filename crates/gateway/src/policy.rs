@@ -7,6 +7,7 @@ use crate::config::{
     DEFAULT_MQTT_ADDRESS, GatewayConfig, HttpLimits, Listener, MAIN_LISTENER, MqttLimits, View, check_users,
 };
 use crate::error::GatewayError;
+use crate::jwt::Issuers;
 use crate::tls::Tls;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -85,7 +86,8 @@ impl Policy {
             });
         }
         let main = &listeners[MAIN_LISTENER];
-        let mut access = Access::new(&config.users, main.acl.as_deref(), main.is_open());
+        let issuers = Issuers::load(config, main.acl.clone())?;
+        let mut access = Access::new(&config.users, issuers, main.acl.as_deref(), main.is_open());
         if let Some(previous) = previous {
             access.carry_over(&previous.access);
         }

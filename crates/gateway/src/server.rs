@@ -177,7 +177,7 @@ impl Gateway {
         self.connections.spawn(self.stopping.clone().run_until_cancelled_owned(accept));
     }
 
-    /// Applies a configuration, and reads its certificates, password files and ACL files again.
+    /// Applies a configuration, and reads its certificates, key files, password files and ACL files again.
     ///
     /// The streams and MQTT connections of changed or removed users end, as do those with a revoked certificate. All
     /// others continue. If the last user is removed, the gateway refuses every client, unless `anonymous` is set.
@@ -264,7 +264,7 @@ impl fmt::Debug for Gateway {
 pub(crate) fn reload_policy(policy: &SharedPolicy, config: &GatewayConfig) -> Result<(), GatewayError> {
     policy.replace(Policy::load(config, Some(&policy.get()))?);
     let has_others = config.password_file.is_some() || !config.listeners.is_empty();
-    if config.users.is_empty() && !has_others && !policy.get().access.is_open() {
+    if !config.has_tokens() && !has_others && !policy.get().access.is_open() {
         tracing::warn!("no gateway users are left, so all clients are refused; add a user or set anonymous = true");
     }
     Ok(())
@@ -305,7 +305,7 @@ impl Endpoint {
         }
         let is_local = address.ip().to_canonical().is_loopback();
         if !is_local && config.has_users_at(settings) && settings.certificate.is_none() {
-            let secrets = if config.users.is_empty() { "passwords" } else { "tokens" };
+            let secrets = if config.has_tokens() { "tokens" } else { "passwords" };
             tracing::warn!(%address, "{secrets} are sent in plaintext: configure a certificate or a TLS proxy");
         }
         Ok(Endpoint { address, index, scheme: settings.scheme() })

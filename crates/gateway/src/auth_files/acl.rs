@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A parsed ACL file.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct AclFile {
     anonymous: Arc<[Rule]>,
     users: HashMap<String, Arc<[Rule]>>,

@@ -1,8 +1,10 @@
 //! The gateway's configuration.
 
+mod issuer;
 mod limits;
 mod listener;
 
+pub use issuer::Issuer;
 pub use limits::{HttpLimits, MqttLimits};
 pub use listener::{CertificateName, Listener};
 
@@ -47,6 +49,8 @@ pub struct GatewayConfig {
     /// The users. Default: none, so that all local clients are served.
     #[serde(deserialize_with = "users")]
     pub users: Vec<User>,
+    /// The issuers of JSON Web Tokens, whose users need no entries. Default: none.
+    pub issuers: Vec<Issuer>,
     /// MQTT topics that stand for filters. Default: none.
     pub views: Vec<View>,
     /// A password file in Mosquitto's format, with further users of MQTT. Default: none.
@@ -115,12 +119,16 @@ impl GatewayConfig {
             [certificate, key, issuers, client_ca, client_crl, password_file, acl_file]
         });
         let own = [&mut self.certificate, &mut self.key, &mut self.password_file, &mut self.acl_file];
-        own.into_iter().chain(of_listeners).flatten()
+        own.into_iter().chain(of_listeners).flatten().chain(self.issuers.iter_mut().map(|issuer| &mut issuer.key_file))
     }
 
     /// Whether a listener has users that log in with a token or a password.
     pub(crate) fn has_users_at(&self, listener: &Listener) -> bool {
-        !self.users.is_empty() || self.password_file.is_some() || listener.password_file.is_some()
+        self.has_tokens() || self.password_file.is_some() || listener.password_file.is_some()
+    }
+
+    pub(crate) fn has_tokens(&self) -> bool {
+        !self.users.is_empty() || !self.issuers.is_empty()
     }
 }
 

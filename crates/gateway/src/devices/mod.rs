@@ -10,7 +10,7 @@ use crate::access::{Caller, Peer};
 use crate::auth::{Credential, Denied, Login, authenticate};
 use crate::auth_files::passwords::Verifier;
 use crate::policy::{Policy, SharedPolicy};
-use crate::quotas::{Permit, Quota, ReachedLimits};
+use crate::quotas::{Permit, Quota, ReachedLimits, UserQuotas};
 use crate::tls::Bytestream;
 use counters::{Counter, Counters, Metered};
 use parking_lot::Mutex;
@@ -36,6 +36,7 @@ pub(crate) struct Devices {
     /// The highest `max_connections` so far. Clients stay connected when a reload lowers it.
     highest_limit: AtomicUsize,
     reached_limits: ReachedLimits,
+    issued: UserQuotas,
     pub(crate) system: SystemTopics,
 }
 
@@ -66,6 +67,7 @@ struct Entry {
     received: Counter,
     sent: Counter,
     in_flight: AtomicUsize,
+    _permit: Option<Permit>,
 }
 
 /// An admitted client. It is listed as connected until this is dropped.
@@ -79,7 +81,7 @@ pub(crate) struct Device {
 }
 
 impl Devices {
-    pub(crate) fn new(reached_limits: ReachedLimits) -> Devices {
+    pub(crate) fn new(reached_limits: ReachedLimits, issued: UserQuotas) -> Devices {
         Devices {
             registry: Arc::default(),
             counters: Arc::default(),
@@ -87,6 +89,7 @@ impl Devices {
             sockets: Quota::default(),
             highest_limit: AtomicUsize::new(0),
             reached_limits,
+            issued,
             system: SystemTopics::default(),
         }
     }
@@ -163,9 +166,14 @@ impl Devices {
         if longest.is_some() && login.version < 5 {
             return Err(Denied::BadClientId("the keep-alive interval is 0 or longer than max_keep_alive"));
         }
+        let caller = credential.caller().for_connection(peer.address.ip(), credential.rules(listener, client_id));
+        if login.is_persistent && caller.authorize_queues().is_err() {
+            return Err(Denied::NotAuthorized("a persistent session needs queues = true for the token's issuer"));
+        }
+        let permit = self.issued.admit(&caller).map_err(|_| Denied::OverQuota("the user has reached max_streams"))?;
         let entry = Entry {
             client_id: client_id.into(),
-            caller: credential.caller().for_connection(peer.address.ip(), credential.rules(listener, client_id)),
+            caller,
             credential,
             peer: peer.clone(),
             version: login.version,
@@ -177,6 +185,7 @@ impl Devices {
             received: Counter::default(),
             sent: Counter::default(),
             in_flight: AtomicUsize::new(0),
+            _permit: permit,
         };
         let device = self.register(Arc::new(entry), &policy)?;
         // A reload while the password was being hashed did not see this client.

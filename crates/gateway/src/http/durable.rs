@@ -82,6 +82,7 @@ impl FromRequestParts<App> for Target {
         let Path(name) = name.map_err(|error| Problem::bad("name", error.body_text()))?;
         check_name("a durable subscription", &name)?;
         let Ok(caller) = Caller::from_request_parts(parts, app).await;
+        caller.authorize_queues()?;
         Ok(Target { app: app.clone(), caller, name, parameters: Parameters::of(&parts.uri)? })
     }
 }
@@ -102,6 +103,7 @@ impl Target {
 /// Checks that the caller may create, consume or change the subscription of this name. The right to read events must
 /// not include the right to take them from others, so a restricted user has only the names `USER:NAME`.
 pub(super) fn authorize_change(caller: &Caller, name: &str) -> Result<(), Problem> {
+    caller.authorize_queues()?;
     let user = caller.name().unwrap_or_default();
     if !caller.is_restricted() || caller.owns_durable(name) {
         return Ok(());
@@ -200,6 +202,7 @@ pub(super) fn position(text: &str) -> Result<StartPosition, Problem> {
 }
 
 pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
+    caller.authorize_queues()?;
     parameters.only(&["after"])?;
     let mut after = parameters.all("after").last().filter(|after| !after.is_empty()).map(Into::into);
     let sessions = app.sessions(&caller).await?;

@@ -33,6 +33,7 @@ pub(crate) async fn is_ready(State(app): State<App>) -> Result<&'static str, Pro
 
 /// `GET /status`: the same report as `enroute status --json`.
 pub(crate) async fn status(State(app): State<App>, caller: Caller) -> Result<Response, Problem> {
+    caller.authorize_monitoring()?;
     let observer = app.observer_of(&caller).await?;
     if caller.may_see_others() {
         return Ok(([(CONTENT_TYPE, "application/json")], observer.status_json().await?.to_string()).into_response());
@@ -48,6 +49,7 @@ pub(crate) async fn devices(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<impl IntoResponse, Problem> {
+    caller.authorize_monitoring()?;
     parameters.only(&["search", "after"])?;
     let (search, after) = (parameters.all("search").last().unwrap_or_default(), parameters.all("after").last());
     let observer = app.observer_of(&caller).await?;

@@ -7,7 +7,7 @@ use super::input::duration;
 use super::parameters::Parameters;
 use super::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
 use super::subscribe::{requested_filters, union};
-use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::access::{Caller, ended_by_rules};
 use crate::app::App;
 use crate::problem::Problem;
 use crate::quotas::{StreamKind, StreamPermit};
@@ -181,7 +181,7 @@ impl Changes {
         tokio::select! {
             biased;
             () = self.stopping.cancelled() => self.end("the gateway is shutting down"),
-            () = self.caller.revoked().cancelled() => self.end(REVOKED),
+            () = self.caller.revoked().cancelled() => self.end(self.caller.revocation()),
             error = ended_by_rules(Some(self.client.clone())) => self.end(&error.to_string()),
             change = self.query.next() => match change {
                 Some(change) => self.write_all(change),

@@ -97,6 +97,7 @@ pub(crate) async fn metrics(
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
+    caller.authorize_monitoring()?;
     let mut families = families(app.observer_of(&caller).await?.report().await?, &caller);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
     Ok(respond(&families, &headers))

@@ -25,6 +25,7 @@ struct Traced {
 }
 
 pub(crate) async fn trace(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
+    caller.authorize_monitoring()?;
     parameters.only(&["event", "time", "document"])?;
     let Some(event) = parameters.all("event").last() else {
         return Err(Problem::bad("no_event", "the parameter `event` is missing").hint(r#"add ?event={"dest":"SFO"}"#));

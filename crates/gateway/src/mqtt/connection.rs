@@ -13,7 +13,7 @@ use super::subscription::Subscriptions;
 use super::system::SystemFeed;
 use super::will::Will;
 use super::wire::Wire;
-use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::access::{Caller, ended_by_rules};
 use crate::devices::Device;
 use enroute_session::{ClientError, SessionEvent};
 use futures::FutureExt;
@@ -127,7 +127,7 @@ impl Connection {
         loop {
             // These are checked first, because the branches below are biased towards traffic.
             if revoked.is_cancelled() {
-                return Err(Malformed::new(Reason::NotAuthorized, REVOKED).into());
+                return Err(Malformed::new(Reason::NotAuthorized, self.caller.revocation()).into());
             }
             if stopping.is_cancelled() {
                 return Err(CloseReason::Stopping);

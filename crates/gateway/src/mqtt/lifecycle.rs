@@ -119,6 +119,7 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
             Denied::NotAuthorized(_) => ConnectAckReason::NotAuthorized,
             Denied::BadClientId(_) => ConnectAckReason::ClientIdentifierNotValid,
             Denied::Busy(_) => ConnectAckReason::ServerBusy,
+            Denied::OverQuota(_) => ConnectAckReason::QuotaExceeded,
         };
         Refused(reason, denied.detail().to_owned())
     })?;
@@ -131,6 +132,7 @@ async fn authenticate(service: &Service, wire: &mut Wire, peer: &Peer) -> Result
         id: device.client_id().to_owned(),
         expiry,
         port: service.policy.get().port_of(peer.listener),
+        claims: caller.grant().map(|grant| Box::new(grant.stored_claims())),
     };
     let software = format!("mqtt{} {} {caller}", if wire.codec.is_5() { "5" } else { "3" }, owner.id);
     Ok(Applicant { connect, device, owner, software, will, limits })

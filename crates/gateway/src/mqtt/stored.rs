@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | `client` | the user, the client id, the session expiry and the listener's port, as JSON |
+//! | `client` | the user, the client id, the session expiry, the listener's port and a JWT's claims, as JSON |
 //! | `will` | the will delay, then the will as an MQTT 5 PUBLISH |
 //! | `sub/FILTER` | the options of a subscription, as JSON |
 //! | `share/FILTER` | the name of the queue behind a shared subscription |
@@ -18,6 +18,7 @@
 use super::packet::{self, Publish, QoS};
 use super::will::Will;
 use crate::auth::FormerClient;
+use crate::jwt::StoredClaims;
 use bytes::Bytes;
 use enroute_filter::Filter;
 use enroute_session::{SessionEntry, SessionInfo};
@@ -58,6 +59,8 @@ pub(super) struct ClientEntry {
     /// The configured port of the client's listener, whose ACL file applies to the will. The main listener has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) port: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) claims: Option<Box<StoredClaims>>,
 }
 
 /// A subscription as the client has requested it.
@@ -201,7 +204,7 @@ impl ClientEntry {
 
     pub(super) fn as_former_client(&self) -> FormerClient<'_> {
         let (user, stated_user) = (self.user.as_deref(), self.stated_user.as_deref());
-        FormerClient { client_id: &self.id, user, stated_user, port: self.port }
+        FormerClient { client_id: &self.id, user, stated_user, port: self.port, claims: self.claims.as_deref() }
     }
 
     /// Returns the number that marks the client's messages for No Local. It is the same for every connection of the

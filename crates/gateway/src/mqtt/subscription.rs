@@ -131,6 +131,9 @@ impl Selection {
             true => Refused::new(SubscribeAckReason::NotAuthorized, problem.detail()),
             false => unclear(problem.detail().to_owned()),
         };
+        if group.is_some() {
+            caller.authorize_queues().map_err(denied)?;
+        }
         let filter = caller.authorize_subscription(filter).map_err(denied)?;
         let is_covered = |part: &Conjunction| filter.conjunctions().iter().any(|allowed| allowed.covers(part));
         let is_narrowed = !whole.conjunctions().iter().all(is_covered);

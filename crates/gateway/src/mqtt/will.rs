@@ -62,7 +62,7 @@ impl Will {
     /// Returns the event if the caller may publish it, and logs the reason otherwise.
     pub(super) fn authorized_event(&self, caller: &Caller) -> Option<Event> {
         let event = self.event()?;
-        let denied = caller.authorize_publish(&event).err();
+        let denied = caller.authorize_will(&event).err();
         if let Some(problem) = &denied {
             tracing::warn!(%caller, reason = problem.detail(), "cannot publish an MQTT will");
         }

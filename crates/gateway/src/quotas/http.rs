@@ -1,13 +1,12 @@
 //! The quotas of the HTTP server, and the defaults of their limits.
 
-use super::{Permit, Quota, ReachedLimits};
+use super::{Permit, Quota, ReachedLimits, UserQuotas};
+use crate::access::Caller;
 use crate::config::HttpLimits;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
 use axum::http::StatusCode;
 use enroute_session::descriptors::{BUDGET, Kind};
-use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::num::NonZeroUsize;
 
 /// The defaults are at least the fixed limits of release 0.1.2.
@@ -59,9 +58,10 @@ pub(crate) enum StreamKind {
     LiveQuery,
 }
 
-/// The units that one stream holds.
+/// The units that one stream or consumer holds.
 pub(crate) struct StreamPermit {
-    _of_user: Permit,
+    _of_issuer: Option<Permit>,
+    _of_user: Option<Permit>,
     _of_kind: Option<Permit>,
     _of_all: Permit,
 }
@@ -71,45 +71,59 @@ pub(crate) struct HttpQuotas {
     policy: SharedPolicy,
     reached: ReachedLimits,
     streams: Quota,
-    /// Only configured users have names here. All anonymous callers share one entry.
-    streams_by_user: Mutex<HashMap<Option<String>, Quota>>,
+    streams_by_user: UserQuotas,
+    /// The quotas of users with JWTs, towards which their MQTT connections count too.
+    issued: UserQuotas,
     live_queries: Quota,
     consumers: Quota,
 }
 
 impl HttpQuotas {
-    pub(crate) fn new(policy: SharedPolicy, reached: ReachedLimits) -> HttpQuotas {
+    pub(crate) fn new(policy: SharedPolicy, reached: ReachedLimits, issued: UserQuotas) -> HttpQuotas {
         let (streams, streams_by_user, live_queries, consumers) = Default::default();
-        HttpQuotas { policy, reached, streams, streams_by_user, live_queries, consumers }
+        HttpQuotas { policy, reached, streams, streams_by_user, issued, live_queries, consumers }
     }
 
     /// Admits a connection to the listener that has this quota.
     pub(crate) fn admit_connection(&self, listener: &Quota) -> Option<Permit> {
-        self.take(listener, CONNECTIONS, self.limits().connections)
+        let limit = self.limits().connections;
+        self.checked(listener.try_take(limit), CONNECTIONS, limit)
     }
 
-    pub(crate) fn admit_stream(&self, user: Option<&str>, kind: StreamKind) -> Result<StreamPermit, Problem> {
-        let take = |quota, setting, limit, things| {
-            self.take(quota, setting, limit).ok_or_else(|| {
+    pub(crate) fn admit_stream(&self, caller: &Caller, kind: StreamKind) -> Result<StreamPermit, Problem> {
+        let check = |permit, setting, limit, things| {
+            self.checked(permit, setting, limit).ok_or_else(|| {
                 refusal("limit_streams", limit, things).hint("put several filters on one stream: ?filter=A&filter=B")
             })
         };
-        let limits = self.limits();
-        let own = self.streams_by_user.lock().entry(user.map(str::to_owned)).or_default().clone();
+        let Limits { streams, streams_per_user, live_queries, .. } = self.limits();
+        let of_issuer = self.admit_issued(caller)?;
+        let of_user = self.streams_by_user.try_take(caller, streams_per_user);
         Ok(StreamPermit {
-            _of_user: take(&own, STREAMS_PER_USER, limits.streams_per_user, "streams per user")?,
+            _of_issuer: of_issuer,
+            _of_user: Some(check(of_user, STREAMS_PER_USER, streams_per_user, "streams per user")?),
             _of_kind: (kind == StreamKind::LiveQuery)
-                .then(|| take(&self.live_queries, LIVE_QUERIES, limits.live_queries, "live queries"))
+                .then(|| check(self.live_queries.try_take(live_queries), LIVE_QUERIES, live_queries, "live queries"))
                 .transpose()?,
-            _of_all: take(&self.streams, STREAMS, limits.streams, "streams")?,
+            _of_all: check(self.streams.try_take(streams), STREAMS, streams, "streams")?,
         })
     }
 
-    pub(crate) fn admit_consumer(&self) -> Result<Permit, Problem> {
-        let limit = self.limits().consumers;
-        self.take(&self.consumers, CONSUMERS, limit).ok_or_else(|| {
+    pub(crate) fn admit_consumer(&self, caller: &Caller) -> Result<StreamPermit, Problem> {
+        let (of_issuer, limit) = (self.admit_issued(caller)?, self.limits().consumers);
+        let of_all = self.checked(self.consumers.try_take(limit), CONSUMERS, limit).ok_or_else(|| {
             refusal("limit_consumers", limit, "consumers")
                 .hint("reuse each consumer for many fetches, and delete it when you are done")
+        })?;
+        Ok(StreamPermit { _of_issuer: of_issuer, _of_user: None, _of_kind: None, _of_all: of_all })
+    }
+
+    fn admit_issued(&self, caller: &Caller) -> Result<Option<Permit>, Problem> {
+        self.issued.admit(caller).map_err(|limit| {
+            let detail = format!("this user has reached its limit of {limit} streams, consumers and MQTT connections");
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, "limit_streams", detail)
+                .with("limit", limit)
+                .hint("close one of them, or raise max_streams for the token's issuer")
         })
     }
 
@@ -117,8 +131,8 @@ impl HttpQuotas {
         Limits::new(&self.policy.get().http_limits, BUDGET.ceiling(Kind::Http) as usize)
     }
 
-    fn take(&self, quota: &Quota, setting: &'static str, limit: usize) -> Option<Permit> {
-        let permit = quota.try_take(limit);
+    /// Records the limit if there is no permit.
+    fn checked(&self, permit: Option<Permit>, setting: &'static str, limit: usize) -> Option<Permit> {
         if permit.is_none() {
             self.reached.record(setting, limit);
         }

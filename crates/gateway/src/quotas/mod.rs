@@ -1,8 +1,10 @@
 //! Counts connections, streams and consumers against their limits, and reports the limits that are reached.
 
 mod http;
+mod users;
 
 pub(crate) use http::{HttpQuotas, StreamKind, StreamPermit};
+pub(crate) use users::UserQuotas;
 
 use enroute_protocol::Problem;
 use parking_lot::Mutex;

@@ -5,6 +5,7 @@ mod clients;
 mod x509;
 
 pub(crate) use clients::ClientCertificate;
+pub(crate) use x509::public_key_bits;
 
 use crate::config::{GatewayConfig, Listener, MAIN_LISTENER};
 use crate::error::GatewayError;

@@ -80,6 +80,11 @@ fn bits(encoded: &[u8]) -> Option<&[u8]> {
     BitStringRef::from_der(encoded).ok()?.as_bytes()
 }
 
+/// Returns the key in a `SubjectPublicKeyInfo`.
+pub(crate) fn public_key_bits(info: &[u8]) -> Option<&[u8]> {
+    bits(elements(info)?.pop()?)
+}
+
 fn time(encoded: &[u8]) -> Option<Duration> {
     let utc = UtcTime::from_der(encoded).map(|time| time.to_unix_duration());
     utc.or_else(|_| GeneralizedTime::from_der(encoded).map(|time| time.to_unix_duration())).ok()

@@ -8,6 +8,7 @@ mod forms;
 mod guard;
 mod health;
 mod hostile;
+mod jwt;
 mod limits;
 mod live;
 mod mqtt;

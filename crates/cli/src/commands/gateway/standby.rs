@@ -68,14 +68,20 @@ fn accepted(incoming: Incoming) -> Accepted {
 
 impl Config {
     /// The reloadable settings that must be equal on all replicas, by name. Addresses and paths may differ.
-    pub(crate) fn shared_settings(&self) -> [(String, String); 4] {
+    pub(crate) fn shared_settings(&self) -> Vec<(String, String)> {
         let GatewayConfig { anonymous, users, views, limits, .. } = &self.gateway;
-        [
+        let mut settings = vec![
             ("gateway.anonymous", anonymous.to_string()),
             ("gateway.users", format!("{users:?}")),
             ("gateway.views", format!("{views:?}")),
             ("gateway.limits", format!("{limits:?}")),
-        ]
-        .map(|(name, value)| (name.to_owned(), value))
+        ];
+        let mut issuers = self.gateway.issuers.clone();
+        for issuer in &mut issuers {
+            issuer.key_file.clear();
+        }
+        // A replica of an earlier release does not report this setting.
+        settings.extend((!issuers.is_empty()).then(|| ("gateway.issuers", format!("{issuers:?}"))));
+        settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }

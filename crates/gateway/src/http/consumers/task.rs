@@ -4,7 +4,7 @@
 use super::state::{Consumer, Fetch, Fetched, Settled, Settlement};
 use crate::access::ended_by_rules;
 use crate::problem::Problem;
-use crate::quotas::Permit;
+use crate::quotas::StreamPermit;
 use enroute_session::ClientError;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -53,7 +53,7 @@ struct Task {
 pub(super) async fn run(
     consumer: Consumer,
     mut calls: mpsc::Receiver<Call>,
-    permit: Permit,
+    permit: StreamPermit,
     stopping: CancellationToken,
 ) {
     let mut task = Task { consumer, poll: None, last_activity: Instant::now() };

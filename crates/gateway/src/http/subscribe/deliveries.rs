@@ -1,7 +1,7 @@
 //! The response body of a subscription: events, and notices about losses and gaps.
 
 use super::source::{Fallback, ReplayStart, Source};
-use crate::access::{Caller, REVOKED, ended_by_rules};
+use crate::access::{Caller, ended_by_rules};
 use crate::dormant::Dormant;
 use crate::http::output::{self, Content};
 use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
@@ -47,13 +47,13 @@ fn interruption(
     lost: u64,
     last_sent: Instant,
 ) -> Dormant<Interruption> {
-    let (client, revoked, stopping) = (client.clone(), caller.revoked().clone(), stopping.clone());
+    let (client, caller, stopping) = (client.clone(), caller.clone(), stopping.clone());
     Dormant::new(async move {
         let mut losses = client.lost();
         tokio::select! {
             biased;
             () = stopping.cancelled() => Interruption::Ended("the gateway is shutting down".to_owned()),
-            () = revoked.cancelled() => Interruption::Ended(REVOKED.to_owned()),
+            () = caller.revoked().cancelled() => Interruption::Ended(caller.revocation().to_owned()),
             error = ended_by_rules(Some(client.clone())) => Interruption::Ended(error.to_string()),
             Ok(_) = losses.wait_for(|total| *total > lost) => Interruption::Lost,
             Some(gap) = client.next_gap() => Interruption::Gap(gap),

@@ -22,6 +22,8 @@ const GATEWAY: &str = "gateway";
 /// The prefixes of team names and of gateway user names.
 const TEAM_PREFIX: &str = "team:";
 const USER_PREFIX: &str = "user:";
+/// `issuer:NAME` matches the users `NAME:SUB`, which is how the gateway names those with a JWT.
+const ISSUER_PREFIX: &str = "issuer:";
 
 /// An access control list (ACL): rules in their order. Without any rule, all clients may do everything. Cloning is
 /// cheap.
@@ -207,7 +209,10 @@ impl AccessRules {
     /// The permissions of a client with these names: its peer id, `team:NAME` or `user:NAME`.
     pub fn permit(&self, names: &[String]) -> Permit {
         let is_user = names.iter().any(|name| name.starts_with(USER_PREFIX));
-        let is_meant = |who: &String| who == WILDCARD || who == GATEWAY && is_user || names.contains(who);
+        let issuer = names.iter().find_map(|name| Some(name.strip_prefix(USER_PREFIX)?.split_once(':')?.0));
+        let is_issuer = |who: &str| issuer.is_some() && who.strip_prefix(ISSUER_PREFIX) == issuer;
+        let is_meant =
+            |who: &String| who == WILDCARD || who == GATEWAY && is_user || names.contains(who) || is_issuer(who);
         let is_named = |rule: &&Arc<Rule>| rule.who.iter().any(is_meant);
         Permit {
             is_unrestricted: self.rules.is_empty(),
@@ -274,14 +279,14 @@ fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     Ok(Vec::<Name>::deserialize(from)?.into_iter().map(|name| name.0).collect())
 }
 
-/// Parses an entry of a rule's `who` list: `*`, `gateway`, `team:NAME`, `user:NAME` or a peer id.
+/// Parses an entry of a rule's `who` list: `*`, `gateway`, `team:NAME`, `user:NAME`, `issuer:NAME` or a peer id.
 ///
 /// # Errors
 /// The text has none of these forms.
 pub fn parse_who(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_name = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.trim().is_empty());
-    if text == WILDCARD || text == GATEWAY || is_name(TEAM_PREFIX) || is_name(USER_PREFIX) {
+    if text == WILDCARD || text == GATEWAY || [TEAM_PREFIX, USER_PREFIX, ISSUER_PREFIX].into_iter().any(is_name) {
         return Ok(text.to_owned());
     }
     parse_peer_id(text)

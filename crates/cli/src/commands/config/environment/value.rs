@@ -4,7 +4,7 @@ use super::schema::{Setting, Type};
 use toml::{Table, Value};
 
 /// The lists that restrict access only while they have an item.
-const ADMISSION_LISTS: [&[&str]; 3] = [&["allow"], &["access", "rule"], &["gateway", "users"]];
+const ADMISSION_LISTS: [&[&str]; 4] = [&["allow"], &["access", "rule"], &["gateway", "users"], &["gateway", "issuers"]];
 
 pub(super) fn parse(text: &str, setting: &Setting) -> Result<Value, &'static str> {
     let text = clean(text);

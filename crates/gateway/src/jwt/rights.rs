@@ -1,0 +1,68 @@
+//! Rights whose parameters are the claims of a token.
+
+use enroute_filter::{Bindings, Filter, ParseError, Value};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
+/// The claims that a right uses, by the name of their parameter.
+pub(super) type Arguments = BTreeMap<String, Json>;
+
+/// A filter with parameters.
+pub(super) struct Right {
+    text: String,
+    parameters: Vec<String>,
+}
+
+impl Right {
+    /// Fails unless some values make the text a valid filter.
+    pub(super) fn new(text: &str) -> Result<Right, ParseError> {
+        let parameters = Bindings::names_in(text);
+        check(text, &parameters, &Bindings::new())?;
+        Ok(Right { text: text.to_owned(), parameters })
+    }
+
+    pub(super) fn has_parameter(&self, name: &str) -> bool {
+        self.parameters.iter().any(|parameter| parameter == name)
+    }
+
+    /// Selects the claims for the parameters. `sources` has the names or JSON pointers of those with other names.
+    pub(super) fn arguments(&self, claims: &Json, sources: &BTreeMap<String, String>) -> Arguments {
+        let argument = |name: &String| {
+            let source = sources.get(name).unwrap_or(name);
+            Some((name.clone(), claims.get(source).or_else(|| claims.pointer(source))?.clone()))
+        };
+        self.parameters.iter().filter_map(argument).collect()
+    }
+
+    pub(super) fn bind(&self, arguments: &Arguments) -> Result<Filter, String> {
+        let mut bindings = Bindings::new();
+        for name in &self.parameters {
+            let invalid = || format!("the claim for :{name} must be a string, a number, a boolean or a list of them");
+            match arguments.get(name).ok_or_else(|| format!("add the claim for :{name}"))? {
+                Json::Array(list) => {
+                    bindings.bind_list(name, list.iter().map(scalar).collect::<Option<Vec<_>>>().ok_or_else(invalid)?)
+                }
+                value => bindings.bind(name, scalar(value).ok_or_else(invalid)?),
+            };
+        }
+        bindings.parse(&self.text).map_err(|error| error.message())
+    }
+}
+
+/// The types of the claims are unknown, so this tries each unbound parameter with a value of each type.
+fn check(text: &str, unbound: &[String], bindings: &Bindings) -> Result<(), ParseError> {
+    let Some((name, others)) = unbound.split_first() else { return bindings.parse(text).map(drop) };
+    let with = |value: Value| check(text, others, bindings.clone().bind(name, value));
+    // This string is also valid as a network.
+    with("10.0.0.0/8".into()).or_else(|first| with(1.into()).or_else(|_| with(true.into())).map_err(|_| first))
+}
+
+/// Refuses an integer that would be rounded, because it could then equal the id of another user.
+fn scalar(json: &Json) -> Option<Value> {
+    const EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
+    match json {
+        Json::String(text) => Some(text.as_str().into()),
+        Json::Bool(flag) => Some((*flag).into()),
+        _ => json.as_i64().map(Value::from).or_else(|| json.as_f64().filter(|it| it.abs() < EXACT).map(Value::from)),
+    }
+}
