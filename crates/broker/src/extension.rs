@@ -13,6 +13,8 @@ use std::time::Duration;
 pub struct ConfigExt {
     /// The treatment of unacknowledged events when the log reaches a retention limit.
     pub retention: RetentionPolicy,
+    /// The size limit of the log, if it has one. It limits the filter sets, which every checkpoint holds.
+    pub retention_size: Option<u64>,
     /// The map of retained messages.
     pub retained: RetainedConfig,
     /// Whether a leaf broker keeps the durable events that no other broker wants in its log, instead of sending them

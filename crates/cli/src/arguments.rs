@@ -65,6 +65,9 @@ pub(crate) enum Command {
     /// Create, inspect and manage durable subscriptions
     #[command(subcommand)]
     Durable(durable::DurableCommand),
+    /// Edit and inspect filter sets: durable subscriptions with many named filters
+    #[command(subcommand)]
+    Set(crate::commands::set::SetCommand),
     /// List the brokers of the network, or retire one
     #[command(subcommand)]
     Fleet(crate::commands::fleet::FleetCommand),

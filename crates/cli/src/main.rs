@@ -65,6 +65,7 @@ fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Status(options) => commands::status::run(&options),
         Command::Top(options) => commands::top::run(&options),
         Command::Trace(options) => commands::trace::run(options),
+        Command::Set(command) => commands::set::run(command),
         Command::Durable(command) => commands::durable::run(command),
         Command::Fleet(command) => commands::fleet::run(&command),
         Command::Producer(command) => commands::producer::run(&command),

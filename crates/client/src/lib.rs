@@ -58,7 +58,7 @@ pub use enroute_session::{
 pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, Resources};
 pub use enroute_session::{FleetBroker, FleetStatus, Presence};
 pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
-pub use enroute_session::{consumer, live};
+pub use enroute_session::{consumer, filter_set, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use enroute_wire::WireError;
 pub use libp2p::identity::Keypair;

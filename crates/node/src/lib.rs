@@ -106,7 +106,7 @@ pub use enroute_session::{
 };
 pub use enroute_session::{DiskUsage, LinkTraffic, ProducerInfo, Resources, chain_digest};
 pub use enroute_session::{KeyedReceipt, TraceContext};
-pub use enroute_session::{consumer, live};
+pub use enroute_session::{consumer, filter_set, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
 pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, revoke};

@@ -40,6 +40,7 @@ pub use extension::{
     PeekedEvent, Problem, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,
 };
 pub use extension::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
+pub use extension::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};
 pub use extension::{FleetBroker, FleetStatus, Presence};
 pub use extension::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,

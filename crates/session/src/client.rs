@@ -409,6 +409,9 @@ impl Client {
     }
 
     async fn close_session(&self) {
+        for command in self.inbox().durable.leave_commands() {
+            self.command_nowait(command);
+        }
         let (sender, done) = oneshot::channel();
         if self.shared.requests.put(Request::Close { done: sender }).await.is_ok() {
             // The sender is dropped when the session has ended.
@@ -448,6 +451,17 @@ impl Client {
     ) -> impl Future<Output = Result<Reply, ClientError>> + Send + use<> {
         let (sender, answer) = oneshot::channel();
         self.shared.requests.put_now(Request::Command { command: Box::new(command), answer: sender });
+        let requests = self.shared.requests.clone();
+        async move { answer.await.map_err(|_| requests.reason())? }
+    }
+
+    /// Like [`Client::command_pipelined`], for an extension command.
+    pub(crate) fn command_ext_pipelined(
+        &self,
+        command: CommandExt,
+    ) -> impl Future<Output = Result<Response, ClientError>> + Send + use<> {
+        let (sender, answer) = oneshot::channel();
+        self.shared.requests.put_now(Request::Extension { command: Box::new(command), answer: sender });
         let requests = self.shared.requests.clone();
         async move { answer.await.map_err(|_| requests.reason())? }
     }

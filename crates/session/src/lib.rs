@@ -22,6 +22,7 @@ pub mod consumer;
 #[doc(hidden)]
 pub mod descriptors;
 mod error;
+pub mod filter_set;
 mod hint;
 #[doc(hidden)]
 pub mod in_process;

@@ -98,9 +98,7 @@ pub fn encode_command_ext(request: RequestId, command: &CommandExt, out: &mut By
 
 /// Appends the attachments of a command, and removes them from it.
 fn put_attachments(command: &mut CommandExt, out: &mut BytesMut) -> Result<(), WireError> {
-    if let CommandExt::PublishOnce(keyed) = command
-        && let Some(event) = keyed.event.take()
-    {
+    if let Some(event) = command.event_mut().and_then(Option::take) {
         crate::event::check_event(Kind::PublishAs, event.as_bytes())?;
         return crate::encode_publish_as(NOTIFICATION, Purpose::Numbered(0), event.as_bytes(), out);
     }

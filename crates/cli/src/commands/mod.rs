@@ -20,6 +20,7 @@ pub(crate) mod publish;
 pub(crate) mod replicas;
 pub(crate) mod request;
 pub(crate) mod run;
+pub(crate) mod set;
 pub(crate) mod status;
 pub(crate) mod subscribe;
 pub(crate) mod tables;

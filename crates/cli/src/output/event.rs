@@ -18,6 +18,8 @@ pub(crate) struct EventLine<'a> {
     pub(crate) id: EventId,
     pub(crate) event: &'a Event,
     pub(crate) subscriptions: &'a [Arc<str>],
+    /// The filters of a set that have matched. The line then has the full form, because it is of no use without them.
+    pub(crate) matched: &'a [Arc<str>],
     /// The number of earlier deliveries from a shared durable subscription.
     pub(crate) tries: u8,
 }
@@ -25,12 +27,16 @@ pub(crate) struct EventLine<'a> {
 impl EventFormat {
     /// Appends one JSON object. This avoids serde, because [`Event::write_json`] is much faster.
     pub(crate) fn write(self, line: &EventLine<'_>, out: &mut Vec<u8>) {
-        if !self.full {
+        if !self.full && line.matched.is_empty() {
             return self.write_content(line.event, out);
         }
         // Writing to memory cannot fail.
         let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, line.id);
         let _ = serde_json::to_writer(&mut *out, line.subscriptions);
+        if !line.matched.is_empty() {
+            out.extend_from_slice(br#","matched":"#);
+            let _ = serde_json::to_writer(&mut *out, line.matched);
+        }
         if line.tries > 0 {
             let _ = write!(out, r#","tries":{}"#, line.tries);
         }
@@ -61,7 +67,10 @@ impl EventFormat {
 }
 
 impl EventLine<'_> {
-    pub(crate) fn new(delivery: &Delivery, tries: u8) -> EventLine<'_> {
-        EventLine { id: delivery.id, event: &delivery.event, subscriptions: &delivery.subscriptions, tries }
+    /// A durable delivery names its subscription, and then any filters of that set.
+    pub(crate) fn new(delivery: &Delivery, is_durable: bool, tries: u8) -> EventLine<'_> {
+        let names = &*delivery.subscriptions;
+        let (subscriptions, matched) = names.split_at_checked(1).filter(|_| is_durable).unwrap_or((names, &[]));
+        EventLine { id: delivery.id, event: &delivery.event, subscriptions, matched, tries }
     }
 }

@@ -9,6 +9,7 @@ mod documents;
 mod durable;
 #[cfg(feature = "gateway")]
 mod environment;
+mod filter_sets;
 mod filters;
 mod fleet;
 mod gateway;

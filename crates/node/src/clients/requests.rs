@@ -332,8 +332,8 @@ impl<'a> RequestReader<'a> {
     /// Puts an attachment into its place in a command.
     fn attach(&self, command: &mut CommandExt, number: u64, bytes: Bytes) -> Result<(), ConnectionEnd> {
         let misplaced = || unreadable("an attachment that its command has no place for");
-        if let (CommandExt::PublishOnce(keyed), 0) = (&mut *command, number) {
-            keyed.event = Some(self.decode_event(bytes)?);
+        if let (Some(event), 0) = (command.event_mut(), number) {
+            *event = Some(self.decode_event(bytes)?);
             return Ok(());
         }
         let CommandExt::Session { command, .. } = command else { return Err(misplaced()) };

@@ -53,6 +53,8 @@ pub(super) struct Writer {
     /// Whether the last attempt to open a file for writing has failed.
     is_open_failing: bool,
     next_segment_attempt: Option<Instant>,
+    /// Whether the core has been asked for a checkpoint that has not arrived. A large one is too costly to ask twice.
+    awaits_checkpoint: bool,
     has_failed: bool,
 }
 
@@ -83,6 +85,7 @@ impl Writer {
             room: AMPLE_BYTES,
             is_open_failing: false,
             next_segment_attempt: None,
+            awaits_checkpoint: false,
             has_failed: false,
         }
     }
@@ -223,7 +226,8 @@ impl Writer {
     fn confirm(&mut self) {
         self.report_room();
         if let Some(log) = &self.log {
-            self.reads.report_stored(from_log(log.newest()), self.wants_segment());
+            let is_full = self.wants_segment() && !std::mem::replace(&mut self.awaits_checkpoint, true);
+            self.reads.report_stored(from_log(log.newest()), is_full);
         }
     }
 
@@ -235,7 +239,7 @@ impl Writer {
 
     fn begin_segment(&mut self, checkpoint: &[u8]) {
         let has_committed = self.commit();
-        // The core may have been asked for several checkpoints before the first one arrived.
+        self.awaits_checkpoint = false;
         let (is_wanted, fits) = (self.wants_segment(), self.fits_segment());
         if let Some(log) = self.log.as_mut().filter(|_| is_wanted) {
             let begun = match fits.then(|| log.begin_segment(checkpoint)) {

@@ -141,3 +141,52 @@ async fn a_dead_letter_of_a_forbidden_event_is_withheld_everywhere() {
     assert_eq!(number(&within("an event", replay.next()).await.unwrap().event), 1);
     assert_eq!((peek(&own, "peeked").await, peek(&screen, "peeked").await), (2, 1));
 }
+
+#[tokio::test]
+async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
+    let rules = RULES.replace("narrow = true", "narrow = true\nlimits = { subscriptions = 2 }");
+    let node = Rules::new(&rules).node("filter-sets").await;
+    let (other, restricted) = (user(&node, "bob").await, user(&node, "positive").await);
+    let own = restricted.filter_set("orders").await.unwrap();
+    let batch = [("narrowed", "n < 5"), ("forbidden", "n < 0"), ("good", "n = 7"), ("third", "n = 8")];
+    let report = own.put_many(batch.map(|(name, text)| (name.into(), filter(text))).into()).await.unwrap();
+    assert_eq!(report.refused.iter().map(|it| &*it.name).collect::<Vec<_>>(), ["forbidden", "third"]);
+    let mut worker = own.consumer().await.unwrap();
+    for n in [-1, 1] {
+        within("publish", other.publish_as(Mode::Durable, event(n))).await.unwrap();
+    }
+    let message = within("a message", worker.next()).await.unwrap().unwrap();
+    assert_eq!((number(message.event()), message.matched()), (1, &["narrowed".into()][..]));
+
+    other.filter_set("wide").await.unwrap().put("a", filter("n = 1")).await.unwrap();
+    for (client, name) in [(&other, "orders"), (&restricted, "wide")] {
+        let set = client.filter_set(name).await.unwrap();
+        assert_not_owner(set.put("b", filter("n = 2")).await);
+        assert_not_owner(set.remove("a").await);
+        assert_not_owner(set.list("", None, 10).await);
+        assert_not_owner(set.matches(&event(1)).await);
+        assert_not_owner(set.queue().consumer(None).await);
+    }
+}
+
+#[tokio::test]
+async fn closing_counts_an_attempt_for_each_held_message_and_none_for_prefetched_ones() {
+    let node = Rules::new(RULES).node("closing").await;
+    let own = client(&node).await;
+    let (jobs, mut options) = (own.durable_handle("jobs").await.unwrap(), enroute_session::DurableOptions::default());
+    options.max_attempts = Some(1);
+    jobs.create(filter("n > 0"), Default::default(), options).await.unwrap();
+    for n in 1..=4 {
+        within("publish", own.publish_as(Mode::Durable, event(n))).await.unwrap();
+    }
+    for taken in [&[1, 2][..], &[], &[3]] {
+        let worker = client(&node).await;
+        let (mut consumer, mut held) =
+            (worker.consumer(filter("n > 0")).durable("jobs").shared().await.unwrap(), vec![]);
+        for _ in taken {
+            held.push(within("a job", consumer.next()).await.unwrap().unwrap());
+        }
+        assert_eq!(held.iter().map(|it| number(it.event())).collect::<Vec<_>>(), taken);
+        worker.close().await;
+    }
+}

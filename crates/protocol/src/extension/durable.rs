@@ -174,6 +174,9 @@ pub struct DurableInfo {
     /// Whether a backlog of durable events is still arriving from other brokers, so that `waiting` may grow. It is not
     /// set in a status.
     pub is_catching_up: bool,
+    /// The number of named filters, if this is a filter set. `filter` then covers all of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filters: Option<u64>,
 }
 
 /// One page of a broker's durable subscriptions.
@@ -199,11 +202,14 @@ pub struct PeekedEvent {
     pub age: Duration,
     /// The encoded event, for `Event::from_bytes`.
     pub event: Bytes,
+    /// The names of the filters that matched it, if it waits in a filter set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub matched: Vec<Arc<str>>,
 }
 
 impl PeekedEvent {
     /// Describes an encoded event.
     pub fn new(id: EventId, age: Duration, event: Bytes) -> PeekedEvent {
-        PeekedEvent { id, age, event }
+        PeekedEvent { id, age, event, matched: Vec::new() }
     }
 }

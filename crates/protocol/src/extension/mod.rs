@@ -17,6 +17,7 @@
 //! be omitted while it has its default value.
 
 mod durable;
+mod filter_set;
 mod fleet;
 mod keyed;
 mod mqtt;
@@ -30,6 +31,7 @@ mod status;
 pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
+pub use filter_set::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};
 pub use fleet::{FleetBroker, FleetStatus, Presence};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
@@ -139,14 +141,37 @@ pub enum CommandExt {
         /// Its name, broker id or peer id.
         broker: Arc<str>,
     },
+    /// Operates on one filter set of this broker.
+    #[doc(hidden)]
+    #[cfg_attr(enroute_bare_leaf, serde(skip))]
+    FilterSet {
+        /// The set.
+        name: Arc<str>,
+        /// The operation.
+        command: Box<SetCommand>,
+    },
 }
 
 impl CommandExt {
+    /// The place of the event that travels in a frame of its own, unless the command is for a stored session.
+    #[doc(hidden)]
+    pub fn event_mut(&mut self) -> Option<&mut Option<enroute_filter::Event>> {
+        match self {
+            CommandExt::PublishOnce(keyed) => Some(&mut keyed.event),
+            CommandExt::FilterSet { command, .. } => match &mut **command {
+                SetCommand::Match { event, .. } => Some(event),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
     /// The subscription name or producer id in the command, or an empty string.
     pub fn name(&self) -> &str {
         match self {
             CommandExt::ListDevices { .. } | CommandExt::Status => "",
             CommandExt::Durable { name, .. }
+            | CommandExt::FilterSet { name, .. }
             | CommandExt::DescribeProducer { name }
             | CommandExt::DeleteProducer { name } => name,
             CommandExt::ListDurable { after } | CommandExt::ListRevocations { after } => {
@@ -209,5 +234,22 @@ pub enum ReplyExt {
         ids: Vec<crate::EventId>,
         /// The sources whose last deliveries those positions cover.
         covered: Vec<crate::BrokerId>,
+    },
+    /// The filters of a batch that a set has not stored.
+    #[doc(hidden)]
+    #[cfg_attr(enroute_bare_leaf, serde(skip))]
+    RefusedFilters(Vec<RefusedFilter>),
+    /// One page of a set's filters.
+    #[doc(hidden)]
+    #[cfg_attr(enroute_bare_leaf, serde(skip))]
+    FilterPage(FilterPage),
+    /// One page of the filters of a set that match an event.
+    #[doc(hidden)]
+    #[cfg_attr(enroute_bare_leaf, serde(skip))]
+    Matched {
+        /// Their names, in order.
+        names: Vec<Arc<str>>,
+        /// Whether another page follows.
+        has_more: bool,
     },
 }

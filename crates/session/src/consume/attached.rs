@@ -255,6 +255,22 @@ impl ConsumerQueues {
         self.0.lock().iter().filter_map(restore).collect()
     }
 
+    /// The commands with which the shared consumers leave before their session closes. The messages that the application
+    /// holds count as failed attempts. A mere disconnection would blame the oldest one, even if it was only prefetched.
+    pub(crate) fn leave_commands(&self) -> Vec<Command> {
+        let mut commands = Vec::new();
+        for (name, queue) in self.0.lock().iter() {
+            let state = &queue.lock().state;
+            if state.kind == Kind::Shared {
+                let reject =
+                    |&(_, at): &_| Command::Refuse { name: name.clone(), at, reason: "its consumer closed".into() };
+                commands.extend(state.held.iter().map(reject));
+                commands.push(Command::Unsubscribe { name: name.clone() });
+            }
+        }
+        commands
+    }
+
     pub(crate) fn end(&self, name: &str, reason: ClientError) {
         let ended = self.0.lock().remove(name);
         if let Some(queue) = ended {

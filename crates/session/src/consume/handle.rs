@@ -50,6 +50,8 @@ pub struct WaitingEvent {
     pub age: Duration,
     /// The event.
     pub event: Event,
+    /// The names of the filters that matched it, if it waits in a [filter set](crate::filter_set).
+    pub matched: Vec<Arc<str>>,
 }
 
 impl Client {
@@ -169,7 +171,7 @@ impl DurableHandle {
         let limits = self.home.connection().borrow().limits.clone();
         let decoded = events.into_iter().map(|peeked| {
             let event = Event::from_bytes(peeked.event, &limits).map_err(ClientError::protocol)?;
-            Ok(WaitingEvent { id: peeked.id, age: peeked.age, event })
+            Ok(WaitingEvent { id: peeked.id, age: peeked.age, event, matched: peeked.matched })
         });
         decoded.collect()
     }
@@ -268,7 +270,7 @@ pub(crate) fn subscribed(response: Response) -> Result<Subscribed, ClientError> 
     }
 }
 
-fn count(response: Response) -> Result<u64, ClientError> {
+pub(crate) fn count(response: Response) -> Result<u64, ClientError> {
     match response {
         Response::Data(ReplyExt::Count(count)) => Ok(count),
         response => Err(mismatch(response)),

@@ -3,9 +3,10 @@
 use super::{Consumer, ResumeToken, WhenFull};
 use crate::consume::attached::{Attached, Kind, StartRequest};
 use crate::consume::queue::SubscriptionQueue;
+use crate::filter_set::FilterSet;
 use crate::{Client, ClientError, DurableHandle};
 use enroute_filter::Filter;
-use enroute_protocol::{Command, ConsumerLimits, EventId, MemberOptions};
+use enroute_protocol::{Command, ConsumerLimits, DurableOptions, EventId, MemberOptions};
 use enroute_wire::WireError;
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -42,6 +43,7 @@ pub struct ConsumerBuilder {
 enum Target {
     Client(Client, Filter),
     Durable(DurableHandle, Option<Filter>),
+    Set(FilterSet),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -91,6 +93,11 @@ impl DurableHandle {
 }
 
 impl ConsumerBuilder {
+    pub(crate) fn for_set(set: FilterSet) -> ConsumerBuilder {
+        let options = Options { durable: Some(set.name().into()), is_shared: true, ..Options::default() };
+        ConsumerBuilder { target: Target::Set(set), options }
+    }
+
     /// Consumes the durable subscription of this name, creating it if needed. From its creation on, the broker stores
     /// matching events until they are acknowledged, so delivery is at-least-once. The broker needs a data directory.
     ///
@@ -190,6 +197,13 @@ impl ConsumerBuilder {
         match (target, &options.durable, &options.group) {
             (Target::Durable(handle, _), Some(name), _) if **name != *handle.name() => {
                 Err(ClientError::invalid("durable() names another subscription than the handle"))
+            }
+            (Target::Set(set), Some(name), _) if **name != *set.name() => {
+                Err(ClientError::invalid("durable() names another subscription than the filter set"))
+            }
+            (Target::Set(set), ..) => {
+                set.create(None, DurableOptions::default()).await?;
+                options.attach(set.queue().clone(), None).await
             }
             (Target::Durable(handle, filter), ..) => options.attach(handle, filter).await,
             (Target::Client(client, filter), Some(name), _) => {

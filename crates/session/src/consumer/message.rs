@@ -5,6 +5,7 @@ use crate::{ClientError, Delivery};
 use enroute_filter::Event;
 use enroute_protocol::EventId;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,6 +40,13 @@ impl Message {
     /// The event's id, which is the same in a redelivery.
     pub fn id(&self) -> EventId {
         self.delivery.id
+    }
+
+    /// The sorted names of the filters that matched, for a consumer of a [filter set](crate::filter_set). More than
+    /// 64 KiB of names may be split over several messages with the same event. Other consumers see no names.
+    pub fn matched(&self) -> &[Arc<str>] {
+        let is_durable = self.handle.as_ref().is_some_and(AckHandle::is_durable);
+        self.delivery.subscriptions.get(1..).filter(|_| is_durable).unwrap_or_default()
     }
 
     /// The number of earlier deliveries of this event to the consumers of a shared durable subscription. After a broker

@@ -9,7 +9,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::{Arrival, SESSIONS_NAME, announce_home};
-use crate::streams::journal::{SessionRecord, Step};
+use crate::streams::journal::{Matched, SessionRecord, Step};
 use crate::subscribers::{ANY_TIME, DeliveryCounts};
 use crate::{ClientId, EventId, LinkId, Position, Refusal, RequestId};
 use bytes::Bytes;
@@ -146,7 +146,14 @@ impl Streams {
         let here = local.clients.deliver_published_by(id, Some(Stream::Durable), event, None, ANY_TIME, net);
         let beyond = self.sources.publish_in_stream(Stream::Durable, id, event, outlets!(self), net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
-        self.durables.deliver_stored(at, (id, Duration::ZERO), event, names, &mut self.journal, net);
+        self.durables.deliver_stored(
+            at,
+            (id, Duration::ZERO),
+            (event, &Matched::default()),
+            names,
+            &mut self.journal,
+            net,
+        );
         self.replays.deliver_to_replays(id, Some(Stream::Durable), event, Age::default(), base!(self), net);
         if let Some(publisher) = publisher {
             net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);

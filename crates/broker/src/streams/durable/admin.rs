@@ -4,6 +4,7 @@ use super::compat::only_guards_unseen;
 use super::inspect::{Caller, Located};
 use super::subscriptions::{check_readable, check_room_for};
 use super::{Durables, Lower};
+use crate::common::IS_BARE_LEAF;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::journal::{OnCommit, Seek, Settings};
@@ -20,7 +21,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(7 * 86_400);
 const MAX_KEY_BYTES: usize = 255;
 
 /// The settings that result from changing some options.
-fn with_options(current: &Settings, options: DurableOptions) -> Result<Settings, Refusal> {
+pub(super) fn with_options(current: &Settings, options: DurableOptions) -> Result<Settings, Refusal> {
     let key = options.key.map_or_else(|| current.key.clone(), |key| Some(key).filter(|key| !key.is_empty()));
     let backoff = options.backoff.unwrap_or(current.backoff);
     let max_backoff = options.max_backoff.unwrap_or(current.max_backoff.max(backoff));
@@ -39,7 +40,7 @@ fn with_options(current: &Settings, options: DurableOptions) -> Result<Settings,
     Err(RejectionKind::InvalidArgument.refusal(message))
 }
 
-fn unsupported() -> Refusal {
+pub(super) fn unsupported() -> Refusal {
     RejectionKind::Unsupported.refusal("this broker does not support the command")
 }
 
@@ -58,6 +59,9 @@ impl Durables {
         match command {
             CommandExt::Durable { name, command } => {
                 self.on_durable_command(Caller { client, request, name }, command, readable, lower, net)?;
+            }
+            CommandExt::FilterSet { name, command } if !IS_BARE_LEAF => {
+                self.on_set_command(Caller { client, request, name }, *command, readable, lower, net)?;
             }
             CommandExt::ListDurable { after } => {
                 let mut page = self.durable_page(after.as_deref(), readable, lower.journal, &net.cx);
@@ -159,7 +163,9 @@ impl Durables {
         let Some(existing) = lower.journal.ledger().subscriptions.get(&caller.name) else {
             return self.locate(caller, start, Located::Create(filter, settings), lower, net);
         };
-        let difference = if existing.filter != filter && !only_guards_unseen(&filter, &existing.filter) {
+        let difference = if existing.set.is_some() {
+            "as a filter set".to_owned()
+        } else if existing.filter != filter && !only_guards_unseen(&filter, &existing.filter) {
             format!("with the filter {:.200}; update it instead", existing.filter)
         } else if existing.details.settings != settings {
             "with other options; update it instead".to_owned()

@@ -5,7 +5,7 @@
 //! flight, so a key may move to another consumer at any time without changing its order.
 
 use crate::common::Window;
-use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Settings, before};
+use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, before, size_of_names};
 use crate::{ClientId, EventId, Gap, Portion, Position, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -80,6 +80,8 @@ pub(super) struct OpenEvent {
     pub(super) age: Duration,
     /// `None` if it is not cached.
     pub(super) event: Option<Event>,
+    /// It is cached together with the event.
+    pub(super) matched: Matched,
     key: Option<u64>,
     holder: Option<ClientId>,
     /// Deliveries so far.
@@ -90,8 +92,19 @@ pub(super) struct OpenEvent {
 }
 
 impl OpenEvent {
-    pub(super) fn new(id: EventId, stored: Time, age: Duration, event: Event) -> OpenEvent {
-        OpenEvent { id, stored, age, event: Some(event), key: None, holder: None, tries: 0, failures: 0, reason: None }
+    pub(super) fn new(id: EventId, stored: Time, age: Duration, event: Event, matched: Matched) -> OpenEvent {
+        OpenEvent {
+            id,
+            stored,
+            age,
+            event: Some(event),
+            matched,
+            key: None,
+            holder: None,
+            tries: 0,
+            failures: 0,
+            reason: None,
+        }
     }
 
     fn fail(&mut self, reason: &str) {
@@ -100,7 +113,11 @@ impl OpenEvent {
     }
 
     fn cached_bytes(&self) -> usize {
-        self.event.as_ref().map_or(0, |event| event.as_bytes().len())
+        self.event.as_ref().map_or(0, |event| event.as_bytes().len()) + size_of_names(&self.matched)
+    }
+
+    fn uncache(&mut self) {
+        (self.event, self.matched) = Default::default();
     }
 }
 
@@ -289,9 +306,11 @@ impl ConsumerSet {
             queue.len() == 1
         });
         if self.is_shared {
+            if self.cached_bytes >= MAX_CACHED_BYTES && key.is_some() {
+                open.uncache();
+            }
             // It may stay for long, and must not keep a whole read buffer alive.
-            let is_cached = self.cached_bytes < MAX_CACHED_BYTES || key.is_none();
-            open.event = open.event.filter(|_| is_cached).map(|event| event.unshared());
+            open.event = open.event.map(|event| event.unshared());
         }
         open.key = key;
         self.cached_bytes += open.cached_bytes();
@@ -317,6 +336,7 @@ impl ConsumerSet {
         let has_room = entry.at == needed || self.cached_bytes < MAX_CACHED_BYTES;
         if let Some(open) = self.open.get_mut(&entry.at).filter(|open| has_room && open.event.is_none()) {
             open.event = entry.event.as_ref().map(Event::unshared);
+            open.matched = entry.record.matched();
             self.cached_bytes += open.cached_bytes();
         }
     }
@@ -328,7 +348,7 @@ impl ConsumerSet {
         let bytes = open.cached_bytes();
         (open.holder, open.tries) = (Some(client), open.tries.saturating_add(1));
         if !self.is_shared || self.cached_bytes > MAX_CACHED_BYTES {
-            open.event = None;
+            open.uncache();
             self.cached_bytes -= bytes;
         }
         let Some(member) = self.member(client) else { return };
@@ -506,7 +526,11 @@ mod tests {
 
     fn open(consumer: &mut ConsumerSet, number: u64) {
         let id = EventId { origin: BrokerId(1), incarnation: 1, sequence: number };
-        consumer.open(at(number), OpenEvent::new(id, NOW, Duration::ZERO, Event::builder().build().unwrap()), None);
+        consumer.open(
+            at(number),
+            OpenEvent::new(id, NOW, Duration::ZERO, Event::builder().build().unwrap(), [].into()),
+            None,
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
-use crate::streams::journal::{Journal, LogRecord, OnCommit, ReadResult, Subscription, before};
+use crate::streams::journal::{Journal, LogRecord, Matched, OnCommit, ReadResult, Subscription, before};
 use crate::{After, ClientId, Delivery, EventId, Gap, Position, Refusal, Reply, RequestId};
 use enroute_filter::{Event, ValueRef};
 use std::sync::Arc;
@@ -72,11 +72,12 @@ impl Durables {
         } else if open.failures >= subscription.details.settings.max_attempts {
             self.dead_letter(name, at, &event, age, journal, net);
         } else {
+            let subscriptions = std::iter::once(name).chain(&*open.matched).cloned().collect();
             if let Some(consumer) = self.consumers.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);
             }
             net.cx.counters.delivered += 1;
-            let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions: [name.clone()].into() };
+            let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
             net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable: true, age, tries });
         }
         true
@@ -133,7 +134,10 @@ impl Durables {
         {
             match is_expired(&event, age + journal.age_with_downtime(entry.at, entry.stored, cx)) {
                 true => expired.push(entry.at),
-                false => self.open_event(name, entry.at, OpenEvent::new(id, entry.stored, age, event), journal),
+                false => {
+                    let open = OpenEvent::new(id, entry.stored, age, event, entry.record.matched());
+                    self.open_event(name, entry.at, open, journal);
+                }
             }
         }
         true
@@ -256,7 +260,7 @@ impl Durables {
         &mut self,
         at: Position,
         (id, age): (EventId, Duration),
-        event: &Event,
+        (event, matched): (&Event, &Matched),
         names: &[Arc<str>],
         journal: &mut Journal,
         net: &mut Network,
@@ -269,7 +273,7 @@ impl Durables {
                 continue;
             };
             if consumer.wants_more() {
-                self.open_event(name, at, OpenEvent::new(id, now, age, event.clone()), journal);
+                self.open_event(name, at, OpenEvent::new(id, now, age, event.clone(), matched.clone()), journal);
                 self.dispatch(name, journal, net);
             } else {
                 (consumer.is_live, consumer.offset) = (false, consumer.offset.max(before(at)));

@@ -14,14 +14,21 @@ use crate::{EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_covering::overlaps;
 use enroute_filter::{Event, Filter};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Durables {
     /// The filters of all durable subscriptions and stored sessions.
-    pub(crate) fn wanted<'a>(&self, journal: &'a Journal) -> Wanted<'a> {
+    pub(crate) fn wanted<'a>(&'a self, journal: &'a Journal) -> Wanted<'a> {
         let mut wanted = Vec::new();
         for (name, subscription) in &journal.ledger().subscriptions {
+            if subscription.set.is_some() {
+                for member in self.sets.range(name, Bound::Unbounded) {
+                    wanted.extend(member.filter.conjunctions().iter().map(|it| (member.since, it)));
+                }
+                continue;
+            }
             let created = self.created.get(name).copied().unwrap_or_default();
             let start = |new| match self.replaced_filters.get(name) {
                 Some((changed, old)) if !old.conjunctions().iter().any(|old| overlaps(old, new)) => *changed,

@@ -7,7 +7,9 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
-use crate::streams::journal::{BackfillRange, Entry, Journal, LogRecord, OnCommit, Seek, Settings, before};
+use crate::streams::journal::{
+    BackfillRange, Entry, Journal, LogRecord, OnCommit, Seek, Settings, before, size_of_names,
+};
 use crate::streams::readers::Readers;
 use crate::{
     After, ClientId, EventId, Gap, PeekedEvent, Position, Refusal, RejectionKind, Reply, ReplyExt, RequestId,
@@ -96,7 +98,7 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> bool {
-        let (LogRecord::DeadLettered { name, id, age }, Some(event)) = (&entry.record, &entry.event) else {
+        let (Some((name, id, age)), Some(event)) = (entry.record.as_dead_letter(), &entry.event) else {
             return true;
         };
         let Some(subscription) = journal.ledger().subscriptions.get(&redeliver.caller.name) else { return false };
@@ -108,11 +110,11 @@ impl Durables {
             redeliver.refusal = Some(refusal);
             return false;
         }
-        let age = *age + journal.age_with_downtime(entry.at, entry.stored, cx);
-        let record = LogRecord::Redelivered { name: name.clone(), id: *id, age, from: entry.at };
+        let age = age + journal.age_with_downtime(entry.at, entry.stored, cx);
+        let record = LogRecord::redelivered(name.clone(), id, age, entry.record.matched(), entry.at);
         if is_wanted {
             redeliver.events += 1;
-            self.append_for(vec![name.clone()], &record, (*id, age), event, journal, cx);
+            self.append_for(vec![name.clone()], &record, (id, age), event, journal, cx);
         } else {
             cx.counters_ext.discarded += 1;
             journal.append(&record, None, OnCommit::Nothing, cx);
@@ -198,6 +200,10 @@ impl Durables {
             }
             Located::Seek { force } => {
                 let subscription = lower.journal.check_durable(&name)?;
+                if subscription.set.is_some() && seek != Seek::End {
+                    let message = format!("'{name}' is a filter set, which matches each event once and cannot go back");
+                    return Err(RejectionKind::InvalidArgument.refusal(message));
+                }
                 let (filter, settings) = (subscription.filter.clone(), subscription.details.settings.clone());
                 if !force && self.consumers.get(&name).is_some_and(|it| it.has_members()) {
                     let message = format!("the durable subscription '{name}' has consumers, which a seek would end");
@@ -279,8 +285,10 @@ pub(super) fn visit_for_peek(peek: &mut Peek, entry: &Entry, journal: &Journal, 
         && !subscription.acked.has(entry.at)
         && !is_expired(event, age)
     {
-        peek.bytes += event.as_bytes().len();
-        peek.events.push(PeekedEvent::new(id, age, event.unshared().as_bytes().clone()));
+        let mut peeked = PeekedEvent::new(id, age, event.unshared().as_bytes().clone());
+        peeked.matched = entry.record.matched().to_vec();
+        peek.bytes += event.as_bytes().len() + size_of_names(&peeked.matched);
+        peek.events.push(peeked);
     }
     peek.events.len() < peek.limit && peek.bytes < MAX_PEEKED_BYTES
 }

@@ -10,6 +10,7 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::readers::Readers;
+use crate::subscribers::ANY_TIME;
 use crate::{EventId, Gap, Position, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -46,7 +47,12 @@ impl Durables {
         journal.append(record, Some(event), action, cx);
         if journal.failure().is_none() {
             self.collect_appended(journal);
-            self.sessions.offer_published(journal.last_appended(), event, journal, cx);
+            let at = journal.last_appended();
+            self.sessions.offer_published(at, event, journal, cx);
+            if !IS_BARE_LEAF {
+                let hits = self.sets.matches(event, ANY_TIME);
+                self.append_messages(hits, (cx.own_id(at), Duration::ZERO), event, journal, cx);
+            }
         }
     }
 
@@ -76,7 +82,9 @@ impl Durables {
                 || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
         };
         let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
-        if names.is_empty() && sessions.queued.is_empty() {
+        let mut hits = self.sets.matches(event, latest);
+        excluded.extend(hits.extract_if(.., |hit| hit.names.is_empty()).map(|hit| hit.set));
+        if names.is_empty() && hits.is_empty() && sessions.queued.is_empty() {
             return in_memory;
         }
         if is_durable {
@@ -101,9 +109,10 @@ impl Durables {
             Duration::ZERO => LogRecord::Received { id, stream, excluded },
             _ => LogRecord::ReceivedLate { id, stream, excluded, age },
         };
-        let count = in_memory + names.len() + sessions.queued.len();
+        let count = in_memory + names.len() + hits.len() + sessions.queued.len();
         self.append_for(names, &record, (id, age), event, journal, cx);
         self.sessions.enqueue(&sessions.queued, Some(journal.last_appended()), &body, journal, cx);
+        self.append_messages(hits, (id, age), event, journal, cx);
         count
     }
 
@@ -118,7 +127,7 @@ impl Durables {
         cx: &mut Context,
     ) {
         journal.count_waiting(&names, cx);
-        journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), names), cx);
+        journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), record.matched(), names), cx);
         self.collect_appended(journal);
     }
 
@@ -152,7 +161,7 @@ impl Durables {
         if journal.failure().is_some() {
             let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
             cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
-        } else if !self.subscriptions.is_empty() {
+        } else if !journal.ledger().subscriptions.is_empty() {
             journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
         }
     }

@@ -37,7 +37,7 @@ impl Durables {
         cx.counters_ext.log_gaps += 1;
         let gap = range.to_gap(cx.identity.id);
         self.store_gap(gap, journal, cx);
-        if self.subscriptions.is_empty() {
+        if journal.ledger().subscriptions.is_empty() {
             journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Nothing, cx);
         }
     }

@@ -23,6 +23,7 @@ mod retained;
 mod retention;
 mod scan;
 mod sessions;
+mod sets;
 mod status;
 mod subscriptions;
 #[cfg(test)]
@@ -38,9 +39,10 @@ use super::pacing::Pacer;
 use super::readers::Readers;
 use super::replay::Replays;
 use super::sources::Sources;
-use crate::common::{FilterIndex, PeerFilter};
+use crate::common::{FilterIndex, IS_BARE_LEAF, PeerFilter};
 use crate::context::Context;
 use crate::interest::{Network, Requester};
+use crate::subscribers::ANY_TIME;
 use crate::{BrokerId, ClientId, Fetched, Gap, LogEntry, Position, Time};
 use backfill::Backfill;
 use catch_up::CatchUp;
@@ -55,6 +57,7 @@ use retained::RetainedStore;
 use retention::Retention;
 use scan::{Scan, Task};
 use sessions::SessionStore;
+use sets::{LastEvent, SetIndex};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +73,9 @@ pub(crate) struct Durables {
     created: BTreeMap<Arc<str>, Time>,
     /// For a subscription whose filter has changed: the time, and the filter that the feed has served before.
     replaced_filters: BTreeMap<Arc<str>, (Time, Arc<Filter>)>,
+    /// The filters of the subscriptions that are not sets.
     subscriptions: FilterIndex<Arc<str>>,
+    sets: SetIndex,
     /// The consumers of each durable subscription.
     consumers: BTreeMap<Arc<str>, ConsumerSet>,
     catch_up: CatchUp,
@@ -137,9 +142,11 @@ impl Durables {
     ) {
         self.register_recovered(journal, net);
         self.sessions.index_sessions(journal, net);
+        let mut last_event = LastEvent::default();
         for entry in entries {
             match read_entry(&entry.bytes) {
                 Some((record, event)) => {
+                    last_event.note(entry.at, Time(0) + entry.ran, &record, event.as_ref(), &net.cx);
                     self.recover_entry(entry.at, Time(0) + entry.ran, &record, event.as_ref(), journal, net)
                 }
                 None => {
@@ -149,6 +156,7 @@ impl Durables {
             }
         }
         journal.add_downtime(downtime);
+        self.recover_sets(last_event, journal, net);
         self.sessions.orphan_sessions(downtime, journal, net);
     }
 
@@ -181,6 +189,10 @@ impl Durables {
                 names.retain(|name| !excluded.contains(name));
                 journal.count_recovered(&names, at, stored);
             }
+            _ if let Some(message) = record.as_queued() => {
+                journal.count_recovered(std::slice::from_ref(&message.set), at, stored);
+            }
+            (LogRecord::Defined { name, .. }, _) if journal.ledger().is_set(name) => {}
             (LogRecord::Subscribed { name, filter } | LogRecord::Defined { name, filter, .. }, _) => {
                 self.register_durable(name, &Arc::new(filter.clone()), net)
             }
@@ -219,12 +231,16 @@ impl Durables {
 
     /// The names of the durable subscriptions that match an event.
     pub(crate) fn matching_durable_names(&mut self, event: &Event) -> Vec<String> {
-        self.subscriptions.matches(event).iter().map(ToString::to_string).collect()
+        let mut names = self.subscriptions.matches(event);
+        if !IS_BARE_LEAF {
+            names.extend(self.sets.matches(event, ANY_TIME).into_iter().map(|hit| hit.set));
+        }
+        names.iter().map(ToString::to_string).collect()
     }
 
     /// Whether a durable subscription or a stored session wants any events.
     pub(super) fn has_durable_subscriptions(&self) -> bool {
-        !self.subscriptions.is_empty() || self.sessions.has_filters()
+        !self.subscriptions.is_empty() || !self.sets.is_empty() || self.sessions.has_filters()
     }
 
     /// Runs an action when all appended entries are stored. That may be immediately, unless the broker needs a fence.
@@ -239,8 +255,8 @@ impl Durables {
     pub(super) fn run_on_commit(&mut self, at: Position, action: OnCommit, lower: &mut Lower, net: &mut Network) {
         match action {
             OnCommit::Receipt(client, request) => acknowledge_duplicate(client, request, &mut net.cx),
-            OnCommit::Deliver(id, age, event, names) => {
-                self.deliver_stored(at, (id, age), &event, &names, lower.journal, net)
+            OnCommit::Deliver(id, age, event, matched, names) => {
+                self.deliver_stored(at, (id, age), (&event, &matched), &names, lower.journal, net)
             }
             // The client has disconnected meanwhile, so no reply is needed.
             OnCommit::Confirm(client, ..) if !self.clients.contains_key(&client) => {}

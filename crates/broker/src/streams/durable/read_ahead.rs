@@ -8,7 +8,7 @@
 
 use crate::Position;
 use crate::common::{FilterIndex, PeerFilter};
-use crate::streams::journal::{Entry, LogRecord, MAX_TESTED_FILTERS, READ_BYTES};
+use crate::streams::journal::{Entry, LogRecord, MAX_TESTED_FILTERS, READ_BYTES, size_of_names};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -58,7 +58,8 @@ pub(super) enum Next {
 }
 
 fn size_of_entry(entry: &Entry) -> usize {
-    size_of::<Entry>() + entry.event.as_ref().map_or(0, |event| event.as_bytes().len())
+    let names = entry.record.as_queued().map_or(0, |message| size_of_names(&message.matched));
+    size_of::<Entry>() + names + entry.event.as_ref().map_or(0, |event| event.as_bytes().len())
 }
 
 impl ReadAhead {
@@ -182,6 +183,7 @@ impl ReadAhead {
         {
             end = entry.at;
             match &entry.event {
+                _ if let Some(message) = entry.record.as_queued() => places.extend(names.binary_search(&&message.set)),
                 Some(event) if queues.len() > MAX_TESTED_FILTERS => {
                     places.extend(index.matches(event).iter().filter_map(|name| names.binary_search(&name).ok()));
                 }

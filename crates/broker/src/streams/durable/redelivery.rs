@@ -48,6 +48,8 @@ pub(super) enum ScheduledTask {
     Distribute(u64),
     /// The entries that were read for absent consumers are dropped. It belongs to no subscription.
     StopExpecting,
+    /// More filters of deleted sets are freed. It belongs to no subscription.
+    FreeSets,
 }
 
 impl Durables {
@@ -119,7 +121,7 @@ impl Durables {
             return self.schedule(net.cx.now + DISK_RETRY_DELAY, name, ScheduledTask::Retry(at), &mut net.cx);
         }
         let Some(open) = consumer.get(at) else { return };
-        let (id, reason) = (open.id, open.reason.clone().unwrap_or_default());
+        let (id, matched, reason) = (open.id, open.matched.clone(), open.reason.clone().unwrap_or_default());
         consumer.given_up += 1;
         net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
@@ -132,7 +134,7 @@ impl Durables {
             let record = LogRecord::Published { publisher: None };
             self.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, net);
         }
-        let record = LogRecord::DeadLettered { name: name.clone(), id, age };
+        let record = LogRecord::dead_lettered(name.clone(), id, age, matched);
         journal.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);
         self.end_event(name, at, journal, &mut net.cx);
     }
@@ -154,6 +156,7 @@ impl Durables {
                 (ScheduledTask::ReadOverdue, _) => self.on_read_overdue(lower.journal, &mut net.cx),
                 (ScheduledTask::Distribute(read), _) => self.distribute_read(read, lower.journal, net),
                 (ScheduledTask::StopExpecting, _) => self.catch_up.stop_expecting(),
+                (ScheduledTask::FreeSets, _) => self.free_deleted_sets(net),
                 (ScheduledTask::Count, _) => self.count_backlogs(lower, net),
                 (ScheduledTask::Announce, _) => self.announce_some_homes(lower.journal, net),
                 (ScheduledTask::Retry(_) | ScheduledTask::Handover | ScheduledTask::Read, _) => {}

@@ -110,7 +110,7 @@ impl Durables {
     pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry, journal: &Journal, cx: &Context) {
         match &entry.record {
             LogRecord::GapForAll(_) => sweep.last_missing = entry.at,
-            LogRecord::DeadLettered { name, .. } => {
+            record if let Some((name, ..)) = record.as_dead_letter() => {
                 let subscription = journal.ledger().subscriptions.get(name);
                 let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
                 if let Some(tally) = sweep.tallies.get_mut(name) {

@@ -73,7 +73,10 @@ impl Durables {
         cx: &Context,
     ) -> Vec<(Arc<str>, Duration)> {
         let Some(event) = &entry.event else { return Vec::new() };
-        let names = self.subscriptions.matches(event);
+        let names = match entry.record.as_queued() {
+            Some(message) => vec![message.set.clone()],
+            None => self.subscriptions.matches(event),
+        };
         let with_age = |name: Arc<str>| {
             let subscription = journal.ledger().subscriptions.get(&name).filter(|it| !it.acked.has(entry.at))?;
             let (_, age) = subscription.offer(&name, cx.identity.id, entry)?;

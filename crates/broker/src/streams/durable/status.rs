@@ -67,6 +67,7 @@ impl Durables {
         info.name = name.to_owned();
         info.broker = cx.identity.id.to_string();
         info.filter = subscription.filter.to_string();
+        info.filters = subscription.set.as_ref().map(|table| table.len());
         info.key = settings.key.as_deref().map(str::to_owned);
         info.max_attempts = settings.max_attempts;
         info.backoff_ms = settings.backoff.as_millis() as u64;

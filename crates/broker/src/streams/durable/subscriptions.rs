@@ -30,7 +30,7 @@ pub(super) fn check_readable(name: &str, filter: &Filter, readable: Option<&Filt
 impl Durables {
     /// Registers the subscriptions of a checkpoint with the matcher.
     pub(super) fn register_recovered(&mut self, journal: &Journal, net: &mut Network) {
-        let subscriptions = journal.ledger().subscriptions.iter();
+        let subscriptions = journal.ledger().subscriptions.iter().filter(|(_, it)| it.set.is_none());
         let subscriptions: Vec<_> = subscriptions.map(|(name, it)| (name.clone(), it.filter.clone())).collect();
         for (name, filter) in subscriptions {
             self.register_durable(&name, &filter, net);
@@ -69,6 +69,12 @@ impl Durables {
         journal: &Journal,
     ) -> Result<(), Refusal> {
         let subscription = journal.check_durable(name)?;
+        if *subscription.filter != *filter
+            && let Some(outside) = self.sets.find_outside(name, filter)
+        {
+            let message = format!("the new filter does not cover the filter {outside:?} of the set '{name}'");
+            return Err(RejectionKind::InvalidArgument.refusal(message));
+        }
         if change == FilterChange::Force {
             return Ok(());
         }
@@ -243,6 +249,10 @@ impl Durables {
             return Err(RejectionKind::InvalidArgument.refusal(message));
         }
         let existing = lower.journal.ledger().subscriptions.get(name);
+        if filter.is_some() && existing.is_some_and(|it| it.set.is_some()) {
+            let message = format!("'{name}' is a filter set, so its consumers cannot have a filter of their own");
+            return Err(RejectionKind::InvalidArgument.refusal(message));
+        }
         let filter = filter.map(Arc::new).filter(|_| existing.is_some() || !must_exist);
         let filter = filter.or_else(|| existing.map(|it| it.filter.clone()));
         let filter = filter.ok_or_else(|| Refusal::UnknownName { name: name.clone() })?;
@@ -298,6 +308,10 @@ impl Durables {
         let existing = lower.journal.ledger().subscriptions.get(name);
         let (is_new, has_new_filter) = (existing.is_none(), existing.is_none_or(|it| it.filter != *filter));
         let had_no_backlog = existing.is_none_or(|it| it.waiting == 0 && !it.details.needs_count);
+        let has_new_interest = has_new_filter && existing.is_none_or(|it| it.set.is_none());
+        // The cursor of a drained subscription may be far behind, and a new filter must not match the events since.
+        let is_drained = existing.is_some_and(|it| it.is_drained(lower.journal.ledger().last_missing));
+        let seek = seek.or((has_new_filter && is_drained).then_some(Seek::End));
         let has_new_key = existing.is_some_and(|it| it.details.settings.key != settings.key);
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
             self.end_consumers(name, None, &mut net.cx);
@@ -305,7 +319,7 @@ impl Durables {
         if is_new {
             self.created.insert(name.clone(), net.cx.now);
         }
-        if has_new_filter {
+        if has_new_interest {
             self.note_replaced_filter(name, lower, net.cx.now);
             lower.readers.store_cursors(lower.journal, &mut net.cx);
             self.register_durable(name, filter, net);
@@ -320,7 +334,7 @@ impl Durables {
         if is_moved {
             self.report_unannounced_losses(name, lower.journal, &mut net.cx);
         }
-        if has_new_filter {
+        if has_new_interest {
             self.update_feed(std::slice::from_ref(filter), lower, net);
         }
         if is_new {
@@ -359,6 +373,7 @@ impl Durables {
             Ok(waiting) => net.cx.counters_ext.discarded += waiting,
         }
         self.remove_durable(name, net);
+        self.delete_set(name, net);
         self.created.remove(name);
         self.replaced_filters.remove(name);
         self.end_consumers(name, Some(client), &mut net.cx);

@@ -1,6 +1,7 @@
 //! The actions that wait until an entry is stored. The journal keeps them in order, and its caller runs them.
 
 use super::Journal;
+use super::sets::{Matched, size_of_names};
 use super::span::Span;
 use crate::context::Context;
 use crate::envelope::{LostRange, Verdict};
@@ -19,7 +20,7 @@ pub(crate) enum OnCommit {
     /// Sends the receipt for a duplicate of an event that was published before.
     Receipt(ClientId, RequestId),
     /// Delivers an event, with its id and age, to the consumers of these subscriptions.
-    Deliver(EventId, Duration, Event, Vec<Arc<str>>),
+    Deliver(EventId, Duration, Event, Matched, Vec<Arc<str>>),
     /// Confirms a durable subscription once its filter has propagated.
     Confirm(ClientId, RequestId, Arc<Filter>),
     Reply(ClientId, RequestId, Reply),
@@ -54,9 +55,9 @@ impl OnCommit {
 
     pub(super) fn bytes(&self) -> usize {
         match self {
-            OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) | OnCommit::Deliver(_, _, event, _) => {
-                event.as_bytes().len()
-            }
+            OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) => event.as_bytes().len(),
+            // The texts of the names are shared with the index.
+            OnCommit::Deliver(_, _, event, matched, _) => event.as_bytes().len() + size_of_val(&**matched),
             OnCommit::Archived(bytes) => *bytes,
             OnCommit::ReplyExt(.., reply) => reply_size(reply),
             _ => 0,
@@ -70,6 +71,8 @@ fn reply_size(reply: &ReplyExt) -> usize {
     match reply {
         ReplyExt::Retained(page) => page.events.iter().map(|event| size_of_val(event) + event.len()).sum(),
         ReplyExt::DurablePage(page) => page.subscriptions.iter().map(|it| ITEM_OVERHEAD + it.filter.len()).sum(),
+        ReplyExt::FilterPage(page) => ITEM_OVERHEAD * page.filters.len(),
+        ReplyExt::Matched { names, .. } => size_of_names(names),
         ReplyExt::SessionPage(page) => page.sessions.iter().map(|it| ITEM_OVERHEAD * (1 + it.entries.len())).sum(),
         _ => 0,
     }

@@ -113,6 +113,12 @@ pub(crate) enum LogRecord {
     Followed { hub: BrokerId, at: Option<Position> },
     /// This leaf's feed requests may omit the positions of these sources.
     Dispensable(BTreeSet<BrokerId>),
+    /// A filter set was created. It is a subscription, whose filter `within` covers all of its named filters.
+    SetCreated { name: Arc<str>, within: Filter, settings: Settings },
+    /// Filters of a set were put, in their canonical bytes, or removed.
+    SetEdited { name: Arc<str>, edits: Vec<(Arc<str>, Option<Bytes>)> },
+    /// A message of a set was queued, or became a dead letter.
+    SetMessage(super::sets::SetMessage),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

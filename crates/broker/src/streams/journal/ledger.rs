@@ -6,13 +6,16 @@
 use super::acked::{AckedRanges, before};
 use super::archive::ArchiveIndex;
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
+use super::filter_table::FilterTable;
 use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
 use super::scope::{StoredScope, is_publication};
+use super::sets::{SetMessage, Stage};
 use super::span::Span;
+use crate::common::IS_BARE_LEAF;
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use bytes::Bytes;
@@ -36,6 +39,8 @@ const ARCHIVE_SECTION: u8 = 8;
 const DISPENSABLE_SECTION: u8 = 9;
 const EXPIRY_SECTION: u8 = 10;
 const SPANS_SECTION: u8 = 11;
+/// There is one such section for each filter set.
+const SET_SECTION: u8 = 12;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(crate) const MAX_PENDING_GAPS: usize = 64;
@@ -64,6 +69,9 @@ pub(crate) struct Subscription {
     /// The part of the log that its consumers have to read.
     #[serde(skip)]
     pub(crate) span: Span,
+    /// The named filters, if this is a filter set. `filter` then only covers them, and selects no events by itself.
+    #[serde(skip)]
+    pub(crate) set: Option<Box<FilterTable>>,
 }
 
 /// The state of a subscription that release 0.1.1 did not store.
@@ -96,7 +104,18 @@ impl Subscription {
         let details = Details { complete_after: Some(at), redelivered_upto: at, ..Details::default() };
         let acked = AckedRanges::upto(at);
         let span = Span::default();
-        Subscription { filter, acked, waiting: 0, oldest: None, details, added: 0, unstored: 0, defined_at: at, span }
+        Subscription {
+            filter,
+            acked,
+            waiting: 0,
+            oldest: None,
+            details,
+            added: 0,
+            unstored: 0,
+            defined_at: at,
+            span,
+            set: None,
+        }
     }
 
     /// The position up to which everything is acknowledged.
@@ -122,6 +141,13 @@ impl Subscription {
         is_known && self.waiting == 0 && last_missing <= self.cursor()
     }
 
+    /// Whether it has neither a backlog nor a gap to report, so that a move to the end of the log discards nothing.
+    pub(crate) fn is_drained(&self, last_missing: Position) -> bool {
+        self.has_nothing_to_read(last_missing)
+            && self.details.pending_gaps.is_empty()
+            && self.details.backfill.is_none()
+    }
+
     /// Whether a durable event of another broker comes, or has come, from a backfill instead of its stream.
     pub(crate) fn is_backfilled(&self, id: EventId) -> bool {
         let Details { backfill, backfilled, .. } = &self.details;
@@ -131,6 +157,11 @@ impl Subscription {
     /// The id of an entry's event, and its age when it was stored, if the entry is meant for this subscription. The
     /// caller still has to apply the filter.
     pub(crate) fn offer(&self, own_name: &str, broker: BrokerId, entry: &Entry) -> Option<(EventId, Duration)> {
+        if self.set.is_some() {
+            let message = entry.record.as_queued().filter(|it| *it.set == *own_name)?;
+            // The set may have been narrowed since.
+            return self.filter.matches(entry.event.as_ref()?).then_some((message.id, message.age));
+        }
         let is_current = entry.at > self.details.refetched_upto;
         let is_for_us = |stream: &Option<Stream>, excluded: &[Arc<str>]| {
             (is_current || *stream != Some(Stream::Durable)) && !excluded.iter().any(|name| **name == *own_name)
@@ -306,6 +337,10 @@ impl Ledger {
                 ARCHIVE_SECTION => (ledger.archive, rest) = decode(section)?,
                 DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
                 SPANS_SECTION => (ledger.spans, rest) = decode(section)?,
+                SET_SECTION if !IS_BARE_LEAF => {
+                    let (name, table) = decode::<Arc<str>>(section)?;
+                    (ledger.subscriptions.get_mut(&name)?.set, rest) = decode(table)?;
+                }
                 ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
                 _ => return None,
             }
@@ -361,6 +396,14 @@ impl Ledger {
         }
         if !self.spans.is_empty() {
             encode(&(SPANS_SECTION, &self.spans), &mut bytes);
+        }
+        let sets = || {
+            self.subscriptions.iter().filter_map(|(name, it)| Some((name, it.set.as_ref().filter(|_| !IS_BARE_LEAF)?)))
+        };
+        // A buffer that grows would copy the tables again. The eighth is for the keys of their pages.
+        bytes.reserve(sets().map(|(_, table)| table.bytes() + table.bytes() / 8).sum());
+        for (name, table) in sets() {
+            encode(&(SET_SECTION, name, Some(table)), &mut bytes);
         }
         bytes.into()
     }
@@ -440,12 +483,28 @@ impl Ledger {
                 self.change(name, |subscription| _ = subscription.details.backfilled.insert(id.origin, (*id).into()));
             }
             LogRecord::BackfillEnded { name } => self.change(name, |subscription| subscription.details.backfill = None),
-            LogRecord::DeadLettered { name, .. } => {
+            LogRecord::SetCreated { name, within, settings } => {
+                let subscription = self.define(name, within, at);
+                (subscription.set, subscription.details.settings) = (Some(Box::default()), settings.clone());
+            }
+            LogRecord::SetEdited { name, edits } => {
+                if let Some(table) = self.subscriptions.get_mut(name).and_then(|it| it.set.as_mut()) {
+                    for (name, filter) in edits {
+                        table.set(name.as_bytes(), filter.as_deref());
+                    }
+                }
+            }
+            LogRecord::SetMessage(SetMessage { stage: Stage::New { .. }, .. }) => {}
+            LogRecord::DeadLettered { name, .. }
+            | LogRecord::SetMessage(SetMessage { set: name, stage: Stage::DeadLettered, .. }) => {
                 self.change(name, |subscription| subscription.details.dead_letters += 1)
             }
-            LogRecord::Redelivered { name, from, .. } => self.change(name, |Subscription { details, .. }| {
-                (details.redelivered_upto, details.dead_letters) = (*from, details.dead_letters.saturating_sub(1));
-            }),
+            LogRecord::Redelivered { name, from, .. }
+            | LogRecord::SetMessage(SetMessage { set: name, stage: Stage::Redelivered { from }, .. }) => {
+                self.change(name, |Subscription { details, .. }| {
+                    (details.redelivered_upto, details.dead_letters) = (*from, details.dead_letters.saturating_sub(1));
+                })
+            }
             LogRecord::ProducerDeleted { name } => {
                 self.publishers.remove(name);
                 self.digests.remove(name);

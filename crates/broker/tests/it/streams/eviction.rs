@@ -3,27 +3,27 @@
 use crate::support::*;
 use enroute_broker::*;
 
-fn new_world() -> World {
+pub(super) fn new_world() -> World {
     let mut world = World::new();
     (world.is_extended, world.config_ext.run) = (true, Some(RunConfig::default()));
     world
 }
 
-fn start(world: &mut World, name: &str) -> BrokerId {
+pub(super) fn start(world: &mut World, name: &str) -> BrokerId {
     let broker = world.start_with_log(name);
     world.input_ext(broker, InputExt::LogFormat(LOG_FORMAT));
     broker
 }
 
 /// Ends the current segment, and returns its last position.
-fn seal(world: &mut World, broker: BrokerId) -> Position {
+pub(super) fn seal(world: &mut World, broker: BrokerId) -> Position {
     world.advance(SETTLE_TIME);
     let upto = world.disks[&broker].end();
     world.input(broker, Input::Stored { upto, is_full: true });
     upto
 }
 
-fn evict(world: &mut World, broker: BrokerId, upto: Position) {
+pub(super) fn evict(world: &mut World, broker: BrokerId, upto: Position) {
     world.input_ext(broker, InputExt::RetentionDue { upto, is_over_size: true });
     world.advance(SETTLE_TIME);
     assert_eq!(world.disks[&broker].released, upto);
@@ -36,6 +36,8 @@ fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
     world.subscribe_durably(broker, 1);
     world.disconnect(broker, 1);
     world.publish_in(Mode::Durable, broker, -1);
+    // A drained subscription would move to the end of the log instead.
+    world.publish_in(Mode::Durable, broker, 1);
     world.subscribe_durably(broker, 1);
     world.advance(SECOND);
     let command = DurableCommand::Update {
@@ -44,14 +46,30 @@ fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
         change: FilterChange::Safe,
     };
     _ = world.call(broker, 2, CommandExt::Durable { name: "all".into(), command });
+    world.advance(SECOND);
+    let (upto, _) = world.inboxes[&(broker, ClientId(1))].durable[0];
+    world.await_command(broker, 1, Command::Acknowledge { name: "all".into(), upto });
     let first = seal(&mut world, broker);
     world.publish_in(Mode::Durable, broker, -2);
     let second = seal(&mut world, broker);
-    assert_eq!(world.consumed(broker, 1), [-2]);
+    assert_eq!(world.consumed(broker, 1), [1, -2]);
     evict(&mut world, broker, first);
     assert_eq!(world.gaps(broker, 1), []);
     evict(&mut world, broker, second);
     assert_eq!(world.gaps(broker, 1).len(), 1);
+}
+
+#[test]
+fn a_wider_filter_of_a_drained_subscription_matches_no_earlier_event() {
+    let mut world = new_world();
+    let broker = start(&mut world, "a");
+    world.subscribe_durably(broker, 1);
+    world.disconnect(broker, 1);
+    world.publish_in(Mode::Durable, broker, -1);
+    world.await_command(broker, 1, durable_subscription("all", "x > -5"));
+    world.publish_in(Mode::Durable, broker, -2);
+    world.advance(SECOND);
+    assert_eq!(world.consumed(broker, 1), [-2]);
 }
 
 #[test]

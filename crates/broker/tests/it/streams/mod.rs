@@ -5,6 +5,7 @@ mod archive;
 mod catch_up;
 pub(crate) mod durable;
 mod eviction;
+mod filter_sets;
 mod fleet;
 mod gaps;
 mod keys;

@@ -42,6 +42,11 @@ impl Disk {
         }
     }
 
+    /// Loses the last entries, as a crash before their commit does.
+    pub(crate) fn lose_last(&mut self, entries: usize) {
+        self.stored -= entries;
+    }
+
     /// The position of the last stored entry.
     pub(crate) fn end(&self) -> Position {
         self.entries[..self.stored].last().map(|entry| entry.at).unwrap_or_default()

@@ -128,7 +128,7 @@ pub(crate) struct Update {
 }
 
 #[derive(Args)]
-struct DeliveryOptions {
+pub(crate) struct DeliveryOptions {
     /// Ordering key for shared consumers: events with the same value of this attribute are delivered one at a time
     #[arg(long, value_name = "ATTR", value_parser = values::attribute)]
     key: Option<String>,
@@ -144,7 +144,7 @@ struct DeliveryOptions {
 }
 
 impl DeliveryOptions {
-    fn options(&self) -> Result<DurableOptions, Failure> {
+    pub(crate) fn options(&self) -> Result<DurableOptions, Failure> {
         if self.backoff.zip(self.max_backoff).is_some_and(|(first, longest)| first > longest) {
             return Err(Failure::usage("--backoff is longer than --max-backoff"));
         }
@@ -263,6 +263,7 @@ async fn peek(target: &Target, handle: DurableHandle, count: u32, format: EventF
             id: waiting.id,
             event: &waiting.event,
             subscriptions: &names,
+            matched: &waiting.matched,
             tries: 0,
         }))?;
     }
@@ -280,7 +281,7 @@ async fn peek(target: &Target, handle: DurableHandle, count: u32, format: EventF
     Ok(())
 }
 
-fn report_done(handle: &DurableHandle, done: &str, subscribed: &Subscribed) {
+pub(crate) fn report_done(handle: &DurableHandle, done: &str, subscribed: &Subscribed) {
     tell(done);
     if let Some(pending) = pending_brokers(subscribed, handle.client().broker()) {
         tell(format_args!("the filter is not active everywhere yet: {pending}"));

@@ -96,7 +96,7 @@ fn table(entries: &[Entry<'_>], own: &str) -> Table {
             [info.consumers, info.in_flight, info.retrying, info.acked_per_minute, info.dead_letters].map(count),
         );
         row.extend(shows_homes.then(|| entry.home()));
-        row.push(one_line(&info.filter));
+        row.push(describe_filter(info));
         table.row(row);
     }
     table
@@ -113,7 +113,7 @@ pub(super) fn show(info: &DurableInfo, broker_name: Option<&str>, json: bool) ->
     let rows = [
         ("name", Some(one_line(&info.name))),
         ("home", Some(entry.home())),
-        ("filter", Some(one_line(&info.filter))),
+        ("filter", Some(describe_filter(info))),
         ("key", info.key.as_deref().map(one_line)),
         ("max attempts", Some(info.max_attempts.to_string())),
         ("backoff", Some(format!("{backoff:?}, doubling up to {max_backoff:?}"))),
@@ -135,6 +135,11 @@ pub(super) fn show(info: &DurableInfo, broker_name: Option<&str>, json: bool) ->
         }
     }
     output.flush()
+}
+
+fn describe_filter(info: &DurableInfo) -> String {
+    let set = info.filters.map(|filters| format!("a set of {} within ", counted(filters, "filter", "filters")));
+    set.unwrap_or_default() + &one_line(&info.filter)
 }
 
 /// Keeps a name or a filter from forging further rows.

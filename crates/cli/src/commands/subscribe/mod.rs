@@ -246,7 +246,8 @@ impl Subscriber<'_> {
             file.mark_changed();
         }
         let redeliveries = self.source.as_ref().map_or(0, Source::redeliveries);
-        self.printer.line(|out| self.options.format().write(&EventLine::new(delivery, redeliveries), out)).await
+        let line = EventLine::new(delivery, self.options.durable.is_some(), redeliveries);
+        self.printer.line(|out| self.options.format().write(&line, out)).await
     }
 
     /// Fails if the programs of `--exec` or `--reply` have left work undone.

@@ -115,7 +115,7 @@ impl Handler {
     }
 
     fn start(&mut self, message: Message) {
-        let input = self.format.text(&EventLine::new(&message, message.redeliveries()));
+        let input = self.format.text(&EventLine::new(&message, !message.matched().is_empty(), message.redeliveries()));
         let (program, time_limit) = (self.program.clone(), self.time_limit.clone());
         self.running.spawn(async move { (message, execute(&program, input, time_limit).await) });
     }

@@ -76,6 +76,7 @@ impl ClientAuthorizer {
     fn authorize_ext(&mut self, command: &mut CommandExt) -> Result<Option<Filter>, Refusal> {
         match command {
             CommandExt::Durable { name, command } => return self.authorize_durable(name, command),
+            CommandExt::FilterSet { name, command } => return self.authorize_set(name, command),
             CommandExt::DescribeProducer { name } => {
                 self.require_or_admin(Right::Publish)?;
                 self.check_name(name)?;

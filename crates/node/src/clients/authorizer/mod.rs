@@ -4,6 +4,7 @@
 //! Subscriptions that are no longer permitted are withdrawn through the same ordered channel that created them.
 
 mod durable;
+mod filter_sets;
 mod rate_limit;
 mod sessions;
 mod subscriptions;

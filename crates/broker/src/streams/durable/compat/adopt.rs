@@ -71,7 +71,8 @@ impl Durables {
         let adoptions = &mut self.adoptions;
         let mut is_complete = true;
         for name in names {
-            let Some(subscription) = lower.journal.ledger().subscriptions.get(name) else { continue };
+            let subscription = lower.journal.ledger().subscriptions.get(name);
+            let Some(subscription) = subscription.filter(|it| it.set.is_none()) else { continue };
             let is_empty = subscription.waiting == 0 && !subscription.details.needs_count;
             let backlog = adoptions.backlogs.entry(name.clone()).or_insert_with(|| {
                 adoptions.queued.extend((!is_empty).then(|| name.clone()));

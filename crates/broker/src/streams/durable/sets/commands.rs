@@ -1,0 +1,267 @@
+//! Creating, editing and inspecting filter sets.
+
+use super::index::{Member, SetIndex, clauses_of};
+use super::{fitting, withdraw};
+use crate::context::Context;
+use crate::envelope::has_reserved_constraint;
+use crate::interest::Network;
+use crate::streams::durable::admin::{unsupported, with_options};
+use crate::streams::durable::inspect::Caller;
+use crate::streams::durable::subscriptions::{check_readable, check_room_for};
+use crate::streams::durable::{Durables, Lower, announce_home};
+use crate::streams::journal::{Journal, LogRecord, OnCommit, Settings, row_size};
+use crate::subscribers::ANY_TIME;
+use crate::{
+    DurableOptions, FilterBatch, FilterPage, NamedFilter, Refusal, RefusedFilter, RejectionKind, ReplyExt, SetCommand,
+};
+use enroute_covering::{filter_covers, filter_overlaps};
+use enroute_filter::{Event, Filter};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// The most sets of a broker. Each may store its own copy of an event.
+const MAX_SETS: usize = 256;
+/// The most conjunctions in all sets, which is fewer than another broker accepts in announcements.
+const MAX_CLAUSES: usize = 3_000_000;
+/// The most bytes of the names and filters of all sets.
+const MAX_BYTES: usize = 256 << 20;
+/// The part of a checkpoint's 1 GiB that sets and retained messages share. Most of the rest is for stored sessions.
+const CHECKPOINT_SHARE_BYTES: usize = 608 << 20;
+/// The most filters in one request or one page.
+const MAX_BATCH: usize = 1_000;
+/// A page ends when it has this many bytes of filters or matched names.
+const MAX_PAGE_BYTES: usize = 1 << 20;
+
+fn limit(what: &str, limit: usize) -> Refusal {
+    Refusal::Limit { what: what.into(), limit: limit as u64 }
+}
+
+impl Durables {
+    /// `readable` is the filter of the events that the client may read, or `None` for all.
+    pub(in crate::streams::durable) fn on_set_command(
+        &mut self,
+        Caller { client, request, name: set }: Caller,
+        command: SetCommand,
+        readable: Option<&Filter>,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        lower.journal.check_log()?;
+        match lower.journal.ledger().subscriptions.get(&set) {
+            Some(existing) if existing.set.is_some() => check_readable(&set, &existing.filter, readable)?,
+            Some(_) => {
+                let message = format!("'{set}' is a durable subscription, and not a filter set; choose another name");
+                return Err(RejectionKind::AlreadyExists.refusal(message));
+            }
+            None if matches!(command, SetCommand::Create { .. } | SetCommand::Put(_)) => {}
+            None => return Err(Refusal::UnknownName { name: set }),
+        }
+        let is_edit = matches!(command, SetCommand::Put(_) | SetCommand::Remove { .. });
+        let reply = match command {
+            SetCommand::Create { within, options } => {
+                let within = self.create_set(&set, within, options, readable, lower, net)?;
+                self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
+                return Ok(());
+            }
+            SetCommand::Confirm => {
+                let within = lower.journal.check_durable(&set)?.filter.clone();
+                self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
+                return Ok(());
+            }
+            SetCommand::Put(batch) => {
+                check_batch(&batch, lower.journal, &mut net.cx)?;
+                let within = self.create_set(&set, None, DurableOptions::default(), readable, lower, net)?;
+                ReplyExt::RefusedFilters(self.put_filters(set, &within, batch, lower, net))
+            }
+            SetCommand::Remove { name } => ReplyExt::Count(self.remove_filter(set, name, lower, net).into()),
+            SetCommand::List { limit: 0, .. } => {
+                return Err(RejectionKind::InvalidArgument.refusal("the limit of a page must be at least 1"));
+            }
+            SetCommand::List { prefix, after, limit } => {
+                ReplyExt::FilterPage(list(&self.sets, &set, &prefix, after.as_deref(), limit as usize))
+            }
+            SetCommand::Match { event: Some(event), after } => dry_run(&mut self.sets, &set, &event, after.as_ref()),
+            _ => return Err(unsupported()),
+        };
+        match is_edit {
+            true => self.when_stored(OnCommit::ReplyExt(client, request, reply), lower, net),
+            false => lower.journal.reply_ext_fenced(client, request, reply, &mut net.cx),
+        }
+        Ok(())
+    }
+
+    /// Creates a set unless it exists, and returns the filter that covers it.
+    fn create_set(
+        &mut self,
+        name: &Arc<str>,
+        within: Option<Filter>,
+        options: DurableOptions,
+        readable: Option<&Filter>,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> Result<Arc<Filter>, Refusal> {
+        if let Some(existing) = lower.journal.ledger().subscriptions.get(name) {
+            let (filter, settings) = (&existing.filter, &existing.details.settings);
+            if within.is_some_and(|it| it != **filter) || with_options(settings, options)? != *settings {
+                let message = format!("the filter set '{name}' already exists with other options; update it instead");
+                return Err(RejectionKind::AlreadyExists.refusal(message));
+            }
+            return Ok(filter.clone());
+        }
+        lower.journal.check_format_for_sets()?;
+        check_room_for(name, lower.journal, &net.cx)?;
+        if self.sets.set_names().len() >= MAX_SETS {
+            return Err(limit("filter sets of this broker", MAX_SETS));
+        }
+        let settings = with_options(&Settings::default(), options)?;
+        let within = within.or_else(|| readable.cloned()).unwrap_or_else(Filter::always);
+        self.created.insert(name.clone(), net.cx.now);
+        self.sets.add_set(name);
+        lower.readers.store_cursors(lower.journal, &mut net.cx);
+        let record = LogRecord::SetCreated { name: name.clone(), within: within.clone(), settings };
+        lower.journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
+        announce_home(name, true, net);
+        Ok(Arc::new(within))
+    }
+
+    /// Stores the acceptable filters of a batch in one entry, and returns the others.
+    fn put_filters(
+        &mut self,
+        set: Arc<str>,
+        within: &Filter,
+        batch: FilterBatch,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> Vec<RefusedFilter> {
+        let FilterBatch { filters, mut refused, max_filters, .. } = batch;
+        let mut room = Room::new(&self.sets, max_filters, lower.journal, &net.cx);
+        let (mut edits, mut added, mut removed) = (Vec::new(), BTreeMap::new(), Vec::new());
+        for named in filters {
+            let old = self.sets.get(&set, &named.name);
+            if old.is_some_and(|old| *old.filter == named.filter) {
+                continue;
+            }
+            let bytes = named.filter.to_bytes();
+            if let Err(reason) =
+                check_filter(&named, within).and_then(|()| room.take(&self.sets, &set, &named, &bytes, old))
+            {
+                refused.push(named.refused(reason));
+                continue;
+            }
+            // An event on its way that matches both the old and the new filter must not be missed.
+            let since = old.filter(|old| filter_overlaps(&old.filter, &named.filter)).map_or(net.cx.now, |it| it.since);
+            let (id, filter) = (net.cx.new_subscription_id(), Arc::new(named.filter));
+            edits.push((named.name.clone(), Some(bytes.into())));
+            added.insert(id, filter.clone());
+            let replaced = self.sets.insert(&set, Member { name: named.name, filter, id, since });
+            removed.extend(replaced.filter(|it| added.remove(&it.id).is_none()).map(|it| (it.id, it.filter)));
+        }
+        if !edits.is_empty() {
+            // Otherwise a crash would bring the new filters events that are older than they are.
+            lower.readers.store_cursors(lower.journal, &mut net.cx);
+            lower.journal.append(&LogRecord::SetEdited { name: set, edits }, None, OnCommit::Nothing, &mut net.cx);
+            let filters: Vec<_> = added.values().cloned().collect();
+            net.interest.replace_subscriptions(&Vec::from_iter(added), &removed, &mut net.router, &mut net.cx);
+            self.update_feed(&filters, lower, net);
+        }
+        refused
+    }
+
+    /// Returns whether the set had the filter.
+    fn remove_filter(&mut self, set: Arc<str>, name: Arc<str>, lower: &mut Lower, net: &mut Network) -> bool {
+        let Some(member) = self.sets.remove(&set, &name) else { return false };
+        let record = LogRecord::SetEdited { name: set, edits: vec![(name, None)] };
+        lower.journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
+        withdraw([member], net);
+        self.update_feed(&[], lower, net);
+        true
+    }
+}
+
+fn check_batch(batch: &FilterBatch, journal: &mut Journal, cx: &mut Context) -> Result<(), Refusal> {
+    if batch.filters.len() + batch.refused.len() > MAX_BATCH {
+        return Err(limit("filters in one request", MAX_BATCH));
+    }
+    journal.check_space(0, cx)
+}
+
+fn check_filter(named: &NamedFilter, within: &Filter) -> Result<(), Refusal> {
+    named.check_name()?;
+    if named.filter.conjunctions().iter().any(has_reserved_constraint) {
+        return Err(Refusal::Reserved);
+    }
+    match filter_covers(within, &named.filter) {
+        true => Ok(()),
+        false => {
+            Err(RejectionKind::InvalidArgument
+                .refusal(format_args!("the set accepts only filters within {within:.200}")))
+        }
+    }
+}
+
+/// The limits on the growth of the sets during one batch.
+struct Room {
+    bytes: usize,
+    max_bytes: usize,
+    max_filters: usize,
+}
+
+impl Room {
+    fn new(index: &SetIndex, max_filters: Option<usize>, journal: &Journal, cx: &Context) -> Room {
+        let tables = index.set_names().filter_map(|name| journal.ledger().subscriptions.get(name)?.set.as_ref());
+        // A sealed segment and the next checkpoint take three times the size of the sets, and must not be due at once.
+        let log_share =
+            cx.config_ext.retention_size.map_or(MAX_BYTES, |bytes| (bytes / 4).min(MAX_BYTES as u64) as usize);
+        Room {
+            bytes: tables.map(|table| table.bytes()).sum(),
+            max_bytes: CHECKPOINT_SHARE_BYTES.saturating_sub(cx.config_ext.retained.max_bytes).min(log_share),
+            max_filters: max_filters.unwrap_or(usize::MAX),
+        }
+    }
+
+    /// Takes the room for a filter that replaces `old`.
+    fn take(
+        &mut self,
+        index: &SetIndex,
+        set: &str,
+        new: &NamedFilter,
+        encoded: &[u8],
+        old: Option<&Member>,
+    ) -> Result<(), Refusal> {
+        let size = |filter: &[u8]| row_size((new.name.as_bytes(), filter));
+        let bytes = self.bytes + size(encoded) - old.map_or(0, |old| size(&old.filter.to_bytes()));
+        if old.is_none() && index.len_of(set) >= self.max_filters {
+            Err(limit("filters of a set under this client's access rule", self.max_filters))
+        } else if index.clauses() + clauses_of(&new.filter) > MAX_CLAUSES + old.map_or(0, |it| clauses_of(&it.filter)) {
+            Err(limit("clauses in the filter sets of this broker", MAX_CLAUSES))
+        } else if bytes > self.max_bytes.max(self.bytes) {
+            Err(limit("bytes of the filter sets of this broker", self.max_bytes))
+        } else {
+            self.bytes = bytes;
+            Ok(())
+        }
+    }
+}
+
+fn list(index: &SetIndex, set: &str, prefix: &str, after: Option<&str>, limit: usize) -> FilterPage {
+    let start = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+    let (mut page, mut bytes) = (FilterPage::default(), 0);
+    for member in index.range(set, start).take_while(|it| it.name.starts_with(prefix)) {
+        if page.filters.len() == limit.min(MAX_BATCH) || bytes >= MAX_PAGE_BYTES {
+            page.next = page.filters.last().map(|it| it.name.clone());
+            break;
+        }
+        bytes += member.filter.to_bytes().len();
+        page.filters.push(NamedFilter::new(member.name.clone(), Filter::clone(&member.filter)));
+    }
+    page
+}
+
+fn dry_run(index: &mut SetIndex, set: &str, event: &Event, after: Option<&Arc<str>>) -> ReplyExt {
+    let hit = index.matches(event, ANY_TIME).into_iter().find(|hit| *hit.set == *set);
+    let all = hit.map(|hit| hit.names).unwrap_or_default();
+    let rest = &all[all.partition_point(|name| Some(name) <= after)..];
+    let names = rest[..fitting(rest, MAX_PAGE_BYTES)].to_vec();
+    ReplyExt::Matched { has_more: names.len() < rest.len(), names }
+}

@@ -1,0 +1,179 @@
+//! One matcher for the filters of all sets.
+
+use crate::Time;
+use crate::common::CleanupBudget;
+use enroute_covering::filter_covers;
+use enroute_filter::{Event, Filter};
+use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
+use std::collections::{BTreeMap, btree_map};
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// A filter of a set.
+pub(crate) struct Member {
+    pub(crate) name: Arc<str>,
+    pub(crate) filter: Arc<Filter>,
+    /// Its id in the local interest.
+    pub(crate) id: SubscriptionId,
+    /// The time from which it wants events. That is 0 for a filter of an earlier incarnation.
+    pub(crate) since: Time,
+}
+
+/// The filters of one set that match an event.
+#[derive(Debug)]
+pub(crate) struct Hit {
+    pub(crate) set: Arc<str>,
+    /// Their sorted names. There are none if all are newer than the event.
+    pub(crate) names: Vec<Arc<str>>,
+}
+
+struct Set {
+    /// Distinguishes it from a deleted set of the same name, whose filters may still be in the matcher.
+    number: u64,
+    slots: BTreeMap<Arc<str>, usize>,
+}
+
+/// See the [module documentation](self).
+#[derive(Default)]
+pub(crate) struct SetIndex {
+    sets: BTreeMap<Arc<str>, Set>,
+    names: BTreeMap<u64, Arc<str>>,
+    last_number: u64,
+    /// The members with the numbers of their sets. The matcher knows each by its slot here.
+    members: Vec<Option<(u64, Member)>>,
+    free_slots: Vec<usize>,
+    /// The slots of deleted sets that have not been freed yet.
+    garbage: Vec<btree_map::IntoValues<Arc<str>, usize>>,
+    clauses: usize,
+    /// Allocated only while there are filters.
+    matcher: Option<Box<(Enindex, Scratch, Vec<SubscriptionId>)>>,
+}
+
+/// The number of conjunctions that a filter counts for.
+pub(super) fn clauses_of(filter: &Filter) -> usize {
+    filter.conjunctions().len().max(1)
+}
+
+impl SetIndex {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sets.is_empty()
+    }
+
+    pub(super) fn set_names(&self) -> impl ExactSizeIterator<Item = &Arc<str>> {
+        self.sets.keys()
+    }
+
+    /// The sum of [`clauses_of`] over all filters.
+    pub(super) fn clauses(&self) -> usize {
+        self.clauses
+    }
+
+    pub(super) fn len_of(&self, set: &str) -> usize {
+        self.sets.get(set).map_or(0, |set| set.slots.len())
+    }
+
+    pub(super) fn add_set(&mut self, name: &Arc<str>) {
+        self.last_number += 1;
+        self.names.insert(self.last_number, name.clone());
+        self.sets.insert(name.clone(), Set { number: self.last_number, slots: BTreeMap::new() });
+    }
+
+    /// Deletes a set, and returns whether it existed. [`SetIndex::free_some`] frees its filters later.
+    pub(super) fn delete_set(&mut self, name: &str) -> bool {
+        let Some(set) = self.sets.remove(name) else { return false };
+        self.names.remove(&set.number);
+        self.garbage.push(set.slots.into_values());
+        true
+    }
+
+    /// Frees and returns filters of deleted sets for one step. The result is empty when none are left.
+    pub(super) fn free_some(&mut self) -> Vec<Member> {
+        let (mut budget, mut freed) = (CleanupBudget::default(), Vec::new());
+        while let Some(slots) = self.garbage.last_mut().filter(|_| !budget.is_spent()) {
+            match slots.next().and_then(|slot| self.free(slot)) {
+                Some(member) => {
+                    budget.spend(clauses_of(&member.filter), member.filter.bytes_at_most());
+                    freed.push(member);
+                }
+                None => drop(self.garbage.pop()),
+            }
+        }
+        freed
+    }
+
+    fn member(&self, slot: usize) -> Option<&Member> {
+        self.members[slot].as_ref().map(|(_, member)| member)
+    }
+
+    pub(super) fn get(&self, set: &str, name: &str) -> Option<&Member> {
+        self.member(*self.sets.get(set)?.slots.get(name)?)
+    }
+
+    /// The members of a set from a name on, in name order.
+    pub(crate) fn range<'a>(&'a self, set: &str, start: Bound<&str>) -> impl Iterator<Item = &'a Member> + use<'a> {
+        let slots = self.sets.get(set).map(|set| set.slots.range::<str, _>((start, Bound::Unbounded)));
+        slots.into_iter().flatten().filter_map(|(_, slot)| self.member(*slot))
+    }
+
+    /// The name of a filter of a set that `within` does not cover.
+    pub(crate) fn find_outside(&self, set: &str, within: &Filter) -> Option<&str> {
+        self.range(set, Bound::Unbounded).find(|it| !filter_covers(within, &it.filter)).map(|it| &*it.name)
+    }
+
+    /// Prefetches the memory that inserting these filters will need.
+    pub(super) fn prefetch<'a>(&self, filters: impl Iterator<Item = &'a Filter>) {
+        if let Some((engine, ..)) = self.matcher.as_deref() {
+            engine.prefetch_subscriptions((self.members.len() as u64..).map(SubscriptionId).zip(filters));
+        }
+    }
+
+    /// Adds a member to an existing set, and returns the one that it replaces.
+    pub(super) fn insert(&mut self, set: &str, member: Member) -> Option<Member> {
+        let set = self.sets.get_mut(set)?;
+        let slot = self.free_slots.pop().unwrap_or_else(|| {
+            self.members.push(None);
+            self.members.len() - 1
+        });
+        self.clauses += clauses_of(&member.filter);
+        self.matcher.get_or_insert_default().0.insert(SubscriptionId(slot as u64), Owner(0), &member.filter);
+        let replaced = set.slots.insert(member.name.clone(), slot);
+        self.members[slot] = Some((set.number, member));
+        self.free(replaced?)
+    }
+
+    pub(super) fn remove(&mut self, set: &str, name: &str) -> Option<Member> {
+        let slot = self.sets.get_mut(set)?.slots.remove(name)?;
+        self.free(slot)
+    }
+
+    fn free(&mut self, slot: usize) -> Option<Member> {
+        let (_, member) = self.members[slot].take()?;
+        self.matcher.as_mut()?.0.remove(SubscriptionId(slot as u64));
+        self.free_slots.push(slot);
+        self.clauses -= clauses_of(&member.filter);
+        if self.clauses == 0 {
+            (self.matcher, self.members, self.free_slots) = Default::default();
+        }
+        Some(member)
+    }
+
+    /// Matches an event that was published at `latest` or before.
+    pub(crate) fn matches(&mut self, event: &Event, latest: Time) -> Vec<Hit> {
+        let Some((engine, scratch, slots)) = self.matcher.as_deref_mut() else { return Vec::new() };
+        engine.matches(event, scratch, slots);
+        let mut found: Vec<_> = slots.iter().filter_map(|slot| self.members[slot.0 as usize].as_ref()).collect();
+        found.sort_unstable_by_key(|(set, member)| (*set, &*member.name));
+        let hit = |same: &[&(u64, Member)]| {
+            let names = same.iter().filter(|(_, it)| it.since <= latest).map(|(_, it)| it.name.clone());
+            Some(Hit { set: self.names.get(&same[0].0)?.clone(), names: names.collect() })
+        };
+        found.chunk_by(|a, b| a.0 == b.0).filter_map(hit).collect()
+    }
+}
+
+impl fmt::Debug for SetIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.sets.iter().map(|(name, set)| (name, set.slots.len()))).finish()
+    }
+}

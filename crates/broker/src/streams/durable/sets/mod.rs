@@ -1,0 +1,86 @@
+//! Filter sets: durable subscriptions with many named filters.
+//!
+//! 1. An event is matched once, when it is appended. Each set that it matches gets a **message**: a further entry with
+//!    the event and the names. An edit therefore applies from its position in the log, and never changes the backlog.
+//! 2. A long list of names is split over several messages.
+//! 3. The backlog of a set consists of its messages. Delivery, retries and retention are those of any subscription.
+//! 4. No other event and no edit comes between an event and its messages. A crash can therefore cut off only those of
+//!    the last event, and [recovery] appends them.
+
+mod commands;
+mod index;
+mod recovery;
+
+pub(super) use index::SetIndex;
+pub(super) use recovery::LastEvent;
+
+use super::Durables;
+use super::redelivery::ScheduledTask;
+use crate::EventId;
+use crate::context::Context;
+use crate::interest::Network;
+use crate::streams::journal::{Journal, LogRecord, SetMessage, Stage};
+use enroute_filter::Event;
+use index::{Hit, Member};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The bytes of names in one message. A larger event has as many as its own size, which limits the cost of its copies.
+const MESSAGE_NAME_BYTES: usize = 64 << 10;
+/// The pause between two steps of freeing a deleted set.
+const STEP_PAUSE: Duration = Duration::from_millis(1);
+
+/// The number of leading names that fit into some bytes.
+fn fitting(names: &[Arc<str>], max_bytes: usize) -> usize {
+    let mut bytes = 0;
+    let overflows = |name: &Arc<str>| {
+        bytes += name.len();
+        bytes > max_bytes
+    };
+    names.iter().position(overflows).unwrap_or(names.len())
+}
+
+/// Removes filters from the local interest.
+fn withdraw(members: impl IntoIterator<Item = Member>, net: &mut Network) {
+    let removed: Vec<_> = members.into_iter().map(|it| (it.id, it.filter)).collect();
+    net.interest.replace_subscriptions(&[], &removed, &mut net.router, &mut net.cx);
+}
+
+impl Durables {
+    /// Appends the messages for an event that has just been appended.
+    pub(super) fn append_messages(
+        &mut self,
+        hits: Vec<Hit>,
+        (id, age): (EventId, Duration),
+        event: &Event,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        for Hit { set, names } in hits {
+            let mut rest = &names[..];
+            while !rest.is_empty() {
+                let part;
+                (part, rest) = rest.split_at(fitting(rest, MESSAGE_NAME_BYTES.max(event.as_bytes().len())));
+                let stage = Stage::New { has_more: !rest.is_empty() };
+                let message = SetMessage { set: set.clone(), id, age, matched: part.into(), stage };
+                self.append_for(vec![set.clone()], &LogRecord::SetMessage(message), (id, age), event, journal, cx);
+            }
+        }
+    }
+
+    /// Stops matching the filters of a deleted subscription, if it was a set.
+    pub(super) fn delete_set(&mut self, name: &str, net: &mut Network) {
+        if self.sets.delete_set(name) {
+            self.free_deleted_sets(net);
+        }
+    }
+
+    /// Frees some filters of deleted sets, and schedules the next step.
+    pub(super) fn free_deleted_sets(&mut self, net: &mut Network) {
+        let freed = self.sets.free_some();
+        if !freed.is_empty() {
+            withdraw(freed, net);
+            self.schedule(net.cx.now + STEP_PAUSE, &"".into(), ScheduledTask::FreeSets, &mut net.cx);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Restores the index of the sets, and the messages that a crash has cut off.
+
+use super::index::{Member, SetIndex};
+use crate::common::{IS_BARE_LEAF, PREFETCH_BATCH};
+use crate::context::Context;
+use crate::interest::Network;
+use crate::streams::durable::Durables;
+use crate::streams::journal::{FilterTable, Journal, LogRecord, SetMessage, Stage};
+use crate::subscribers::ANY_TIME;
+use crate::{EventId, Position, Time};
+use enroute_filter::{Event, Filter};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Follows the recovered entries, and finds the last event unless an edit has come after it.
+#[derive(Default)]
+pub(crate) struct LastEvent(Option<Progress>);
+
+/// An event, and how far its messages are in the log.
+struct Progress {
+    at: Position,
+    stored: Time,
+    id: EventId,
+    age: Duration,
+    event: Event,
+    /// The sets that need no further message.
+    complete: Vec<Arc<str>>,
+    /// The sets that have some of their messages, each with the last name in one.
+    begun: Vec<(Arc<str>, Arc<str>)>,
+}
+
+impl LastEvent {
+    pub(crate) fn note(&mut self, at: Position, stored: Time, record: &LogRecord, event: Option<&Event>, cx: &Context) {
+        let (id, age, complete) = match record {
+            LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_) => {
+                (cx.own_id(at), Duration::ZERO, Vec::new())
+            }
+            LogRecord::Received { id, excluded, .. } => (*id, Duration::ZERO, excluded.clone()),
+            LogRecord::ReceivedLate { id, excluded, age, .. } => (*id, *age, excluded.clone()),
+            LogRecord::SetMessage(message) => return self.note_message(message),
+            LogRecord::SetEdited { .. } => return self.0 = None,
+            _ => return,
+        };
+        if let Some(event) = event.cloned() {
+            self.0 = Some(Progress { at, stored, id, age, event, complete, begun: Vec::new() });
+        }
+    }
+
+    fn note_message(&mut self, SetMessage { set, matched, stage, .. }: &SetMessage) {
+        let Some(Progress { complete, begun, .. }) = &mut self.0 else { return };
+        match stage {
+            Stage::New { has_more: true } => begun.extend(matched.last().map(|name| (set.clone(), name.clone()))),
+            Stage::New { has_more: false } => complete.push(set.clone()),
+            Stage::DeadLettered | Stage::Redelivered { .. } => {}
+        }
+    }
+}
+
+impl Durables {
+    /// Indexes the sets of the recovered ledger, and appends the messages that its last event lacks.
+    pub(crate) fn recover_sets(&mut self, last: LastEvent, journal: &mut Journal, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
+        let mut is_readable = true;
+        for (name, subscription) in &journal.ledger().subscriptions {
+            if let Some(table) = &subscription.set {
+                is_readable &= index_table(&mut self.sets, name, table, net).is_some();
+            }
+        }
+        if !is_readable {
+            return self.on_storage_failed("a filter set has a filter of a newer version".into(), journal, &mut net.cx);
+        }
+        let Some(Progress { at, stored, id, age, event, complete, begun }) = last.0 else { return };
+        let mut hits = self.sets.matches(&event, ANY_TIME);
+        hits.retain(|hit| !complete.contains(&hit.set));
+        for hit in &mut hits {
+            if let Some((_, last)) = begun.iter().rfind(|(set, _)| *set == hit.set) {
+                hit.names.retain(|name| name > last);
+            }
+        }
+        let age = age + journal.age_with_downtime(at, stored, &net.cx);
+        self.append_messages(hits, (id, age), &event, journal, &mut net.cx);
+    }
+}
+
+/// Adds a stored set to the index and to the local interest. Returns `None` if a filter is unreadable.
+fn index_table(index: &mut SetIndex, set: &Arc<str>, table: &FilterTable, net: &mut Network) -> Option<()> {
+    index.add_set(set);
+    let mut rows = table.rows().peekable();
+    while rows.peek().is_some() {
+        let decode = |(name, filter)| {
+            let (name, filter) = (str::from_utf8(name).ok()?.into(), Filter::from_bytes(filter).ok()?.into());
+            Some(Member { name, filter, id: net.cx.new_subscription_id(), since: Time(0) })
+        };
+        let members: Vec<Member> = rows.by_ref().take(PREFETCH_BATCH).map(decode).collect::<Option<_>>()?;
+        index.prefetch(members.iter().map(|it| &*it.filter));
+        net.interest.prefetch(&members.iter().filter_map(|it| it.filter.conjunctions().first()).collect::<Vec<_>>());
+        let added: Vec<_> = members.iter().map(|it| (it.id, it.filter.clone())).collect();
+        net.interest.replace_subscriptions(&added, &[], &mut net.router, &mut net.cx);
+        for member in members {
+            index.insert(set, member);
+        }
+    }
+    Some(())
+}

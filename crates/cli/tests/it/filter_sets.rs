@@ -1,0 +1,70 @@
+//! Filter sets with real processes.
+
+use crate::support::{Broker, TempDir, lines, run};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The pairs of an event's number and a name in a worker's line.
+fn matches_in(line: &str) -> Vec<(u64, String)> {
+    let line: Value = serde_json::from_str(line).unwrap();
+    let pair = |name: &Value| (line["attributes"]["n"].as_u64().unwrap(), name.as_str().unwrap().to_owned());
+    line["matched"].as_array().unwrap().iter().map(pair).collect()
+}
+
+/// A small version of `enroute-bench alerts`. Each alert is a range of three numbers.
+#[test]
+fn matches_are_exact_through_edits_a_killed_worker_and_a_killed_broker() {
+    let scratch = TempDir::new("sets");
+    let [home_data, source_data] = ["home", "source"].map(|name| scratch.path(name));
+    let source = Broker::start(&["--data-dir", &source_data]);
+    let settings = ["--data-dir", &home_data, "--peer", &source.address];
+    let mut home = Broker::start(&settings);
+    home.run(&["durable", "create", "barrier", "n = 0"], "").succeeds();
+    let (mut alerts, mut expected) = (BTreeMap::new(), BTreeSet::new());
+    for round in 1..=3_u32 {
+        let edits = (0..300).step_by(round as usize).map(|it| (format!("a{it}"), 1 + it * (6 + round) % 90));
+        let line = |(name, low)| json!({ "name": name, "filter": format!("n BETWEEN {low} AND {}", low + 2) });
+        let input: Vec<String> = edits.clone().map(line).map(|it| it.to_string()).collect();
+        home.run(&["set", "put", "alerts", "--file", "-"], input.join("\n")).succeeds();
+        alerts.extend(edits);
+        home.run(&["set", "remove", "alerts", &alerts.pop_first().unwrap().0], "").succeeds();
+        let numbers = 30 * round - 29..=30 * round;
+        for (name, &low) in &alerts {
+            expected.extend((low..=low + 2).filter(|n| numbers.contains(n)).map(|n| (n.into(), name.clone())));
+        }
+        source.run(&["pub", "--durable"], lines(numbers.chain([0]))).succeeds();
+        if round == 2 {
+            home.running.kill();
+            home = Broker::start(&settings);
+        }
+        home.run(&["sub", "--durable", "barrier", "--count", "1"], "").succeeds();
+    }
+    // The program's parent is the worker, which dies with its messages in flight.
+    home.run(&["sub", "--durable", "alerts", "--shared", "--exec", "kill -9 $PPID"], "");
+    let events = expected.iter().map(|(n, _)| n).collect::<BTreeSet<_>>().len().to_string();
+    let worker = home.run(&["sub", "--durable", "alerts", "--shared", "--count", &events], "").succeeds();
+    assert_eq!(worker.stdout.lines().flat_map(matches_in).collect::<BTreeSet<_>>(), expected);
+    let info = home.run(&["durable", "show", "alerts", "--json"], "").json();
+    assert_eq!((&info["waiting"], &info["filters"]), (&json!(0), &json!(alerts.len())));
+}
+
+#[test]
+fn bad_filters_are_named_and_a_backup_has_the_good_ones() {
+    let scratch = TempDir::new("set-backup");
+    let [data, copy] = ["data", "copy"].map(|name| scratch.path(name));
+    let broker = Broker::start(&["--data-dir", &data]);
+    broker.run(&["set", "list", "alerts"], "").fails("no set has this name");
+    broker.run(&["set", "create", "alerts", "--within", "n > 0"], "").succeeds();
+    let input = [("typo", "n >"), ("wide", "n < 5"), ("", "n = 1"), ("good", "n = 1")]
+        .map(|(name, filter)| format!("{{\"name\":\"{name}\",\"filter\":\"{filter}\"}}\n"));
+    let put = broker.run(&["set", "put", "alerts", "--file", "-"], input.concat());
+    put.fails("line 1: filter \"typo\"").fails("filter \"wide\"").fails("3 filters were not stored");
+    broker.run(&["pub", "--durable"], lines(1..=2)).succeeds();
+    run(&["backup", "--data-dir", &data, &copy], "").succeeds();
+    broker.running.kill();
+
+    let broker = Broker::start(&["--data-dir", &copy]);
+    assert_eq!(broker.run(&["set", "list", "alerts"], "").stdout, input[3]);
+    assert_eq!(broker.run(&["set", "match", "alerts", r#"{"n":1}"#], "").json(), json!(["good"]));
+    assert_eq!(matches_in(&broker.run(&["durable", "peek", "alerts"], "").stdout), [(1, "good".into())]);
+}

@@ -1,0 +1,52 @@
+//! Authorization of commands on filter sets. A set counts as a durable subscription whose filter covers all of its own.
+
+use super::ClientAuthorizer;
+use super::subscriptions::Kind;
+use enroute_broker::{FilterBatch, NamedFilter, Refusal, Right, SetCommand};
+use enroute_filter::Filter;
+use std::sync::Arc;
+
+/// A longer denial omits its filters, because one reply lists all denials of a batch.
+const MAX_DENIAL_BYTES: usize = 1_000;
+
+impl ClientAuthorizer {
+    /// Returns the events that the client may read, which the core compares with those of the set.
+    pub(super) fn authorize_set(
+        &mut self,
+        name: &Arc<str>,
+        command: &mut SetCommand,
+    ) -> Result<Option<Filter>, Refusal> {
+        self.require(Right::Subscribe)?;
+        self.check_name(name)?;
+        let may_create = matches!(command, SetCommand::Create { .. } | SetCommand::Put(_));
+        if may_create && !self.subscriptions.has(name, Kind::Durable) {
+            self.register(Kind::Durable, name, &Filter::never())?;
+        }
+        match command {
+            SetCommand::Create { within: Some(within), .. } => {
+                self.permitted(self.permit.subscribe_exact(within), Some(within))?;
+            }
+            SetCommand::Put(batch) => self.authorize_batch(batch),
+            _ => {}
+        }
+        Ok(self.permit.readable())
+    }
+
+    /// Grants, narrows or refuses each filter like that of a subscription.
+    fn authorize_batch(&self, batch: &mut FilterBatch) {
+        batch.max_filters = self.permit.limits().subscriptions;
+        for named in std::mem::take(&mut batch.filters) {
+            match self.grant(&named.filter) {
+                Ok((_, effective)) => batch.filters.push(NamedFilter::new(named.name, effective)),
+                Err(refusal) => batch.refused.push(named.refused(self.shortened(refusal))),
+            }
+        }
+    }
+
+    fn shortened(&self, refusal: Refusal) -> Refusal {
+        match serde_json::to_vec(&refusal) {
+            Ok(json) if json.len() <= MAX_DENIAL_BYTES => refusal,
+            _ => Refusal::NotPermitted(self.permit.denial(Right::Subscribe).into()),
+        }
+    }
+}
