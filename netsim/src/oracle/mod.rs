@@ -21,6 +21,7 @@ mod attachments;
 mod copies;
 pub(crate) mod durable;
 pub(crate) mod fencing;
+pub(crate) mod filter_sets;
 mod fresh;
 pub(crate) mod groups;
 pub mod history;

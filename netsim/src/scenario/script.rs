@@ -278,6 +278,12 @@ impl Script {
                 let event = message(event.to_builder(), &topic)?;
                 simulator_only(move |world| world.publish_from_device(&device, event))
             }
+            StepExt::EditSet { name, filter, .. } => {
+                ensure((1..=255).contains(&name.len()), "the name of a filter must have 1 to 255 bytes")?;
+                let filter = filter.map(|text| self.filter(Some(text))).transpose()?;
+                simulator_only(move |world| world.edit_set(broker, &name, filter))
+            }
+            StepExt::CheckSets {} => simulator_only(World::check_sets),
             StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
             StepExt::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
             StepExt::Stop { .. } => simulator_only(move |world| world.stop(broker)),

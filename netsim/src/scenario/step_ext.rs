@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 26] = [
+pub(crate) const NAMES: [&str; 28] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -41,6 +41,8 @@ pub(crate) const NAMES: [&str; 26] = [
     "disconnect-device",
     "publish-from-device",
     "check-mqtt",
+    "edit-set",
+    "check-sets",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -305,6 +307,19 @@ pub enum StepExt {
     /// Waits for sessions and retained messages to converge, and checks them. All brokers must be up and connected.
     #[non_exhaustive]
     CheckMqtt {},
+    /// Puts or removes a filter of a broker's filter set. The first edit creates the set and starts its workers.
+    #[non_exhaustive]
+    EditSet {
+        /// The broker.
+        broker: String,
+        /// The filter's name.
+        name: String,
+        /// The filter. Without one, the step removes the name.
+        filter: Option<String>,
+    },
+    /// Waits for the workers of all filter sets, and checks their matches. All brokers must be up and connected.
+    #[non_exhaustive]
+    CheckSets {},
 }
 
 fn default_election_ms() -> u64 {
@@ -369,6 +384,7 @@ impl StepExt {
             StepExt::SetRetention { broker, .. }
             | StepExt::Backup { broker, .. }
             | StepExt::Stop { broker }
+            | StepExt::EditSet { broker, .. }
             | StepExt::SetArchive { broker, .. }
             | StepExt::Sleep { broker, .. }
             | StepExt::Retire { broker, .. }

@@ -80,6 +80,14 @@ impl World {
                 // A gateway reacts after the broker's other outputs.
                 self.later(Duration::ZERO, Box::new(move |world| world.on_gateway_output(output)));
             }
+            Output::ReplyExt { client, .. }
+            | Output::Reply { client, .. }
+            | Output::DeliverDurably { client, .. }
+            | Output::Gap { client, .. }
+                if self.filter_sets.owns(client) =>
+            {
+                self.later(Duration::ZERO, Box::new(move |world| world.on_set_output(host, client, output)));
+            }
             Output::Send { link, message } => {
                 let message = self.signed(host, message);
                 if let Some(message) = self.intercept(host, message) {

@@ -10,6 +10,7 @@ pub(crate) mod convergence;
 pub(crate) mod cpu;
 pub(crate) mod driver;
 pub(crate) mod failover;
+mod filter_sets;
 pub(crate) mod mqtt;
 pub(crate) mod network;
 pub(crate) mod restrictions;
@@ -28,6 +29,7 @@ use cpu::Cpu;
 use enroute_broker::output::Output;
 use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
 use failover::Deposed;
+use filter_sets::FilterSets;
 use mqtt::Mqtt;
 use network::Network;
 use network::leaf::Uplinks;
@@ -147,6 +149,7 @@ pub struct World {
     pub(crate) net: Network,
     pub(crate) clients: Clients,
     pub(crate) mqtt: Mqtt,
+    pub(crate) filter_sets: FilterSets,
     pub(crate) oracle: Oracle,
     pub(crate) metrics: Metrics,
     /// The shared store of remote filters, after a warm start. Without it, each broker has its own.
@@ -231,6 +234,7 @@ impl World {
             net,
             clients: Clients::default(),
             mqtt: Mqtt::default(),
+            filter_sets: FilterSets::default(),
             oracle: Oracle::new(settings.bounds.clone()),
             shared: None,
             bypass: None,

@@ -8,6 +8,7 @@ mod durable;
 mod explore;
 mod failover;
 mod faults;
+mod filter_sets;
 mod fleet;
 mod groups;
 mod leaves;

@@ -1,5 +1,5 @@
 //! Runs random schedules, and shrinks those that fail. Each seed has an ordinary schedule, one on slow links and one
-//! with archives. An odd seed also has one with MQTT and idempotency keys.
+//! with archives. An odd seed also has one with MQTT and idempotency keys, and every fourth one with filter sets.
 
 mod absences;
 mod durable;
@@ -222,6 +222,7 @@ fn explore(seed: u64, brokers: usize) -> Outcome {
     for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)]
         .into_iter()
         .chain(mqtt)
+        .chain((seed % 4 == 2).then(|| schedule::set_schedule(seed, brokers)))
         .chain([schedule::archive_schedule(seed, brokers)])
     {
         let (scenario, report) = match drawn {

@@ -32,6 +32,9 @@ const RACE_RATIO: u32 = 25;
 /// The most brokers in a schedule with archives.
 const MAX_ARCHIVE_BROKERS: usize = 6;
 
+/// The most brokers in a schedule with filter sets.
+const MAX_SET_BROKERS: usize = 6;
+
 /// The retention time of reliable events.
 const STREAM_AGE_MS: u64 = 15_000;
 
@@ -58,11 +61,18 @@ pub(super) fn archive_schedule(seed: u64, brokers: usize) -> Result<Scenario, Sc
     Ok(Scenario { name: format!("archives with seed {seed}"), ..scenario })
 }
 
+/// Generates a smaller schedule that edits filter sets while durable events flow.
+pub(super) fn set_schedule(seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+    let scenario = generate(seed, brokers.min(MAX_SET_BROKERS), Theme::Sets)?;
+    Ok(Scenario { name: format!("filter sets with seed {seed}"), ..scenario })
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Theme {
     Plain,
     Mqtt,
     Archives,
+    Sets,
 }
 
 fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, ScenarioError> {
@@ -81,11 +91,13 @@ fn generate(seed: u64, brokers: usize, theme: Theme) -> Result<Scenario, Scenari
     let steps = match theme {
         Theme::Plain => draft.steps(),
         Theme::Mqtt => draft.steps_with_mqtt(seed, &leaf_plans),
+        Theme::Sets => draft.steps_with_sets(),
         Theme::Archives => draft.steps_with_archives(seed),
     };
     let publish_on_answers = draft.random.random_bool(0.5);
     let gather_ms = [None, None, Some(0), Some(50)][draft.random.random_range(0..4)];
-    let log_parts = [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)];
+    let log_parts =
+        [None, None, NonZeroUsize::new(2)][draft.durables.random_range(0..3)].filter(|_| theme != Theme::Sets);
     let (grace_ms, narrowing_ms) = (Some(draft.grace_ms), Some(draft.narrowing_ms));
     Ok(Scenario {
         name: format!("explored with seed {seed}"),
@@ -357,6 +369,42 @@ impl ScheduleBuilder {
         mqtt.end(self);
         self.settle();
         self.steps.push(Step::CheckFresh);
+        std::mem::take(&mut self.steps)
+    }
+
+    /// No log loses an entry in these steps, so every match must arrive. The last broker is a leaf if there is any.
+    fn steps_with_sets(&mut self) -> Vec<Step> {
+        self.durable = 90;
+        self.settle();
+        let homes = [0, self.brokers.len() - 1].map(|place| self.brokers[place].clone());
+        for action in 1..=ACTIONS_PER_SCHEDULE {
+            self.wait_up_to(60);
+            self.disk_fault();
+            self.fail_over();
+            let broker = homes[self.random.random_range(0..homes.len())].clone();
+            match self.random.random_range(0..20) {
+                0..3 => {
+                    let filter = self.random.random_ratio(5, 6).then(|| self.traffic.filter().to_string());
+                    let name = self.name();
+                    self.steps.push(StepExt::EditSet { broker, name, filter }.into());
+                }
+                3..6 => self.fault(),
+                choice => {
+                    if let Some(client) = pick(&mut self.random, &self.clients) {
+                        self.publish(client);
+                    }
+                    // The crash may fall between an event and its messages.
+                    if choice == 6 {
+                        self.wait_up_to(8);
+                        self.bounce(broker, 0);
+                    }
+                }
+            }
+            if action % (ACTIONS_PER_SCHEDULE / 5) == 0 {
+                self.steps.extend([Step::HealAll, Step::RestartAll, StepExt::CheckSets {}.into()]);
+            }
+        }
+        self.settle();
         std::mem::take(&mut self.steps)
     }
 

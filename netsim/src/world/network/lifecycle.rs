@@ -42,6 +42,7 @@ impl World {
         self.wake_leaves();
         self.connect_clients_soon(host);
         self.resume_gateway(host);
+        self.resume_set(host);
     }
 
     /// The time since 1970 on a broker's machine.

@@ -1,0 +1,222 @@
+//! The users of filter sets. A broker's set has an editor, which repeats an edit that a crash has interrupted, and two
+//! workers, which reject some messages and crash on others.
+
+use crate::World;
+use crate::oracle::filter_sets::SetOracle;
+use crate::oracle::history::number_of;
+use crate::oracle::require;
+use enroute_broker::output::Output;
+use enroute_broker::{
+    Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Input,
+    InputExt, NamedFilter, Position, Refusal, Reply, ReplyExt, RequestId, SetCommand,
+};
+use enroute_filter::{Event, Filter, Limits};
+use rand::RngExt;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+const WORKERS: usize = 2;
+const MAX_WORK_MS: u64 = 200;
+/// The time in which a repaired network must deliver all matches.
+const DRAIN_TIME: Duration = Duration::from_secs(120);
+
+/// The filter sets of a world, by broker.
+#[derive(Default)]
+pub(crate) struct FilterSets {
+    sets: BTreeMap<usize, Set>,
+    /// All connections so far.
+    connections: BTreeSet<ClientId>,
+    /// The purposes of all requests, by number.
+    requests: Vec<Request>,
+}
+
+#[derive(Default)]
+struct Set {
+    oracle: SetOracle,
+    /// The unconfirmed edits. Only the first is in flight.
+    edits: VecDeque<(Arc<str>, Option<Filter>)>,
+    /// The editor's connection, while it has nothing in flight.
+    idle_editor: Option<ClientId>,
+    /// The connections to the broker's current run.
+    connections: BTreeSet<ClientId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Request {
+    Create,
+    Edit,
+    Confirm,
+    Acknowledge(Position),
+    Other,
+}
+
+impl FilterSets {
+    pub(crate) fn is_used(&self) -> bool {
+        !self.sets.is_empty()
+    }
+
+    pub(crate) fn owns(&self, client: ClientId) -> bool {
+        self.connections.contains(&client)
+    }
+
+    fn at(&mut self, host: usize) -> &mut Set {
+        self.sets.entry(host).or_insert_with(|| Set { oracle: SetOracle::new(host), ..Set::default() })
+    }
+
+    fn request(&mut self, purpose: Request) -> RequestId {
+        self.requests.push(purpose);
+        RequestId(self.requests.len() as u64)
+    }
+}
+
+fn name_of(host: usize) -> Arc<str> {
+    format!("set-{host}").into()
+}
+
+/// Creates a set whose messages never become dead letters, which the other oracles would not expect.
+fn create() -> SetCommand {
+    let mut options = DurableOptions::default();
+    (options.max_attempts, options.max_backoff) = (Some(u8::MAX), Some(Duration::from_secs(1)));
+    SetCommand::Create { within: None, options }
+}
+
+impl World {
+    /// Puts or removes a filter, after the earlier edits of this broker's set.
+    pub(crate) fn edit_set(&mut self, host: usize, name: &str, filter: Option<Filter>) {
+        let is_new = !self.filter_sets.sets.contains_key(&host);
+        self.filter_sets.at(host).edits.push_back((name.into(), filter));
+        if is_new {
+            self.resume_set(host);
+        } else if let Some(editor) = self.filter_sets.at(host).idle_editor.take() {
+            self.send_next_edit(host, editor);
+        }
+    }
+
+    /// Connects the editor to a broker that has started, if that has a set.
+    pub(crate) fn resume_set(&mut self, host: usize) {
+        let Some(set) = self.filter_sets.sets.get_mut(&host) else { return };
+        (set.idle_editor, set.connections) = Default::default();
+        let editor = self.connect_to_set(host);
+        self.send_to_set(host, editor, Request::Create, create());
+    }
+
+    fn connect_to_set(&mut self, host: usize) -> ClientId {
+        let client = self.clients.new_connection();
+        self.filter_sets.connections.insert(client);
+        self.filter_sets.at(host).connections.insert(client);
+        self.feed(host, Input::ClientConnected { client });
+        client
+    }
+
+    fn send_to_set(&mut self, host: usize, client: ClientId, purpose: Request, command: SetCommand) {
+        let command = CommandExt::FilterSet { name: name_of(host), command: Box::new(command) };
+        let request = self.filter_sets.request(purpose);
+        self.oracle.disturb();
+        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+    }
+
+    fn send_next_edit(&mut self, host: usize, editor: ClientId) {
+        let set = self.filter_sets.at(host);
+        let Some((name, filter)) = set.edits.front().cloned() else { return set.idle_editor = Some(editor) };
+        self.oracle.history.tick();
+        set.oracle.edit(&name, filter.clone(), self.oracle.history.moment());
+        let command = match filter {
+            Some(filter) => SetCommand::Put(vec![NamedFilter::new(name, filter)].into()),
+            None => SetCommand::Remove { name },
+        };
+        self.send_to_set(host, editor, Request::Edit, command);
+    }
+
+    fn start_set_worker(&mut self, host: usize) {
+        let (client, request) = (self.connect_to_set(host), self.filter_sets.request(Request::Other));
+        let mut attachment = Attachment::default();
+        attachment.shared = Some(ConsumerLimits { at_once: 2, within: None });
+        let command = CommandExt::Durable { name: name_of(host), command: DurableCommand::Attach(attachment) };
+        self.feed_ext(host, InputExt::Command { client, request, command, readable: None });
+    }
+
+    pub(crate) fn on_set_output(&mut self, host: usize, client: ClientId, output: Output) {
+        match output {
+            _ if !self.filter_sets.at(host).connections.contains(&client) => {}
+            Output::DeliverDurably { at, delivery, .. } => self.on_set_message(host, client, at, &delivery),
+            // The client waits for the broker's restart. No gap excuses a missing match.
+            Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } | Output::Gap { .. } => {}
+            Output::Reply { request, reply: Reply::Stored | Reply::InForce { .. } | Reply::Partial { .. }, .. }
+            | Output::ReplyExt { request, reply: ReplyExt::Count(_) | ReplyExt::RefusedFilters(_), .. } => {
+                self.on_set_reply(host, client, self.filter_sets.requests[request.0 as usize - 1]);
+            }
+            output => self.complain(format!("an unexpected output for a filter set: {output:?}")),
+        }
+    }
+
+    fn on_set_reply(&mut self, host: usize, client: ClientId, purpose: Request) {
+        let set = self.filter_sets.at(host);
+        match purpose {
+            Request::Create => {
+                for _ in 0..WORKERS {
+                    self.start_set_worker(host);
+                }
+                self.send_next_edit(host, client);
+            }
+            Request::Edit => self.send_to_set(host, client, Request::Confirm, SetCommand::Confirm),
+            Request::Confirm => {
+                let (name, _) = set.edits.pop_front().expect("an edit is in flight");
+                set.oracle.confirm(&name, self.oracle.publications());
+                self.oracle.history.count("set_edits");
+                self.send_next_edit(host, client);
+            }
+            Request::Acknowledge(at) => _ = set.oracle.acknowledged.insert(at),
+            Request::Other => {}
+        }
+    }
+
+    fn on_set_message(&mut self, host: usize, worker: ClientId, at: Position, delivery: &Delivery) {
+        let event = Event::from_bytes(delivery.event.clone(), &Limits::default()).expect("a broker checks its events");
+        let Some(number) = number_of(&event) else { return self.complain("a set delivered an unknown event".into()) };
+        let (names, known) = (&delivery.subscriptions[1..], self.oracle.reliable.get(number));
+        let checked = self.filter_sets.at(host).oracle.deliver(at, names, (number, &event), known);
+        self.report(format_args!("for publication {number}, {}", name_of(host)), checked);
+        let work = Duration::from_millis(self.random.random_range(0..MAX_WORK_MS));
+        self.later(work, Box::new(move |world| world.settle_set_message(host, worker, at)));
+    }
+
+    fn settle_set_message(&mut self, host: usize, client: ClientId, at: Position) {
+        let (purpose, command) = match self.random.random_range(0..10) {
+            _ if !self.filter_sets.at(host).connections.contains(&client) => return,
+            0 => {
+                self.oracle.history.count("set_workers_crashed");
+                self.filter_sets.at(host).connections.remove(&client);
+                self.feed(host, Input::ClientDisconnected { client });
+                return self.start_set_worker(host);
+            }
+            1 => (Request::Other, Command::Refuse { name: name_of(host), at, reason: "not now".into() }),
+            _ => (Request::Acknowledge(at), Command::Acknowledge { name: name_of(host), upto: at }),
+        };
+        let request = self.filter_sets.request(purpose);
+        self.feed(host, Input::Command { client, request, command });
+    }
+
+    /// Lets the workers finish, and checks that no match is missing.
+    pub(crate) fn check_sets(&mut self) {
+        self.run_for(DRAIN_TIME);
+        for host in self.filter_sets.sets.keys().copied().collect::<Vec<_>>() {
+            let (set, name) = (&self.filter_sets.sets[&host], name_of(host));
+            let listed =
+                self.hosts[host].core.iter().flat_map(|core| core.status_ext().durable).find(|it| *it.name == *name);
+            let is_done = listed.is_some_and(|it| (it.filters, it.waiting) == (Some(set.oracle.filter_count()), 0));
+            let checked = require(is_done && set.edits.is_empty(), "lacks an edit or keeps a backlog");
+            let events = self.oracle.reliable.acknowledged();
+            let required: Vec<_> = events.map(|(number, event)| (number, set.oracle.required(number, event))).collect();
+            self.report(&name, checked);
+            for (number, filters) in required {
+                for (filter, is_delivered) in filters {
+                    self.oracle.history.count("set_matches_required");
+                    if !is_delivered {
+                        self.complain(format!("{name} missed publication {number} for its filter {filter}"));
+                    }
+                }
+            }
+        }
+    }
+}
