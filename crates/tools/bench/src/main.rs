@@ -52,6 +52,9 @@ enum Command {
     FanOut(fan_out::Options),
     /// Measure durable consumers that drain their backlogs together
     CatchUp(catch_up::Options),
+    /// Measure filter sets
+    #[command(subcommand)]
+    Alerts(enroute_bench::alerts::Command),
     /// Measure filtered replay and live filtering beside a RabbitMQ stream
     Filtering(filtering::Options),
     /// Measure the throughput and the failover of three replicas beside JetStream
@@ -198,6 +201,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Forward(options) => forward::run(options),
         Command::Mqtt(options) => mqtt::run(&options),
         Command::FanOut(options) => fan_out::run(&options),
+        Command::Alerts(command) => enroute_bench::alerts::run(&command),
         Command::CatchUp(options) => catch_up::run(&options),
         Command::Filtering(options) => filtering::run(&options),
         Command::Replicas(options) => enroute_bench::replicas::run(&options),

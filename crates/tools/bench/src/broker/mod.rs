@@ -1,5 +1,6 @@
 //! Benchmarks of a single broker.
 
+pub mod alerts;
 pub mod arrays;
 pub mod catch_up;
 pub mod fan_out;

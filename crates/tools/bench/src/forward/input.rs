@@ -6,7 +6,7 @@ use crate::workload::Input;
 use enroute_filter::{Event, Filter, Limits, Value};
 
 /// Number of stock symbols in events and background subscriptions.
-const SYMBOLS: usize = 10_000;
+pub(crate) const SYMBOLS: usize = 10_000;
 /// Number of distinct events, which are published in a cycle.
 const DISTINCT_EVENTS: usize = 1_024;
 

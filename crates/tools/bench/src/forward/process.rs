@@ -89,6 +89,12 @@ impl Process {
         Ok(process)
     }
 
+    /// Starts a client that writes its standard output to a file.
+    pub(crate) fn start_client(name: &str, command: &mut Command, output: &Path) -> std::io::Result<Process> {
+        let child = ProcessGuard::spawn(command.stdout(fs::File::create(output)?).stderr(Stdio::null()))?;
+        Ok(Process { name: name.into(), address: String::new(), child, input: None, lines: channel().1 })
+    }
+
     /// Sends a line and waits for the answer.
     ///
     /// # Errors
@@ -134,6 +140,11 @@ impl Process {
     /// Bytes of memory in use.
     pub fn resident_bytes(&self) -> u64 {
         self.counter("status", "VmRSS:") * 1024
+    }
+
+    /// The most bytes of memory that were in use at a time.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        self.counter("status", "VmHWM:") * 1024
     }
 
     /// The bytes read from files so far, including those in the page cache.

@@ -25,7 +25,7 @@ pub(crate) fn broker_directory(parent: &Path, number: usize) -> Result<PathBuf, 
     Ok(path)
 }
 
-fn beside_this_program(name: &str) -> Result<PathBuf, String> {
+pub(crate) fn beside_this_program(name: &str) -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot find this program's path: {error}"))?;
     Ok(own.with_file_name(name))
 }
