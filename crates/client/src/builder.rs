@@ -12,7 +12,7 @@ use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -29,23 +29,31 @@ const MAX_THREADS: usize = 4;
 ///
 /// Sessions are assigned to single-threaded runtimes in turn. The tasks of a session pass every event to each other,
 /// which is cheapest within one thread.
-fn runtime() -> &'static std::io::Result<Handle> {
-    static RUNTIMES: [OnceLock<std::io::Result<Handle>>; MAX_THREADS] = [const { OnceLock::new() }; MAX_THREADS];
+fn runtime() -> std::io::Result<Handle> {
+    /// Each runtime has the id of its process, because a forked child lacks the threads of its parent.
+    static RUNTIMES: parking_lot::Mutex<[Option<(u32, Handle)>; MAX_THREADS]> =
+        parking_lot::Mutex::new([const { None }; MAX_THREADS]);
     static USED: LazyLock<usize> =
         LazyLock::new(|| available_parallelism().map_or(1, |count| count.get().min(MAX_THREADS)));
     static SESSIONS: AtomicUsize = AtomicUsize::new(0);
-    RUNTIMES[SESSIONS.fetch_add(1, Ordering::Relaxed) % *USED].get_or_init(|| {
-        let (sender, started) = std::sync::mpsc::sync_channel(1);
-        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => {
-                let _ = sender.send(Ok(runtime.handle().clone()));
-                runtime.block_on(std::future::pending())
-            }
-            Err(error) => _ = sender.send(Err(error)),
-        };
-        std::thread::Builder::new().name("enroute-client".into()).spawn(run)?;
-        started.recv().map_err(std::io::Error::other)?
-    })
+    let process = std::process::id();
+    match &mut RUNTIMES.lock()[SESSIONS.fetch_add(1, Ordering::Relaxed) % *USED] {
+        Some((owner, runtime)) if *owner == process => Ok(runtime.clone()),
+        slot => Ok(slot.insert((process, start_runtime()?)).1.clone()),
+    }
+}
+
+fn start_runtime() -> std::io::Result<Handle> {
+    let (sender, started) = std::sync::mpsc::sync_channel(1);
+    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            let _ = sender.send(Ok(runtime.handle().clone()));
+            runtime.block_on(std::future::pending())
+        }
+        Err(error) => _ = sender.send(Err(error)),
+    };
+    std::thread::Builder::new().name("enroute-client".into()).spawn(run)?;
+    started.recv().map_err(std::io::Error::other)?
 }
 
 /// Connects to the broker at an address. If the address ends in `/p2p/ID`, only that broker is accepted.
@@ -254,7 +262,7 @@ impl Builder {
 
     async fn start(self, dialer: Dialer, brokers: usize, current: CurrentAddress) -> Result<Client, ClientError> {
         let unreachable = |reason| ClientError::Unreachable { address: self.addresses[0].to_string(), reason };
-        let runtime = self.runtime.clone().map_or_else(|| runtime().as_ref().cloned(), Ok);
+        let runtime = self.runtime.clone().map_or_else(runtime, Ok);
         let runtime = runtime.map_err(|error| unreachable(format!("cannot start the session's thread: {error}")))?;
         let dialer = Arc::new(Mutex::new(dialer));
         let (mut settings, meter) = (self.settings.clone(), Arc::new(parking_lot::Mutex::new(None::<ConnectionMeter>)));

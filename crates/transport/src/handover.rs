@@ -2,7 +2,7 @@
 
 use crate::listen::ip_of;
 use futures::channel::mpsc;
-use futures::future::{BoxFuture, FutureExt, Ready, TryFutureExt, ready};
+use futures::future::{BoxFuture, FutureExt, Ready, ready};
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::stream::StreamExt;
 use libp2p::core::transport::{DialOpts, ListenerId, TransportError, TransportEvent};
@@ -14,6 +14,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use std::{fmt, io};
 
 type Event = TransportEvent<Ready<io::Result<Socket>>, io::Error>;
@@ -77,14 +78,21 @@ fn multiaddr(address: SocketAddr) -> Multiaddr {
 pub(crate) struct Tcp {
     inner: tcp::tokio::Transport,
     handover: Option<Handover>,
+    dial_timeout: Duration,
     sender: mpsc::UnboundedSender<Event>,
     events: mpsc::UnboundedReceiver<Event>,
 }
 
 impl Tcp {
-    pub(crate) fn new(handover: Option<Handover>) -> Tcp {
+    pub(crate) fn new(handover: Option<Handover>, dial_timeout: Duration) -> Tcp {
         let (sender, events) = mpsc::unbounded();
-        Tcp { inner: tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)), handover, sender, events }
+        Tcp {
+            inner: tcp::tokio::Transport::new(tcp::Config::new().nodelay(true)),
+            handover,
+            dial_timeout,
+            sender,
+            events,
+        }
     }
 }
 
@@ -116,7 +124,10 @@ impl Transport for Tcp {
     }
 
     fn dial(&mut self, address: Multiaddr, options: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        Ok(self.inner.dial(address, options)?.map_ok(Socket::Tcp).boxed())
+        let (dial, limit) = (self.inner.dial(address, options)?, self.dial_timeout);
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out");
+        // libp2p's timers need a thread that a forked child lacks.
+        Ok(async move { tokio::time::timeout(limit, dial).await.map_err(late)?.map(Socket::Tcp) }.boxed())
     }
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Event> {

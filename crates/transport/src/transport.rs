@@ -8,7 +8,7 @@ use crate::meter::MeteredSocket;
 use crate::websocket::{WebSocket, trust::read_ca_file};
 use crate::{Multiplexer, Security, SecurityError};
 use libp2p::core::muxing::StreamMuxerBox;
-use libp2p::core::transport::timeout::{TransportTimeout, TransportTimeoutError};
+use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, MemoryTransport, TransportError, TransportEvent};
 use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
@@ -102,11 +102,7 @@ fn metered_tcp(
 > + Send
 + Unpin
 + 'static {
-    let tcp = TransportTimeout::new(Tcp::new(handover), limit);
-    tcp.map(move |socket, _| MeteredSocket::tcp(socket, limit)).map_err(|error| match error {
-        TransportTimeoutError::Timeout => io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out"),
-        TransportTimeoutError::TimerError(error) | TransportTimeoutError::Other(error) => error,
-    })
+    Tcp::new(handover, limit).map(move |socket, _| MeteredSocket::tcp(socket, limit))
 }
 
 fn ip_transport(

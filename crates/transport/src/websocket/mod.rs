@@ -21,7 +21,6 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::time::timeout;
 use trust::Trust;
 
 /// The size of the messages and TLS records that are sent. A proxy forwards each only when it is complete, and the
@@ -45,8 +44,11 @@ impl WebSocket {
     /// `step_timeout` limits each step of establishing a connection.
     pub(crate) fn new(options: &TransportOptions, step_timeout: Duration) -> WebSocket {
         let framed = |trust| {
-            let mut framed =
-                Framed::new(Sockets { listeners: Tcp::new(options.handover.clone()), trust, step_timeout });
+            let mut framed = Framed::new(Sockets {
+                listeners: Tcp::new(options.handover.clone(), step_timeout),
+                trust,
+                step_timeout,
+            });
             framed.set_max_data_size(MAX_RECEIVED_BYTES);
             framed
         };
@@ -154,8 +156,7 @@ async fn connect(address: &Multiaddr, options: DialOpts, limit: Duration) -> io:
     let attempts = (0..).zip(resolve(address).await?).map(|(index, address)| {
         let attempt = async move {
             tokio::time::sleep(NEXT_ADDRESS_DELAY * index).await; // sleep: the earlier addresses get a head start
-            let dial = Tcp::new(None).dial(address, options).map_err(io::Error::other)?;
-            timeout(limit, dial).await.map_err(|_| io::Error::other("the connection attempt timed out"))?
+            Tcp::new(None, limit).dial(address, options).map_err(io::Error::other)?.await
         };
         attempt.boxed()
     });
