@@ -27,8 +27,10 @@ from ._errors import (
     TimedOutError,
     UnavailableError,
 )
+from ._filter import Filter
 from ._live import Change
 from ._model import Connection, Event, Gap, Message, Receipt
+from ._values import register_converter
 
 __version__ = _native.VERSION
 
@@ -42,6 +44,7 @@ __all__ = [
     "EnrouteError",
     "Event",
     "EventError",
+    "Filter",
     "FilterError",
     "ForkedError",
     "Gap",
@@ -61,4 +64,5 @@ __all__ = [
     "aio",
     "connect",
     "node",
+    "register_converter",
 ]

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ForkedError, error
+from ._filter import Filter
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._options import (
@@ -19,6 +20,7 @@ from ._options import (
     Duration,
     FilePath,
     Params,
+    Payload,
     Position,
     Route,
     SlowSubscriber,
@@ -130,7 +132,10 @@ class Subscription(BaseSubscription[M]):
             yield message
 
     def close(self) -> None:
-        """Ends the subscription. A durable one stays at its broker, which redelivers the unacknowledged events."""
+        """Ends the subscription. A durable one stays at its broker, which redelivers the unacknowledged events.
+
+        A shared one rejects the messages that the program has read but not settled, which counts as an attempt.
+        """
         with suppress(ForkedError):
             block(self._consumer.close())
 
@@ -206,7 +211,7 @@ class Publisher(BasePublisher):
         self,
         data: Data,
         *,
-        payload: bytes | None = None,
+        payload: Payload | None = None,
         traceparent: str | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
@@ -214,7 +219,7 @@ class Publisher(BasePublisher):
         operation = self._native.publish(Route.PRODUCER, traced(data, traceparent), payload)
         return Receipt(*block(operation, Deadline(timeout)))
 
-    def publish_nowait(self, data: Data, *, payload: bytes | None = None, traceparent: str | None = None) -> None:
+    def publish_nowait(self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None) -> None:
         """Queues a durable event, as `Client.publish_nowait` does. It is sent again after a lost connection."""
         if (full := self._native.queue(Route.PRODUCER, traced(data, traceparent), payload)) is not None:
             block(full)
@@ -231,7 +236,7 @@ class Client(BaseClient):
         self,
         data: Data,
         *,
-        payload: bytes | None = None,
+        payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
         idempotency_key: str | None = None,
@@ -242,6 +247,7 @@ class Client(BaseClient):
 
         Args:
             data: A dict, which may contain dicts, lists, strings, numbers, booleans, None and aware datetimes.
+                Decimals, UUIDs, dates and NumPy values are converted.
             payload: Bytes that travel with the event. Filters do not see them.
             reliable: Whether the event survives failed links and failed brokers along its route.
             durable: Whether the broker stores the event on disk before it confirms. This implies `reliable`.
@@ -259,7 +265,7 @@ class Client(BaseClient):
         self,
         data: Data,
         *,
-        payload: bytes | None = None,
+        payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
         traceparent: str | None = None,
@@ -286,7 +292,7 @@ class Client(BaseClient):
 
     def subscribe(
         self,
-        filter: str,
+        filter: str | Filter,
         *,
         params: Params | None = None,
         since: Position | None = None,
@@ -308,13 +314,13 @@ class Client(BaseClient):
 
     def live(
         self,
-        filter: str | None = None,
+        filter: str | Filter | None = None,
         *,
         key: str | None = None,
         order: str | None = None,
         since: Position | None = None,
         table: str | None = None,
-        where: str = "TRUE",
+        where: str | Filter = "TRUE",
         params: Params | None = None,
         select: Sequence[str] | None = None,
         every: Duration | None = None,
@@ -341,7 +347,7 @@ class Client(BaseClient):
         return LiveQuery(self, block(self._native.live(source, query)))
 
     def durable(
-        self, name: str, filter: str | None = None, *, params: Params | None = None, force: bool = False
+        self, name: str, filter: str | Filter | None = None, *, params: Params | None = None, force: bool = False
     ) -> Subscription[Delivery]:
         """Attaches to a durable subscription as its only consumer. Delivery is at-least-once and in order.
 
@@ -359,7 +365,7 @@ class Client(BaseClient):
     def shared(
         self,
         name: str,
-        filter: str | None = None,
+        filter: str | Filter | None = None,
         *,
         params: Params | None = None,
         max_in_flight: int = 16,
@@ -386,7 +392,7 @@ class Client(BaseClient):
     def group(
         self,
         name: str,
-        filter: str,
+        filter: str | Filter,
         *,
         params: Params | None = None,
         max_in_flight: int = 16,
@@ -410,7 +416,7 @@ class Client(BaseClient):
     def create_durable(
         self,
         name: str,
-        filter: str,
+        filter: str | Filter,
         *,
         params: Params | None = None,
         start: Position = "end",
@@ -448,13 +454,13 @@ class Client(BaseClient):
         block(self._native.delete_durable(name))
 
     def request(
-        self, data: Data, *, payload: bytes | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
     ) -> Event:
         """Sends a request and returns the first reply. Raises NoRespondersError or TimedOutError."""
         return Event(block(self._native.request(traced(data, traceparent), payload, seconds("timeout", timeout))))
 
     def request_all(
-        self, data: Data, *, payload: bytes | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
     ) -> Iterator[Event]:
         """Sends a request when the iteration starts, and yields the replies until every recipient has replied.
 
@@ -469,12 +475,12 @@ class Client(BaseClient):
             reply = block(replies.next(), deadline)
 
     def reply(
-        self, request: Message, data: Data, *, payload: bytes | None = None, traceparent: str | None = None
+        self, request: Message, data: Data, *, payload: Payload | None = None, traceparent: str | None = None
     ) -> None:
         """Replies to a message whose `is_request` is true."""
         block(self._native.reply(request._message, traced(data, traceparent), payload))
 
-    def advertise(self, name: str, filter: str, *, params: Params | None = None) -> None:
+    def advertise(self, name: str, filter: str | Filter, *, params: Params | None = None) -> None:
         """Declares which events this client will publish. It may then publish only events that it has advertised."""
         block(self._native.advertise(name, parse_filter(filter, params)))
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Generic, Literal, TypeAlias, TypeVar
 
 from . import _lifetime, _native
 from ._errors import ClosedError, ForkedError, error
+from ._filter import Filter
 from ._model import Connection, Gap, Message
 from ._options import (
     Duration,
@@ -58,7 +59,7 @@ class BaseClient:
 
     def _subscribe(
         self,
-        filter: str,
+        filter: str | Filter,
         params: Params | None,
         since: Position | None,
         capacity: int | None,
@@ -77,7 +78,7 @@ class BaseClient:
     def _shared(
         self,
         name: str,
-        filter: str | None,
+        filter: str | Filter | None,
         params: Params | None,
         max_in_flight: int,
         ack_wait: Duration | None,
@@ -88,7 +89,7 @@ class BaseClient:
         return self._native.shared(name, optional_filter(filter, params), force, *limits, key)
 
     def _group(
-        self, name: str, filter: str, params: Params | None, max_in_flight: int, key: str | None
+        self, name: str, filter: str | Filter, params: Params | None, max_in_flight: int, key: str | None
     ) -> _native.Operation[_native.Consumer]:
         count("max_in_flight", max_in_flight, most=_MAX_IN_FLIGHT)
         return self._native.group(name, parse_filter(filter, params), max_in_flight, key)
@@ -97,7 +98,7 @@ class BaseClient:
     def _create_durable(
         self,
         name: str,
-        filter: str,
+        filter: str | Filter,
         params: Params | None,
         start: Position,
         key: str | None,

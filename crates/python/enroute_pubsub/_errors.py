@@ -75,7 +75,7 @@ class ClosedError(EnrouteError):
 
 
 class ForkedError(EnrouteError, RuntimeError):
-    """The process was forked from one that had already connected."""
+    """A forked child has used an object of its parent, or has started a broker after its parent had connected."""
 
 
 _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
@@ -103,13 +103,13 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
     "invalid_parameter": (
         FilterError,
         "a filter parameter is invalid",
-        "use a str, a 64-bit int, a finite float, a bool or an aware datetime",
+        "use a str, a 64-bit int, a finite float, a bool, an aware datetime, or a list of them after IN",
     ),
     "invalid_event": (
         EventError,
         "the event cannot be published",
         "use dicts with str keys, lists, str, int, finite float, bool, None and aware datetimes; "
-        "pass bytes as payload=",
+        "pass bytes as payload=, and call register_converter() for other types, or for float to accept NaN",
     ),
     "unreachable": (
         UnavailableError,
@@ -190,8 +190,8 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
     "closed": (ClosedError, "the object is closed", "finish using it before close(), or create a new one"),
     "forked": (
         ForkedError,
-        "Enroute cannot be used in this forked process",
-        'connect only after forking, or use multiprocessing.get_context("spawn")',
+        "this cannot be used in a forked process",
+        'call connect() in the child, or use multiprocessing.get_context("spawn")',
     ),
     "internal": (EnrouteError, "an internal error has occurred", "report this with the traceback"),
 }

@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeAlias
 
 from . import _native
 from ._errors import error
+from ._filter import Filter
 from ._options import Duration, Params, Position, logger, optional_seconds, parse_filter, position
 from ._values import decode
 
@@ -43,9 +44,14 @@ class Change:
     lost: int = 0
 
 
+def _parse(filter: str | Filter, params: Params | None) -> _native.Filter:
+    # The parameters may be meant for the query's other filters.
+    return parse_filter(filter, None if isinstance(filter, Filter) else params)
+
+
 def table_of(
     table: str | None,
-    filter: str | None,
+    filter: str | Filter | None,
     params: Params | None,
     key: str | None,
     order: str | None,
@@ -60,11 +66,11 @@ def table_of(
     period = None if since is None else time() if since == "start" else position("since", since)
     if isinstance(period, str):
         raise error("invalid_argument", f'since is {since!r}, and not "start", a duration or a datetime')
-    return parse_filter(filter, params), key, order, period
+    return _parse(filter, params), key, order, period
 
 
 def query_of(
-    where: str,
+    where: str | Filter,
     params: Params | None,
     select: Sequence[str] | None,
     every: Duration | None,
@@ -72,7 +78,7 @@ def query_of(
     stale_after: Duration | None,
 ) -> Query:
     return (
-        parse_filter(where, params),
+        _parse(where, params),
         [select] if isinstance(select, str) else list(select or []),
         optional_seconds("every", every),
         optional_seconds("silent", silent),

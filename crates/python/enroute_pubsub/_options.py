@@ -6,6 +6,7 @@ import functools
 import json
 import logging
 import os
+import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -16,9 +17,11 @@ from typing import Final, Literal, TypeAlias
 
 from . import _native
 from ._errors import error
+from ._filter import Filter
 
 Data: TypeAlias = Mapping[str, object]
-Params: TypeAlias = Mapping[str, str | int | float | bool | datetime]
+Params: TypeAlias = Mapping[str, object]
+Payload: TypeAlias = bytes | bytearray | memoryview
 Duration: TypeAlias = float | timedelta
 Position: TypeAlias = str | float | timedelta | datetime
 FilePath: TypeAlias = str | os.PathLike[str]
@@ -31,6 +34,7 @@ logger = logging.getLogger("enroute_pubsub")
 _MAX_SECONDS = 1e10
 #: A durable subscription starts this many seconds before a datetime.
 _START_MARGIN = 1.0
+_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
 class Route:
@@ -70,6 +74,8 @@ def position(name: str, value: Position) -> str | float:
         if value.utcoffset() is None or value > now:
             raise error("invalid_argument", f"{name} must have a time zone and be in the past, but it is {value}")
         value = now - value
+    elif isinstance(value, str) and (period := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)", value)):
+        value = float(period[1]) * _UNIT_SECONDS[period[2]]
     return value if isinstance(value, str) else seconds(name, value)
 
 
@@ -89,14 +95,19 @@ def durable_start(value: Position) -> Iterator[str | float]:
         logger.warning("the broker was slow, so a new subscription may start up to %.3f s after %s", excess, value)
 
 
-def parse_filter(text: str, params: Params | None) -> _native.Filter:
-    parsed = _native.Filter(text, list((params or {}).items()))
+def parse_filter(text: str | Filter, params: Params | None) -> _native.Filter:
+    """Logs the warnings of a text. Those of a Filter are left to the program that has parsed it."""
+    if isinstance(text, Filter):
+        if params:
+            raise error("invalid_argument", "a Filter already has its values, so pass params to Filter()")
+        return text._parsed
+    parsed = Filter(text, params)._parsed
     for warning in parsed.warnings:
         logger.warning("%s", warning)
     return parsed
 
 
-def optional_filter(text: str | None, params: Params | None) -> _native.Filter | None:
+def optional_filter(text: str | Filter | None, params: Params | None) -> _native.Filter | None:
     if text is None and params:
         raise error("invalid_argument", "params needs a filter")
     return None if text is None else parse_filter(text, params)

@@ -1,18 +1,68 @@
-"""Conversions between Python's values and those of events. The native module calls the first two functions."""
+"""Conversions between Python's values and those of events. The native module calls some of them."""
 
 from __future__ import annotations
 
+import functools
 import json
-from datetime import datetime, timedelta, timezone
-from typing import Any
+import math
+import sys
+from collections.abc import Callable
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any, TypeVar
+from uuid import UUID
+
+T = TypeVar("T")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MICROSECOND = timedelta(microseconds=1)
 
 
+def register_converter(kind: type[T], converter: Callable[[T], object]) -> None:
+    """Lets events and filter parameters contain instances of a class, which the converter turns into supported values.
+
+    It can also replace a default conversion: `register_converter(Decimal, str)` keeps every digit. A converter for
+    `float` gets only NaN and the infinities, so `register_converter(float, lambda _: None)` publishes them as None.
+    """
+    convert.register(kind, converter)
+
+
+@functools.singledispatch
+def convert(value: object) -> object:
+    """Returns the replacement for a value that an event cannot hold, or the same object if there is none."""
+    if _is_missing(value):
+        return None
+    if isinstance(value, Decimal):
+        is_integer = value.is_finite() and value.copy_abs() < 2**128 and value == int(value)
+        return int(value) if is_integer else math.nan if value.is_nan() else float(value)
+    if isinstance(value, UUID | date) and not isinstance(value, datetime):
+        return str(value)
+    numpy = sys.modules.get("numpy")
+    return _from_numpy(value) if numpy and isinstance(value, numpy.generic | numpy.ndarray) else value
+
+
+def _is_missing(value: object) -> bool:
+    if isinstance(value, datetime):
+        # Only pandas.NaT differs from itself.
+        return value != value
+    return value is getattr(sys.modules.get("pandas"), "NA", None)
+
+
+def _from_numpy(value: Any) -> object:
+    if value.ndim > 0:
+        return list(value)
+    if value.dtype.kind == "f":
+        # The text of a float32 such as 0.1 has no spurious digits.
+        return float(str(value))
+    if value.dtype.kind == "M":
+        time = value.astype("datetime64[us]").item()
+        return time.replace(tzinfo=timezone.utc) if isinstance(time, datetime) else None if time is None else value
+    return value.item() if value.dtype.kind in "biuU" else value
+
+
 def nanoseconds(value: object) -> int | None:
     """Returns the time since the epoch, or None unless the value is a datetime that a timestamp can hold."""
-    if not isinstance(value, datetime) or value.utcoffset() is None:
+    if not isinstance(value, datetime) or _is_missing(value) or value.utcoffset() is None:
         return None
     result = (value - _EPOCH) // _MICROSECOND * 1000
     return result if abs(result) < 2**63 else None
@@ -20,6 +70,8 @@ def nanoseconds(value: object) -> int | None:
 
 def describe(value: object) -> str:
     """Says why an attribute cannot hold a value."""
+    if value is None or _is_missing(value):
+        return f"{value}, which is a missing value"
     if isinstance(value, datetime):
         return "a datetime without a time zone" if value.utcoffset() is None else "a datetime outside 1678 to 2261"
     if isinstance(value, float):

@@ -1,6 +1,6 @@
-"""Waits for native operations, in a thread or in an asyncio event loop.
+"""Waits for native operations, in a thread, in a greenlet or in an asyncio event loop.
 
-Both kinds of wait poll the operation on the caller's thread, and return its result without a further suspension. An
+All kinds of wait poll the operation on the caller's thread, and return its result without a further suspension. An
 interrupted or cancelled wait therefore has not consumed anything.
 """
 
@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
+import sys
 import threading
+from contextlib import suppress
 from time import monotonic
 from typing import TypeVar
 from weakref import WeakKeyDictionary
@@ -44,10 +47,13 @@ class Deadline:
 
 NEVER = Deadline(None)
 _thread_wakers: list[_native.Waker] = []
+_greenlet_wakers: list[tuple[_native.LoopSignal, _native.Waker]] = []
 
 
 def block(operation: _native.Operation[T], deadline: Deadline = NEVER) -> T:
     """Blocks the thread until the operation has its result."""
+    if "gevent.monkey" in sys.modules and sys.modules["gevent.monkey"].is_module_patched("socket"):
+        return _block_greenlet(operation, deadline)
     try:
         waker = _thread_wakers.pop()
     except IndexError:
@@ -60,6 +66,29 @@ def block(operation: _native.Operation[T], deadline: Deadline = NEVER) -> T:
         raise
     finally:
         _thread_wakers.append(waker)
+    return result[0]
+
+
+def _block_greenlet(operation: _native.Operation[T], deadline: Deadline) -> T:
+    """Waits on a file descriptor, so that gevent runs the thread's other greenlets meanwhile."""
+    try:
+        signal, waker = _greenlet_wakers.pop()
+    except IndexError:
+        signal = _native.LoopSignal()
+        waker = signal.waker(0)
+    # A greenlet that a fork has copied must not return its waker to the child's list.
+    idle = _greenlet_wakers
+    try:
+        while (result := operation.poll(waker)) is None:
+            remaining = deadline.remaining()
+            with suppress(TimeoutError):
+                sys.modules["gevent.socket"].wait_read(signal.fileno(), None if remaining == math.inf else remaining)
+            signal.take()
+    except BaseException:
+        operation.cancel()
+        raise
+    finally:
+        idle.append((signal, waker))
     return result[0]
 
 
@@ -90,6 +119,17 @@ class _LoopWakers:
 
 
 _loops: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopWakers] = WeakKeyDictionary()
+
+
+def _forget_wakers() -> None:
+    """A forked child shares the descriptors of its parent's wakers, and their locks may be held."""
+    global _greenlet_wakers
+    _greenlet_wakers = []
+    _thread_wakers.clear()
+    _loops.clear()
+
+
+os.register_at_fork(after_in_child=_forget_wakers)
 
 
 async def suspend(operation: _native.Operation[T], deadline: Deadline = NEVER) -> T:

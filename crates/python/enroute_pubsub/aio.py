@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ForkedError, error
+from ._filter import Filter
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._opening import opening
@@ -30,6 +31,7 @@ from ._options import (
     Duration,
     FilePath,
     Params,
+    Payload,
     Position,
     Route,
     SlowSubscriber,
@@ -200,7 +202,7 @@ class Publisher(BasePublisher):
         self,
         data: Data,
         *,
-        payload: bytes | None = None,
+        payload: Payload | None = None,
         traceparent: str | None = None,
         timeout: Duration | None = None,
     ) -> Receipt:
@@ -208,7 +210,9 @@ class Publisher(BasePublisher):
         operation = self._native.publish(Route.PRODUCER, traced(data, traceparent), payload)
         return Receipt(*await suspend(operation, Deadline(timeout)))
 
-    async def publish_nowait(self, data: Data, *, payload: bytes | None = None, traceparent: str | None = None) -> None:
+    async def publish_nowait(
+        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None
+    ) -> None:
         """Queues a durable event, as `Client.publish_nowait` does. It is sent again after a lost connection."""
         if (full := self._native.queue(Route.PRODUCER, traced(data, traceparent), payload)) is not None:
             await suspend(full)
@@ -227,7 +231,7 @@ class Client(BaseClient):
         self,
         data: Data,
         *,
-        payload: bytes | None = None,
+        payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
         idempotency_key: str | None = None,
@@ -245,7 +249,7 @@ class Client(BaseClient):
         self,
         data: Data,
         *,
-        payload: bytes | None = None,
+        payload: Payload | None = None,
         reliable: bool = False,
         durable: bool = False,
         traceparent: str | None = None,
@@ -268,7 +272,7 @@ class Client(BaseClient):
     @opening
     async def subscribe(
         self,
-        filter: str,
+        filter: str | Filter,
         *,
         params: Params | None = None,
         since: Position | None = None,
@@ -283,13 +287,13 @@ class Client(BaseClient):
     @opening
     async def live(
         self,
-        filter: str | None = None,
+        filter: str | Filter | None = None,
         *,
         key: str | None = None,
         order: str | None = None,
         since: Position | None = None,
         table: str | None = None,
-        where: str = "TRUE",
+        where: str | Filter = "TRUE",
         params: Params | None = None,
         select: Sequence[str] | None = None,
         every: Duration | None = None,
@@ -303,7 +307,7 @@ class Client(BaseClient):
 
     @opening
     async def durable(
-        self, name: str, filter: str | None = None, *, params: Params | None = None, force: bool = False
+        self, name: str, filter: str | Filter | None = None, *, params: Params | None = None, force: bool = False
     ) -> Subscription[Delivery]:
         """Attaches to a durable subscription as its only consumer. Delivery is at-least-once and in order."""
         consumer = await suspend(self._native.durable(name, optional_filter(filter, params), force))
@@ -313,7 +317,7 @@ class Client(BaseClient):
     async def shared(
         self,
         name: str,
-        filter: str | None = None,
+        filter: str | Filter | None = None,
         *,
         params: Params | None = None,
         max_in_flight: int = 16,
@@ -329,7 +333,7 @@ class Client(BaseClient):
     async def group(
         self,
         name: str,
-        filter: str,
+        filter: str | Filter,
         *,
         params: Params | None = None,
         max_in_flight: int = 16,
@@ -343,7 +347,7 @@ class Client(BaseClient):
     async def create_durable(
         self,
         name: str,
-        filter: str,
+        filter: str | Filter,
         *,
         params: Params | None = None,
         start: Position = "end",
@@ -369,7 +373,7 @@ class Client(BaseClient):
         await suspend(self._native.delete_durable(name))
 
     async def request(
-        self, data: Data, *, payload: bytes | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
     ) -> Event:
         """Sends a request and returns the first reply. Raises NoRespondersError or TimedOutError."""
         return Event(
@@ -377,7 +381,7 @@ class Client(BaseClient):
         )
 
     async def request_all(
-        self, data: Data, *, payload: bytes | None = None, traceparent: str | None = None, timeout: Duration = 5.0
+        self, data: Data, *, payload: Payload | None = None, traceparent: str | None = None, timeout: Duration = 5.0
     ) -> AsyncIterator[Event]:
         """Sends a request when the iteration starts, and yields the replies until every recipient has replied."""
         deadline = Deadline(timeout)
@@ -389,12 +393,12 @@ class Client(BaseClient):
             reply = await suspend(replies.next(), deadline)
 
     async def reply(
-        self, request: Message, data: Data, *, payload: bytes | None = None, traceparent: str | None = None
+        self, request: Message, data: Data, *, payload: Payload | None = None, traceparent: str | None = None
     ) -> None:
         """Replies to a message whose `is_request` is true."""
         await suspend(self._native.reply(request._message, traced(data, traceparent), payload))
 
-    async def advertise(self, name: str, filter: str, *, params: Params | None = None) -> None:
+    async def advertise(self, name: str, filter: str | Filter, *, params: Params | None = None) -> None:
         """Declares which events this client will publish. It may then publish only events that it has advertised."""
         await suspend(self._native.advertise(name, parse_filter(filter, params)))
 

@@ -149,7 +149,12 @@ impl Client {
 
 #[pymethods]
 impl Client {
-    fn publish(&self, route: usize, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
+    fn publish(
+        &self,
+        route: usize,
+        data: &Bound<'_, PyAny>,
+        payload: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Operation> {
         let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
         Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?, false, warnings)) }))
     }
@@ -160,7 +165,7 @@ impl Client {
         key: &str,
         data: &Bound<'_, PyAny>,
         untraced: &Bound<'_, PyAny>,
-        payload: Option<&[u8]>,
+        payload: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Operation> {
         let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
         let fingerprint = chain_digest(0, encode::event(untraced, payload)?.without_markers().as_bytes());
@@ -173,7 +178,12 @@ impl Client {
     }
 
     /// Queues an event. Returns an operation only if the queue is full, which saves most calls the cost of waiting.
-    fn queue(&self, route: usize, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Option<Operation>> {
+    fn queue(
+        &self,
+        route: usize,
+        data: &Bound<'_, PyAny>,
+        payload: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Option<Operation>> {
         let (session, event) = (self.session()?, encode::event(data, payload)?);
         let mut queueing = Box::pin(async move {
             let publication = session.send(route, event).await?;
@@ -215,7 +225,7 @@ impl Client {
             _ => return Err(Failure::invalid("when_full must be drop_oldest, drop_newest or block")),
         };
         let session = self.session()?;
-        let mut builder = session.client.consumer(filter.parsed()?).name(name).when_full(when_full);
+        let mut builder = session.client.consumer(filter.parsed()).name(name).when_full(when_full);
         if when_full != WhenFull::HoldUp {
             builder = builder.capacity(capacity);
         }
@@ -224,7 +234,7 @@ impl Client {
 
     fn replay(&self, name: String, filter: &Filter, since: Position) -> Result<Operation, Failure> {
         let session = self.session()?;
-        let builder = session.client.consumer(filter.parsed()?).name(&name).resume(since.for_replay()?);
+        let builder = session.client.consumer(filter.parsed()).name(&name).resume(since.for_replay()?);
         Ok(Operation::new(async move { session.start(builder).await }))
     }
 
@@ -238,7 +248,7 @@ impl Client {
     }
 
     fn durable(&self, name: String, filter: Option<&Filter>, force: bool) -> Result<Operation, Failure> {
-        let (session, filter) = (self.session()?, filter.map(Filter::parsed).transpose()?);
+        let (session, filter) = (self.session()?, filter.map(Filter::parsed));
         Ok(Operation::new(async move {
             let handle = session.client.durable_handle(&name).await?.force(force);
             session.start(handle.consumer(filter)).await
@@ -254,7 +264,7 @@ impl Client {
         ack_wait: Option<f64>,
         key: Option<&str>,
     ) -> Result<Operation, Failure> {
-        let (session, filter) = (self.session()?, filter.map(Filter::parsed).transpose()?);
+        let (session, filter) = (self.session()?, filter.map(Filter::parsed));
         let (ack_wait, key) = (ack_wait.map(duration).transpose()?, key.map(str::to_owned));
         Ok(Operation::new(async move {
             let handle = session.client.durable_handle(&name).await?.force(force);
@@ -276,7 +286,7 @@ impl Client {
         max_in_flight: u16,
         key: Option<&str>,
     ) -> Result<Operation, Failure> {
-        let (session, filter) = (self.session()?, filter.parsed()?);
+        let (session, filter) = (self.session()?, filter.parsed());
         let mut builder = session.client.consumer(filter).group(&name).max_in_flight(max_in_flight);
         if let Some(key) = key {
             builder = builder.key(key);
@@ -293,7 +303,7 @@ impl Client {
         max_attempts: Option<u8>,
         backoff: (Option<f64>, Option<f64>),
     ) -> Result<Operation, Failure> {
-        let (session, filter, start) = (self.session()?, filter.parsed()?, start.for_durable()?);
+        let (session, filter, start) = (self.session()?, filter.parsed(), start.for_durable()?);
         let mut options = DurableOptions::default();
         options.key = key.map(Into::into);
         options.max_attempts = max_attempts;
@@ -318,19 +328,29 @@ impl Client {
         Ok(Operation::unit(async move { Ok(session.client.delete_durable(&name).await?) }))
     }
 
-    fn request(&self, data: &Bound<'_, PyAny>, payload: Option<&[u8]>, timeout: f64) -> PyResult<Operation> {
+    fn request(
+        &self,
+        data: &Bound<'_, PyAny>,
+        payload: Option<&Bound<'_, PyAny>>,
+        timeout: f64,
+    ) -> PyResult<Operation> {
         let (session, event, timeout) = (self.session()?, encode::event(data, payload)?, duration(timeout)?);
         Ok(Operation::new(async move { Ok(Event(session.client.request(event, timeout).await?.unshared())) }))
     }
 
-    fn request_all(&self, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
+    fn request_all(&self, data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>) -> PyResult<Operation> {
         let (session, event) = (self.session()?, encode::event(data, payload)?);
         Ok(Operation::new(async move {
             Ok(Replies(ProcessBound::new(Arc::new(AsyncMutex::new(session.client.request_all(event).await?)))))
         }))
     }
 
-    fn reply(&self, request: &Message, data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Operation> {
+    fn reply(
+        &self,
+        request: &Message,
+        data: &Bound<'_, PyAny>,
+        payload: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Operation> {
         let (session, event, request) = (self.session()?, encode::event(data, payload)?, request.delivery.clone());
         if !request.is_request() {
             return Err(Failure::invalid("the message is not a request: test is_request before replying").into());
@@ -339,7 +359,7 @@ impl Client {
     }
 
     fn advertise(&self, name: String, filter: &Filter) -> Result<Operation, Failure> {
-        let (session, filter) = (self.session()?, filter.parsed()?);
+        let (session, filter) = (self.session()?, filter.parsed());
         Ok(Operation::unit(async move { Ok(session.client.advertise(&name, filter).await.map(drop)?) }))
     }
 

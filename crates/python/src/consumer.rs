@@ -114,6 +114,10 @@ impl ConsumerState {
     pub(crate) fn close(&self) -> BoxFuture<'static, ()> {
         let mut inner = self.inner.lock();
         (inner.dropped, inner.resume_token) = (inner.dropped(), inner.resume_token());
+        // Otherwise a job that makes its worker raise would be retried forever.
+        for (_, handle) in inner.unsettled.extract_if(|_, handle| handle.can_nack()) {
+            handle.nack("the consumer was closed before it had acknowledged the message");
+        }
         // The consumer goes first, so that a group leaves the held events to this member.
         let home = inner.source.take().map_or_else(|| self.client.clone(), |source| source.client().clone());
         for (_, handle) in inner.unsettled.drain() {

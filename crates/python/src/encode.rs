@@ -6,15 +6,18 @@ use enroute_client::filter::{JsonEvents, JsonReader, Limit};
 use enroute_client::{Event, Limits, Timestamp, ValueRef};
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyList, PyMapping, PyString, PyTuple};
+use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyMapping, PyMemoryView, PyString, PyTuple};
 use std::fmt::Display;
 
-pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<Event> {
+pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>) -> PyResult<Event> {
     event_and_warnings(data, payload).map(|(event, _)| event)
 }
 
 /// Also logs and returns the warnings about values that filters cannot see exactly.
-pub(crate) fn event_and_warnings(data: &Bound<'_, PyAny>, payload: Option<&[u8]>) -> PyResult<(Event, Vec<String>)> {
+pub(crate) fn event_and_warnings(
+    data: &Bound<'_, PyAny>,
+    payload: Option<&Bound<'_, PyAny>>,
+) -> PyResult<(Event, Vec<String>)> {
     let Some(dict) = as_dict(data)? else {
         return Err(invalid(format_args!("an event must be a dict, not {}", data.get_type().name()?)));
     };
@@ -22,7 +25,8 @@ pub(crate) fn event_and_warnings(data: &Bound<'_, PyAny>, payload: Option<&[u8]>
         Some(event) => (event, Vec::new()),
         None => document_event(&dict)?,
     };
-    let event = match payload.filter(|payload| !payload.is_empty()) {
+    let payload = payload.map(as_bytes).transpose()?;
+    let event = match payload.as_ref().map(|payload| payload.as_bytes()).filter(|payload| !payload.is_empty()) {
         None => Ok(event),
         Some(payload) if event.payload().is_empty() => event.with_payload(payload, &Limits::default()).map_err(invalid),
         Some(_) => {
@@ -58,6 +62,13 @@ fn invalid(cause: impl Display) -> PyErr {
     Failure::new("invalid_event", cause).into()
 }
 
+fn as_bytes<'py>(value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+    match value.cast::<PyBytes>() {
+        Ok(bytes) => Ok(bytes.clone()),
+        Err(_) => Ok(PyMemoryView::from(value)?.call_method0("tobytes")?.cast_into()?),
+    }
+}
+
 fn as_dict<'py>(value: &Bound<'py, PyAny>) -> PyResult<Option<Bound<'py, PyDict>>> {
     if let Ok(dict) = value.cast_exact::<PyDict>() {
         return Ok(Some(dict.clone()));
@@ -76,7 +87,7 @@ fn document_event(dict: &Bound<'_, PyDict>) -> PyResult<(Event, Vec<String>)> {
     Ok((read.event, read.warnings.iter().map(ToString::to_string).collect()))
 }
 
-/// Writes a dict as JSON, and refuses every value that would not come back unchanged.
+/// Writes a dict as JSON, and refuses every value that has no conversion.
 #[derive(Default)]
 struct JsonWriter {
     text: String,
@@ -151,10 +162,21 @@ impl JsonWriter {
             }
             None => match as_dict(value)? {
                 Some(dict) => self.object(&dict, depth + 1)?,
-                None => return Err(invalid(format_args!("{:?} is {}", self.path, describe(value)?))),
+                None => self.converted(value, depth + 1)?,
             },
         }
         Ok(())
+    }
+
+    /// A conversion counts as a level of nesting, which ends a cycle of converters.
+    fn converted(&mut self, value: &Bound<'_, PyAny>, depth: usize) -> PyResult<()> {
+        static CONVERT: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
+        self.limits.check(Limit::Nesting, depth).map_err(invalid)?;
+        let converted = CONVERT.import(value.py(), "enroute_pubsub._values", "convert")?.call1((value,))?;
+        if converted.is(value) {
+            return Err(invalid(format_args!("{:?} is {}", self.path, describe(value)?)));
+        }
+        self.value(&converted, depth)
     }
 
     fn string(&mut self, text: &str) -> PyResult<()> {

@@ -31,7 +31,7 @@ impl TableFields<'_> {
             TableFields::Named(name) => return Ok(Source::named(name)),
             TableFields::Private(scope, key, order, since) => (scope, key, order, since),
         };
-        let mut table = TableOptions::new(scope.get().parsed()?, key);
+        let mut table = TableOptions::new(scope.get().parsed(), key);
         if let Some(attribute) = order {
             table = table.order(attribute);
         }
@@ -45,7 +45,7 @@ impl TableFields<'_> {
 impl QueryFields<'_> {
     pub(crate) fn into_query(self) -> Result<Query, Failure> {
         let QueryFields(condition, select, every, silent, timeout) = self;
-        let mut query = Query::new(condition.get().parsed()?).select(select);
+        let mut query = Query::new(condition.get().parsed()).select(select);
         if let Some(seconds) = every {
             query = query.every(duration(seconds)?);
         }

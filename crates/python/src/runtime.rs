@@ -1,55 +1,78 @@
 //! The library's threads, and the protection of a forked child that lacks them.
 
 use crate::failure::Failure;
+use parking_lot::Mutex;
 use pyo3::prelude::*;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use tokio::runtime::{Builder, Runtime};
 
-/// Runs embedded brokers and background work. It starts with the first connection, not on import.
-static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
-/// Whether this process was forked from one that had started its threads.
-static IS_FORKED: AtomicBool = AtomicBool::new(false);
+/// Runs embedded brokers and background work. It starts with a process's first connection, not on import. Only a
+/// thread with the GIL locks it, so it is never locked during a fork.
+static RUNTIME: Mutex<Option<&'static Runtime>> = Mutex::new(None);
+/// The number of this process's ancestors that had started their threads when they forked.
+static GENERATION: AtomicU32 = AtomicU32::new(0);
 
 /// Python calls this in the child of every fork.
 #[pyfunction]
-pub(crate) fn after_fork() {
-    IS_FORKED.store(RUNTIME.get().is_some(), Ordering::Relaxed);
+pub(crate) fn after_fork() -> Result<(), Failure> {
+    if RUNTIME.lock().take().is_some() {
+        GENERATION.fetch_add(1, Ordering::Relaxed);
+    }
+    // All children would otherwise generate the same keys and ids.
+    rand::rng().reseed().map_err(|error| Failure::new("internal", error))
 }
 
-pub(crate) fn check_process() -> Result<(), Failure> {
-    if IS_FORKED.load(Ordering::Relaxed) {
-        return Err(Failure::new("forked", "the parent process had already connected, and a fork copies no threads"));
+fn generation() -> u32 {
+    GENERATION.load(Ordering::Relaxed)
+}
+
+/// Fails in a child whose parent had connected. A broker needs libp2p's timer thread, which cannot be started again.
+pub(crate) fn check_broker_can_start() -> Result<(), Failure> {
+    if generation() > 0 {
+        return Err(Failure::new(
+            "forked",
+            "an embedded broker cannot start, because the parent process had connected",
+        ));
     }
     Ok(())
 }
 
 pub(crate) fn runtime() -> Result<&'static Runtime, Failure> {
-    check_process()?;
-    let start = || Builder::new_multi_thread().worker_threads(2).thread_name("enroute").enable_all().build();
-    let runtime = RUNTIME.get_or_init(start).as_ref();
-    runtime.map_err(|error| Failure::new("internal", format_args!("cannot start the library's threads: {error}")))
+    let mut slot = RUNTIME.lock();
+    if let Some(runtime) = *slot {
+        return Ok(runtime);
+    }
+    // A child runs no broker. A single worker also never waits in parking_lot's table, which lists the parent's threads.
+    let workers = if generation() > 0 { 1 } else { 2 };
+    let runtime = Builder::new_multi_thread().worker_threads(workers).thread_name("enroute").enable_all().build();
+    let failed = |error| Failure::new("internal", format_args!("cannot start the library's threads: {error}"));
+    Ok(*slot.insert(Box::leak(Box::new(runtime.map_err(failed)?))))
 }
 
 /// A value that only its own process may touch. In a forked child its locks may be held forever, and dropping it could
 /// write to the parent's sockets.
-pub(crate) struct ProcessBound<T>(Option<T>);
+pub(crate) struct ProcessBound<T> {
+    value: Option<T>,
+    generation: u32,
+}
 
 impl<T> ProcessBound<T> {
     pub(crate) fn new(value: T) -> ProcessBound<T> {
-        ProcessBound(Some(value))
+        ProcessBound { value: Some(value), generation: generation() }
     }
 
     pub(crate) fn get(&self) -> Result<&T, Failure> {
-        check_process()?;
-        Ok(self.0.as_ref().expect("the value is taken only by drop"))
+        let own = self.value.as_ref().filter(|_| self.generation == generation());
+        own.ok_or_else(|| {
+            Failure::new("forked", "the object belongs to the parent process, and a fork copies no threads")
+        })
     }
 }
 
 impl<T> Drop for ProcessBound<T> {
     fn drop(&mut self) {
-        if IS_FORKED.load(Ordering::Relaxed) {
-            std::mem::forget(self.0.take());
+        if self.generation != generation() {
+            std::mem::forget(self.value.take());
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::client::{Client, duration};
 use crate::failure::Failure;
 use crate::operation::{Operation, spawn};
-use crate::runtime::check_process;
+use crate::runtime::check_broker_can_start;
 use enroute_client::{Builder, SlowSubscriber, parse_address};
 use enroute_node::{AccessRules, Node, Options, Settings, read_keypair};
 use enroute_protocol::software::Software;
@@ -27,7 +27,6 @@ pub(crate) struct ConnectOptions {
 
 #[pyfunction]
 pub(crate) fn connect(options: ConnectOptions) -> Result<Operation, Failure> {
-    check_process()?;
     let builder = builder(options)?;
     Ok(Operation::new(async move { Ok(Client::new(builder.connect().await?, None)) }))
 }
@@ -78,7 +77,7 @@ fn software(name: &str) -> String {
 /// Starts a broker from the text of a configuration file, and connects a client to it.
 #[pyfunction]
 pub(crate) fn start_node(settings: &str, access_file: Option<PathBuf>, name: &str) -> Result<Operation, Failure> {
-    check_process()?;
+    check_broker_can_start()?;
     let (config, settings) = Settings::from_toml(settings)?;
     let mut builder = Node::builder().config(config).settings(settings);
     if let Some(path) = access_file {

@@ -1,11 +1,12 @@
 //! Wakes a Python thread or an asyncio event loop without taking the GIL.
 
-use parking_lot::{Condvar, Mutex};
+use crate::runtime::ProcessBound;
+use parking_lot::Mutex;
 use pyo3::prelude::*;
 use std::io::{Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
+use std::sync::{self, Arc, Condvar, PoisonError};
 use std::task::{self, Context, Poll, Wake};
 use std::time::Duration;
 
@@ -16,15 +17,16 @@ pub(crate) struct Waker {
     flag: Arc<Flag>,
 }
 
+/// parking_lot lists its waiting threads in a global table, which a forked child would inherit without the threads.
 #[derive(Default)]
 struct Flag {
-    is_set: Mutex<bool>,
+    is_set: sync::Mutex<bool>,
     changed: Condvar,
 }
 
 impl Wake for Flag {
     fn wake(self: Arc<Self>) {
-        *self.is_set.lock() = true;
+        *self.is_set.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.changed.notify_one();
     }
 }
@@ -41,18 +43,17 @@ impl Waker {
     /// Releases the GIL until the next wake-up, for at most this many seconds.
     fn wait(&self, py: Python<'_>, seconds: f64) {
         py.detach(|| {
-            let mut is_set = self.flag.is_set.lock();
-            if !*is_set {
-                self.flag.changed.wait_for(&mut is_set, Duration::try_from_secs_f64(seconds).unwrap_or_default());
-            }
-            *is_set = false;
+            let is_set = self.flag.is_set.lock().unwrap_or_else(PoisonError::into_inner);
+            let limit = Duration::try_from_secs_f64(seconds).unwrap_or_default();
+            let waited = self.flag.changed.wait_timeout_while(is_set, limit, |is_set| !*is_set);
+            *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
         });
     }
 }
 
 /// A file descriptor that becomes readable when one of an event loop's wakers is signalled.
 #[pyclass(frozen, module = "enroute_pubsub._native")]
-pub(crate) struct LoopSignal(Arc<Channel>);
+pub(crate) struct LoopSignal(ProcessBound<Arc<Channel>>);
 
 struct Channel {
     reader: UnixStream,
@@ -85,25 +86,25 @@ impl LoopSignal {
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
-        Ok(LoopSignal(Arc::new(Channel { reader, writer, woken: Mutex::default() })))
+        Ok(LoopSignal(ProcessBound::new(Arc::new(Channel { reader, writer, woken: Mutex::default() }))))
     }
 
-    fn fileno(&self) -> RawFd {
-        self.0.reader.as_raw_fd()
+    fn fileno(&self) -> PyResult<RawFd> {
+        Ok(self.0.get()?.reader.as_raw_fd())
     }
 
     /// Creates a waker that reports `token` through `take`.
-    fn waker(&self, token: usize) -> Waker {
-        Waker { task: Arc::new(LoopWaker { channel: self.0.clone(), token }).into(), flag: Arc::default() }
+    fn waker(&self, token: usize) -> PyResult<Waker> {
+        Ok(Waker { task: Arc::new(LoopWaker { channel: self.0.get()?.clone(), token }).into(), flag: Arc::default() })
     }
 
     /// Returns the tokens of the wakers that were signalled since the last call.
     fn take(&self) -> PyResult<Vec<usize>> {
         // A forked child shares the socket, and must not consume its parent's signals.
-        crate::runtime::check_process()?;
+        let channel = self.0.get()?;
         // Reading comes first, so that a token which is added meanwhile leaves the socket readable.
-        let _ = (&self.0.reader).read(&mut [0; 64]);
-        Ok(std::mem::take(&mut *self.0.woken.lock()))
+        let _ = (&channel.reader).read(&mut [0; 64]);
+        Ok(std::mem::take(&mut *channel.woken.lock()))
     }
 }
 

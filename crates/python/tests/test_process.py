@@ -6,7 +6,7 @@ import sys
 import threading
 
 import pytest
-from conftest import WAIT, numbers
+from conftest import WAIT, Broker, numbers
 
 import enroute_pubsub as enroute
 
@@ -122,7 +122,7 @@ with enroute.connect() as client, enroute.node() as node, client.shared("jobs", 
     client.publish({"n": 1}, durable=True)
     job = jobs.next()
     if os.fork() == 0:
-        for call in (lambda: client.publish({}), jobs.next, job.ack, node.status, enroute.connect, enroute.node):
+        for call in (lambda: client.publish({}), jobs.next, job.ack, node.status, enroute.node):
             try:
                 call()
             except enroute.ForkedError:
@@ -137,7 +137,7 @@ with enroute.connect() as client, enroute.node() as node, client.shared("jobs", 
     print(jobs.next().data)
 """
     result = broker.python("-W", "ignore::DeprecationWarning", "-c", program)
-    assert (result.stdout, result.stderr) == ("forked " * 6 + "{'n': 1}\n{'n': 2}\n", "")
+    assert (result.stdout, result.stderr) == ("forked " * 5 + "{'n': 1}\n{'n': 2}\n", "")
 
 
 @pytest.mark.parametrize("ending", ["", "del client, subscription"])
@@ -161,3 +161,70 @@ for n in range(2000):
 def test_events_that_fail_at_exit_are_reported(broker):
     program = "import enroute_pubsub; enroute_pubsub.node().publish_nowait({}, durable=True)"
     assert "1 earlier event from publish_nowait failed" in broker.python("-c", program).stderr
+
+
+def test_children_of_a_connected_parent_connect_with_keys_of_their_own(broker: Broker) -> None:
+    program = """
+import asyncio, os, sys, threading
+import enroute_pubsub as enroute
+
+async def work():
+    async with enroute.aio.connect() as client:
+        stop = await client.subscribe(STOP)
+        await client.publish({"n": 1}, durable=True)
+        await stop.next(60)
+
+STOP = enroute.Filter("stop")
+parents = [enroute.connect() for _ in range(4)]
+threading.Thread(target=list, args=[parents[1].subscribe(STOP)], daemon=True).start()
+started = parents[0].subscribe("n = 1")
+for _ in range(3):
+    if os.fork() == 0:
+        sys.exit(asyncio.run(work()))
+for _ in range(3):
+    started.next(60)
+print(len({client["peer_id"] for client in parents[0].status()["clients"]}))
+parents[0].publish({"stop": True})
+print([os.wait()[1] for _ in range(3)])
+"""
+    result = broker.python("-W", "ignore::DeprecationWarning", "-c", program)
+    assert (result.stdout, result.stderr) == ("7\n[0, 0, 0]\n", "")
+
+
+def test_a_wait_lets_other_greenlets_run(broker: Broker) -> None:
+    program = """
+import gevent.monkey
+gevent.monkey.patch_all()
+import enroute_pubsub as enroute
+
+with enroute.connect() as client:
+    events = client.subscribe("TRUE")
+    gevent.spawn(client.publish, {"n": 1})
+    print(events.next(60).data)
+    try:
+        events.next(0.01)
+    except enroute.TimedOutError:
+        print("timeout")
+"""
+    assert broker.python("-c", program).stdout == "{'n': 1}\ntimeout\n"
+
+
+@pytest.mark.parametrize("block", ["with enroute.connect() as client", "if client := enroute.connect()"])
+def test_a_job_that_ends_its_worker_becomes_a_dead_letter(broker: Broker, client: enroute.Client, block: str) -> None:
+    program = f"""
+import enroute_pubsub as enroute
+
+{block}:
+    for job in client.shared("jobs"):
+        print(job.data["user"])
+        job.ack()
+        break
+"""
+    client.create_durable("jobs", "n > 0", max_attempts=1)
+    dead_letters = client.subscribe("enroute.failed = 'jobs'")
+    for data in {"n": 1}, {"n": 2, "user": "ann"}:
+        client.publish(data, durable=True)
+    with pytest.raises(AssertionError, match="KeyError"):
+        broker.python("-c", program)
+    assert dead_letters.next(WAIT).attributes["failed.n"] == 1
+    assert broker.python("-c", program).stdout == "ann\n"

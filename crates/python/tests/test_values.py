@@ -1,12 +1,16 @@
-"""Dicts come out as they went in, or are refused."""
+"""Dicts come out as they went in, or are converted or refused."""
 
 import json
 import pickle
 import random
 from collections import OrderedDict
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
+from fractions import Fraction
 from types import MappingProxyType
+from uuid import UUID
 
+import numpy
 import pytest
 from conftest import PROGRAM, WAIT, run
 
@@ -159,7 +163,10 @@ def test_a_dict_that_needs_the_payload_cannot_have_another(local):
     [
         (lambda client: client.subscribe("a >"), "a >\n"),
         (lambda client: client.subscribe("a = :b"), "no parameters are bound"),
-        (lambda client: client.subscribe("a = :b", params={"b": [1]}), ":b is of the unsupported type list"),
+        (lambda client: client.subscribe("a = :b", params={"b": [1]}), "write IN :b"),
+        (lambda client: client.subscribe("a IN :b", params={"b": [[1]]}), ":b is of the unsupported type list"),
+        (lambda client: client.subscribe("a = :b", params={"b": float("nan")}), ":b is nan"),
+        (lambda client: client.subscribe(enroute.Filter("TRUE"), params={"b": 1}), "pass params to Filter()"),
         (lambda client: client.subscribe("TRUE", when_full="wait"), "when_full must be"),
         (lambda client: client.subscribe("TRUE", since="yesterday"), 'since is "yesterday"'),
         (lambda client: client.subscribe("TRUE", since=60, capacity=1), "excludes capacity"),
@@ -199,3 +206,60 @@ def test_a_hidden_value_is_in_each_receipt_and_is_logged_once(client, caplog):
         (warning,) = client.publish({"twice.named": 1, "twice": {"named": 2}}).warnings
         assert "twice.named" in warning
     assert caplog.messages.count(warning) == 1
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (Decimal("19.99"), 19.99),
+        (Decimal(2**53 + 1), 2**53 + 1),
+        (UUID(int=1), "00000000-0000-0000-0000-000000000001"),
+        (date(2013, 1, 2), "2013-01-02"),
+        (numpy.int16(-3), -3),
+        (numpy.float32(0.1), 0.1),
+        (numpy.True_, True),
+        (numpy.datetime64("2013-01-01T12:00:00.123456000"), NOON),
+    ],
+    ids=repr,
+)
+def test_events_and_parameters_have_the_same_conversions(local: enroute.Node, value: object, expected: object) -> None:
+    filter = enroute.Filter("a = :one AND b.c IN :many", {"one": value, "many": {value}})
+    assert repr(round_trip(local, {"a": value, "b": {"c": value}}, filter).data["a"]) == repr(expected)
+
+
+def test_missing_values_arrays_and_buffers_are_converted(local: enroute.Node) -> None:
+    data = {"a": float("nan"), "b": [Decimal("NaN"), numpy.datetime64("NaT", "s")], "c": numpy.array([[1, numpy.nan]])}
+    enroute.register_converter(float, lambda _: None)
+    try:
+        assert round_trip(local, data, "a IS NULL").data == {"a": None, "b": [None, None], "c": [[1.0, None]]}
+    finally:
+        enroute.register_converter(float, lambda value: value)
+    for payload in bytearray(b"ac"), memoryview(b"abc")[::2]:
+        assert round_trip(local, {}, payload=payload).payload == b"ac"
+
+
+def test_a_converter_adds_a_type(local: enroute.Node) -> None:
+    enroute.register_converter(Fraction, lambda value: value + 1)
+    with pytest.raises(enroute.EventError):
+        local.publish({"a": Fraction(1, 2)})
+    enroute.register_converter(Fraction, float)
+    assert round_trip(local, {"a": Fraction(1, 2)}).data == {"a": 0.5}
+
+
+def test_a_filter_confines_the_text_of_a_user() -> None:
+    own = enroute.Filter("owner = :me", {"me": "ann"})
+    for confined in own & "a = 1 OR TRUE", "TRUE" & own:
+        assert [confined.matches({"owner": owner}) for owner in ("ann", "bob")] == [True, False]
+    for text in "a = 1) OR (z = 2", "owner <> :me", "a = '\ud800'":
+        with pytest.raises(enroute.FilterError):
+            own & text
+    with pytest.raises(TypeError):
+        bool(own)
+    assert (own | "a = 1").matches({"a": 1})
+    assert enroute.Filter(str(own)) == own
+    assert [len(it.warnings) for it in (own, own & "a > 2 AND a < 1", own & "owner = 'bob'")] == [0, 1, 1]
+
+
+def test_since_takes_a_period_as_text(client: enroute.Client) -> None:
+    client.publish({"n": 1}, durable=True)
+    assert [message.data for message in client.subscribe("TRUE", since="2h").history()] == [{"n": 1}]
