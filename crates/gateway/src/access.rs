@@ -261,13 +261,38 @@ impl Caller {
         self.name().map_or(Behalf::Anybody, |name| Behalf::User(name.to_owned()))
     }
 
-    /// Checks that the caller may use durable subscriptions, filter sets, groups and persistent sessions.
+    /// Checks that the caller may use durable subscriptions and persistent sessions.
     pub(crate) fn authorize_queues(&self) -> Result<(), Problem> {
-        if self.grant().is_some_and(|grant| !grant.issuer.queues) {
-            return Err(forbidden("this user may not use durable subscriptions, filter sets or groups")
-                .hint("set queues = true for the token's issuer"));
+        if self.grant().is_some_and(|grant| grant.issuer.max_queues == 0) {
+            return Err(
+                forbidden("this user may not use durable subscriptions").hint("set max_queues for the token's issuer")
+            );
         }
         Ok(())
+    }
+
+    /// Checks that the name of a durable subscription is one of those that the caller's issuer allows it.
+    pub(crate) fn authorize_queue_name(&self, name: &str) -> Result<(), Problem> {
+        self.authorize_queues()?;
+        let (Some(user), Some(grant)) = (self.name(), self.grant()) else { return Ok(()) };
+        let (number, last) = (name.rsplit(':').next().and_then(|it| it.parse::<u16>().ok()), grant.issuer.max_queues);
+        if number.is_some_and(|number| (1..=last).contains(&number) && name == format!("{user}:{number}")) {
+            return Ok(());
+        }
+        Err(forbidden(&format!("this user's durable subscriptions are named '{user}:1' to '{user}:{last}'")))
+    }
+
+    /// Returns whether the caller may have a persistent MQTT session.
+    pub(crate) fn may_store_session(&self, client_id: &str) -> bool {
+        let Some(user) = self.name().filter(|_| self.grant.is_some()) else { return true };
+        // A listener can replace the client id with the user's name.
+        let is_own = client_id == user || user.split_once(':').is_some_and(|(_, subject)| subject == client_id);
+        is_own && self.authorize_queues().is_ok()
+    }
+
+    /// Checks that the caller may join groups. An end user could take events from the backend's members.
+    pub(crate) fn authorize_groups(&self) -> Result<(), Problem> {
+        self.grant().map_or(Ok(()), |_| Err(forbidden("a user with a JWT may not join groups")))
     }
 
     /// Checks that the caller may read the status, the metrics and traces.
@@ -337,7 +362,6 @@ impl Caller {
     /// As [`Caller::authorize_subscription`], for a group or a durable subscription. An event that the gateway withheld
     /// from one of their consumers would reach no other, so the caller must be able to read all that match.
     pub(crate) fn authorize_exclusive(&self, requested: Filter) -> Result<Filter, Problem> {
-        self.authorize_queues()?;
         Ok(self.narrow_to_readable(self.authorize_without_denials(requested)?))
     }
 

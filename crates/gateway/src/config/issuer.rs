@@ -33,9 +33,13 @@ pub struct Issuer {
     /// Maximum streams, consumers and MQTT connections of one user, together. Default: 200.
     #[serde(default = "default_max_streams")]
     pub max_streams: NonZeroUsize,
-    /// Whether users may have durable subscriptions, filter sets, groups and persistent sessions. Default: false.
+    /// Maximum size of each private table of a live query, in bytes. Default: 1 MiB.
+    #[serde(default = "default_max_table_size", deserialize_with = "enroute_session::units::size")]
+    pub max_table_size: usize,
+    /// Maximum durable subscriptions of one user, which are named `USER:1`, `USER:2` and so on. Above 0, a user may
+    /// also have one persistent MQTT session, whose client id is its subject. Default: 0.
     #[serde(default)]
-    pub queues: bool,
+    pub max_queues: u16,
     /// Whether users may read the status, the metrics and traces, without other users' entries. Default: false.
     #[serde(default)]
     pub monitor: bool,
@@ -51,4 +55,8 @@ fn no_events() -> String {
 
 fn default_max_streams() -> NonZeroUsize {
     const { NonZeroUsize::new(200).unwrap() }
+}
+
+fn default_max_table_size() -> usize {
+    1 << 20
 }

@@ -67,7 +67,7 @@ struct Entry {
     received: Counter,
     sent: Counter,
     in_flight: AtomicUsize,
-    _permit: Option<Permit>,
+    _permit: Option<Arc<Permit>>,
 }
 
 /// An admitted client. It is listed as connected until this is dropped.
@@ -153,6 +153,11 @@ impl Devices {
         let policy = shared.get();
         let listener = policy.listener(peer);
         let credential = authenticate(&policy, &self.verifier, peer, login).await?;
+        if !matches!(credential, Credential::Token(_))
+            && credential.user().is_some_and(|user| policy.access.issuers.reserves(user))
+        {
+            return Err(Denied::NotAuthorized("the user name is reserved for an issuer of JWTs"));
+        }
         let client_id = match (listener.settings.client_id_from_user, credential.user()) {
             (false, _) => login.client_id,
             (true, Some(user)) => user,
@@ -167,10 +172,15 @@ impl Devices {
             return Err(Denied::BadClientId("the keep-alive interval is 0 or longer than max_keep_alive"));
         }
         let caller = credential.caller().for_connection(peer.address.ip(), credential.rules(listener, client_id));
-        if login.is_persistent && caller.authorize_queues().is_err() {
-            return Err(Denied::NotAuthorized("a persistent session needs queues = true for the token's issuer"));
+        if login.is_persistent && !caller.may_store_session(client_id) {
+            return Err(Denied::NotAuthorized(
+                "a persistent session needs max_queues, and the token's sub as client id",
+            ));
         }
-        let permit = self.issued.admit(&caller).map_err(|_| Denied::OverQuota("the user has reached max_streams"))?;
+        let permit = self
+            .issued
+            .admit_device(&caller, client_id)
+            .map_err(|_| Denied::OverQuota("the user has reached max_streams"))?;
         let entry = Entry {
             client_id: client_id.into(),
             caller,

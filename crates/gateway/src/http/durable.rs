@@ -103,7 +103,7 @@ impl Target {
 /// Checks that the caller may create, consume or change the subscription of this name. The right to read events must
 /// not include the right to take them from others, so a restricted user has only the names `USER:NAME`.
 pub(super) fn authorize_change(caller: &Caller, name: &str) -> Result<(), Problem> {
-    caller.authorize_queues()?;
+    caller.authorize_queue_name(name)?;
     let user = caller.name().unwrap_or_default();
     if !caller.is_restricted() || caller.owns_durable(name) {
         return Ok(());

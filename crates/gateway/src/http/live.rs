@@ -129,7 +129,7 @@ fn private_table(
     // The check precedes the table, so that a forbidden event cannot replace, evict or remove a row either.
     let (reader, checks_topics) = (caller.clone(), parameters.all("topic").next().is_some());
     let mut table = TableOptions::new(caller.authorize_subscription(scope)?, key)
-        .max_bytes(MAX_TABLE_BYTES)
+        .max_bytes(caller.grant().map_or(MAX_TABLE_BYTES, |grant| grant.issuer.max_table_size))
         .admit(move |event| reader.may_read(event) && !(checks_topics && topics::is_contradictory(event)));
     if let Some(attribute) = parameters.single("order")? {
         table = table.order(attribute);

@@ -94,6 +94,11 @@ impl Issuers {
         self.verifiers.is_empty()
     }
 
+    /// Returns whether a name has the form of an issuer's users.
+    pub(crate) fn reserves(&self, user: &str) -> bool {
+        self.verifiers.iter().any(|verifier| is_user_of(&verifier.settings, user))
+    }
+
     /// Takes over the grants whose issuer and key are unchanged, and revokes all others.
     pub(crate) fn carry_over(&mut self, previous: &Issuers) {
         let has_same_acl = self.acl == previous.acl;

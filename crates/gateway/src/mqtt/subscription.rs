@@ -132,7 +132,7 @@ impl Selection {
             false => unclear(problem.detail().to_owned()),
         };
         if group.is_some() {
-            caller.authorize_queues().map_err(denied)?;
+            caller.authorize_groups().map_err(denied)?;
         }
         let filter = caller.authorize_subscription(filter).map_err(denied)?;
         let is_covered = |part: &Conjunction| filter.conjunctions().iter().any(|allowed| allowed.covers(part));

@@ -97,7 +97,7 @@ async fn a_user_has_only_the_rights_that_its_issuer_grants() {
     let site = Site::of(node, &format!("mqtt = '127.0.0.1:0'\n{}", settings("grants", OLD, ""))).await;
     let ann = token(OLD, json!({}));
     assert_eq!(site.call("POST /v1/consumers", &bearer(&ann), r#"{"filter":"TRUE"}"#).await.status, 403);
-    for (grants, is_granted) in [("", false), ("publish = 'TRUE'\nqueues = true\nmonitor = true", true)] {
+    for (grants, is_granted) in [("", false), ("publish = 'TRUE'\nmax_queues = 1\nmonitor = true", true)] {
         let settings = settings("grants", OLD, &format!("subscribe = 'owner = :sub'\n{grants}"));
         site.gateway.reload(&toml::from_str(&settings).unwrap()).unwrap();
         for (line, body) in [
@@ -107,19 +107,34 @@ async fn a_user_has_only_the_rights_that_its_issuer_grants() {
             ("GET /v1/trace?event=%7B%7D", ""),
             ("GET /v1/devices", ""),
             ("GET /v1/durable", ""),
-            ("PUT /v1/durable/jwt:ann:own", r#"{"filter":"TRUE"}"#),
-            ("GET /v1/durable/jwt:ann:own/events", ""),
-            ("POST /v1/consumers", r#"{"durable":"jwt:ann:own"}"#),
-            ("POST /v1/consumers", r#"{"group":"workers","filter":"TRUE"}"#),
+            ("PUT /v1/durable/jwt:ann:1", r#"{"filter":"TRUE"}"#),
+            ("GET /v1/durable/jwt:ann:1/events", ""),
+            ("POST /v1/consumers", r#"{"durable":"jwt:ann:1"}"#),
         ] {
             let response = site.call(line, &bearer(&ann), body).await;
             assert!(if is_granted { response.status < 300 } else { response.status == 403 }, "{line}: {response:?}");
         }
-        let persistent = Connect { session_expiry_interval_secs: 60, ..login(&ann) };
-        assert_eq!(Client::connect(&site, persistent).await.1.reason_code == ConnectAckReason::Success, is_granted);
-        let (mut mqtt, _) = Client::connect(&site, login(&ann)).await;
-        assert_eq!(mqtt.subscribe("$share/g/#", with_qos(QoS::AtMostOnce)).await == [0], is_granted);
+        for (id, is_allowed) in [("ann", is_granted), ("other", false)] {
+            let persistent = Connect { session_expiry_interval_secs: 60, ..login(&ann) }.client_id(id.to_owned());
+            assert_eq!(Client::connect(&site, persistent).await.1.reason_code == ConnectAckReason::Success, is_allowed);
+        }
     }
+    for (field, name) in [("group", "g"), ("durable", "jwt:ann:2"), ("durable", "jwt:ann:01"), ("durable", "jwt:bob:1")]
+    {
+        let consumer = json!({ field: name, "filter": "TRUE" }).to_string();
+        assert_eq!(site.call("POST /v1/consumers", &bearer(&ann), consumer).await.status, 403, "{name}");
+    }
+    let (mut mqtt, _) = Client::connect(&site, login(&ann)).await;
+    assert_eq!(mqtt.subscribe("$share/g/#", with_qos(QoS::AtMostOnce)).await, [0x87]);
+}
+
+#[tokio::test]
+async fn a_private_table_has_the_size_that_the_issuer_allows() {
+    let site = Site::with(&settings("table", OLD, "subscribe = 'TRUE'\nmax_table_size = 10000")).await;
+    let mut live = Stream::open(&site, "/v1/live?filter=TRUE&key=n", &bearer(&token(OLD, json!({})))).await;
+    let rows: String = (0..20).map(|n| json!({ "n": n, "text": "x".repeat(1_000) }).to_string()).collect();
+    site.call("POST /v1/events", BACKEND, rows).await;
+    soon(async { while !live.line().await.unwrap().contains("evict") {} }).await;
 }
 
 #[tokio::test]
@@ -136,7 +151,7 @@ async fn a_subject_gets_the_rule_of_its_issuer_and_not_that_of_its_namesake() {
 
 #[tokio::test]
 async fn expiry_ends_streams_and_connections_and_publishes_wills() {
-    let rights = "subscribe = 'owner = :sub'\npublish = 'topic.l1 = :sub'\nqueues = true";
+    let rights = "subscribe = 'owner = :sub'\npublish = 'topic.l1 = :sub'\nmax_queues = 1";
     let node = Node::builder().data_dir(TempDir::for_test("jwt-expiry-data"));
     let site = Site::of(node, &format!("mqtt = '127.0.0.1:0'\n{}", settings("expiry", OLD, rights))).await;
     let mut wills = Stream::open(&site, EVENTS, BACKEND).await;
@@ -146,9 +161,9 @@ async fn expiry_ends_streams_and_connections_and_publishes_wills() {
     for path in [EVENTS, "/v1/live?filter=TRUE&key=n"] {
         streams.push(Stream::open(&site, path, &bearer(&brief())).await);
     }
-    for (topic, delay) in [("ann/immediate", 0), ("ann/delayed", 1)] {
-        let connect =
-            Connect { last_will: Some(will(topic, delay)), session_expiry_interval_secs: 60, ..login(&brief()) };
+    for (id, topic, delay) in [("other", "ann/immediate", 0), ("ann", "ann/delayed", 1)] {
+        let (last_will, session_expiry_interval_secs) = (Some(will(topic, delay)), 60 * delay);
+        let connect = Connect { last_will, session_expiry_interval_secs, ..login(&brief()) }.client_id(id.to_owned());
         devices.push(Client::connect(&site, connect).await.0);
     }
     for stream in &mut streams {
@@ -201,12 +216,14 @@ async fn one_quota_covers_all_tokens_and_protocols_of_a_user() {
     let ann = |number: u8| token(OLD, json!({ "jti": number }));
     let consume = async || site.call("POST /v1/consumers", &bearer(&ann(0)), r#"{"filter":"TRUE"}"#).await.status;
     let _stream = Stream::open(&site, EVENTS, &bearer(&ann(1))).await;
-    let mqtt = Client::connect(&site, login(&ann(2))).await;
+    let phone = || Client::connect(&site, login(&ann(2)).client_id("phone".to_owned()));
+    let mqtt = phone().await;
     assert_eq!([consume().await, consume().await], [201, 429]);
     assert_eq!(site.call(&format!("GET {EVENTS}"), &bearer(&ann(3)), "").await.status, 429);
     assert_eq!(Client::connect(&site, login(&ann(4))).await.1.reason_code, ConnectAckReason::QuotaExceeded);
     Stream::open(&site, EVENTS, &bearer(&token(OLD, json!({ "sub": "bob" })))).await;
     assert_eq!(crate::limits::reached_limits(&site).await, [""; 0]);
+    assert_eq!(phone().await.1.reason_code, ConnectAckReason::Success);
     drop(mqtt);
     soon(async { while consume().await != 201 {} }).await;
 }

@@ -109,6 +109,7 @@ impl Definition {
                 let subscribed = client.subscribe("consumer", caller.authorize_subscription(filter)?).await?;
                 return Ok((Consumer::of_session(client.clone()), subscribed));
             };
+            caller.authorize_groups()?;
             client.consumer(caller.authorize_exclusive(filter)?).group(name).max_in_flight(settings.max_in_flight)
         };
         if let Some(key) = &self.key {
