@@ -11,7 +11,7 @@
 """
 
 from . import _native, aio
-from ._blocking import Client, Delivery, LiveQuery, Node, Publisher, Subscription, connect, node
+from ._blocking import Client, Delivery, FilterSet, LiveQuery, Node, Publisher, Subscription, connect, node
 from ._errors import (
     AccessDeniedError,
     ClosedError,
@@ -28,6 +28,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._filter import Filter
+from ._filter_set import PutReport
 from ._live import Change
 from ._model import Connection, Event, Gap, Message, Receipt
 from ._values import register_converter
@@ -46,6 +47,7 @@ __all__ = [
     "EventError",
     "Filter",
     "FilterError",
+    "FilterSet",
     "ForkedError",
     "Gap",
     "IncompleteHistoryError",
@@ -56,6 +58,7 @@ __all__ = [
     "Node",
     "NodeError",
     "Publisher",
+    "PutReport",
     "Receipt",
     "RefusedError",
     "Subscription",

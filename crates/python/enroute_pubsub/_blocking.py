@@ -12,6 +12,7 @@ from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ForkedError, error
 from ._filter import Filter
+from ._filter_set import BaseFilterSet, NamedFilters, PutReport, list_limit
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._options import (
@@ -26,10 +27,12 @@ from ._options import (
     SlowSubscriber,
     WhenFull,
     count,
+    durable_options,
     optional_filter,
     parse_filter,
     route,
     seconds,
+    sharing,
     start_node,
     traced,
 )
@@ -229,6 +232,70 @@ class Publisher(BasePublisher):
         block(self._native.flush(Route.PRODUCER), Deadline(timeout))
 
 
+class FilterSet(BaseFilterSet):
+    """One durable queue with many named filters. An edit applies to later events, and never changes the backlog.
+
+    `Client.durable_info` and `Client.delete_durable` accept its name.
+    """
+
+    def create(
+        self,
+        within: str | Filter | None = None,
+        *,
+        key: str | None = None,
+        max_attempts: int | None = None,
+        backoff: Duration | None = None,
+        max_backoff: Duration | None = None,
+    ) -> None:
+        """Creates the set with options. Otherwise the first `put`, `put_many` or `consume` creates it.
+
+        The set refuses filters that `within` does not cover. The other options are those of `Client.create_durable`.
+        """
+        options = durable_options(key, max_attempts, backoff, max_backoff)
+        block(self._native.create(optional_filter(within, None), options))
+
+    def put(self, name: str, filter: str | Filter, *, params: Params | None = None) -> None:
+        """Adds or replaces a filter, and returns when it is stored and active."""
+        block(self._native.put(name, parse_filter(filter, params)))
+
+    def put_many(self, filters: NamedFilters) -> PutReport:
+        """Adds or replaces the filters of a dict, or of any number of pairs of a name and a filter.
+
+        A bad filter is named in the report, and does not affect the others. After an exception, repeat the call.
+        """
+        report = PutReport()
+        for batch in self._batches(filters, report):
+            report._add(*block(self._native.put_many(batch)))
+        return report
+
+    def remove(self, name: str) -> bool:
+        """Removes a filter, and returns whether it existed."""
+        return block(self._native.remove(name))
+
+    def match(self, data: Data) -> list[str]:
+        """Returns the sorted names of the filters that an event would match, without publishing it."""
+        return block(self._native.matches(data))
+
+    def list(
+        self, prefix: str = "", *, after: str | None = None, limit: int | None = None
+    ) -> Iterator[tuple[str, Filter]]:
+        """Yields the names that start with a prefix, in order and with their filters. It fetches a page at a time."""
+        left = list_limit(limit)
+        while left > 0:
+            page, after = block(self._native.page(prefix, after, left))
+            left = 0 if after is None else left - len(page)
+            for name, parsed in page:
+                yield name, Filter._of(parsed)
+
+    def consume(self, *, max_in_flight: int = 16, ack_wait: Duration | None = None) -> Subscription[Delivery]:
+        """Attaches as one of several workers, as `Client.shared` does. A delivery's `matched` lists its filters.
+
+        An event that matches very many filters arrives several times, each time with other names.
+        """
+        consumer = block(self._native.consume(sharing(max_in_flight, ack_wait, None)))
+        return Subscription(self._client, consumer, Delivery, "shared")
+
+
 class Client(BaseClient):
     """A session with a broker, which several threads may use at once. Durations are seconds or timedeltas."""
 
@@ -412,6 +479,10 @@ class Client(BaseClient):
         """
         consumer = block(self._group(name, filter, params, max_in_flight, key))
         return Subscription(self, consumer, Delivery, "group", auto_ack)
+
+    def filter_set(self, name: str) -> FilterSet:
+        """Returns the handle of a filter set, without contacting the broker."""
+        return FilterSet(self, name)
 
     def create_durable(
         self,

@@ -18,12 +18,13 @@ from ._options import (
     Position,
     WhenFull,
     count,
+    durable_options,
     durable_start,
     logger,
     optional_filter,
-    optional_seconds,
     parse_filter,
     position,
+    sharing,
 )
 
 if TYPE_CHECKING:
@@ -36,7 +37,6 @@ GapHandler: TypeAlias = Callable[[Gap], object]
 
 #: As many events as a broker queues for a client by default.
 _DEFAULT_CAPACITY = 65_536
-_MAX_IN_FLIGHT = 65_535
 
 
 def _log_gap(gap: Gap) -> None:
@@ -85,14 +85,12 @@ class BaseClient:
         key: str | None,
         force: bool,
     ) -> _native.Operation[_native.Consumer]:
-        limits = count("max_in_flight", max_in_flight, most=_MAX_IN_FLIGHT), optional_seconds("ack_wait", ack_wait)
-        return self._native.shared(name, optional_filter(filter, params), force, *limits, key)
+        return self._native.shared(name, optional_filter(filter, params), force, sharing(max_in_flight, ack_wait, key))
 
     def _group(
         self, name: str, filter: str | Filter, params: Params | None, max_in_flight: int, key: str | None
     ) -> _native.Operation[_native.Consumer]:
-        count("max_in_flight", max_in_flight, most=_MAX_IN_FLIGHT)
-        return self._native.group(name, parse_filter(filter, params), max_in_flight, key)
+        return self._native.group(name, parse_filter(filter, params), sharing(max_in_flight, None, key))
 
     @contextmanager
     def _create_durable(
@@ -106,12 +104,10 @@ class BaseClient:
         backoff: Duration | None,
         max_backoff: Duration | None,
     ) -> Iterator[_native.Operation[None]]:
-        if max_attempts is not None:
-            count("max_attempts", max_attempts, most=255)
-        delays = optional_seconds("backoff", backoff), optional_seconds("max_backoff", max_backoff)
+        options = durable_options(key, max_attempts, backoff, max_backoff)
         parsed = parse_filter(filter, params)
         with durable_start(start) as first:
-            yield self._native.create_durable(name, parsed, first, key, max_attempts, delays)
+            yield self._native.create_durable(name, parsed, first, options)
 
     def _claim(self, name: str, allow_failover: bool) -> tuple[_native.Operation[int], object]:
         operation = self._native.publisher(name, allow_failover)
@@ -196,6 +192,11 @@ class BaseDelivery(Message):
     def attempts(self) -> int:
         """The number of deliveries of this event, including this one. Only shared subscriptions count beyond 1."""
         return self._message.redeliveries + 1
+
+    @property
+    def matched(self) -> list[str]:
+        """The sorted names of the matching filters of a filter set. It is empty for other subscriptions."""
+        return self._message.matched()
 
     def ack_nowait(self) -> None:
         """Acknowledges the event without waiting for the broker's confirmation."""

@@ -27,6 +27,8 @@ Position: TypeAlias = str | float | timedelta | datetime
 FilePath: TypeAlias = str | os.PathLike[str]
 WhenFull: TypeAlias = Literal["drop_oldest", "drop_newest", "block"]
 SlowSubscriber: TypeAlias = Literal["drop_oldest", "drop_newest", "disconnect", "block"]
+Sharing: TypeAlias = tuple[int, float | None, str | None]
+DurableOptions: TypeAlias = tuple[str | None, int | None, float | None, float | None]
 
 logger = logging.getLogger("enroute_pubsub")
 
@@ -34,6 +36,7 @@ logger = logging.getLogger("enroute_pubsub")
 _MAX_SECONDS = 1e10
 #: A durable subscription starts this many seconds before a datetime.
 _START_MARGIN = 1.0
+_MAX_IN_FLIGHT = 65_535
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
@@ -65,6 +68,18 @@ def count(name: str, value: int, least: int = 1, most: int = 2**32 - 1) -> int:
     if not isinstance(value, int) or not least <= value <= most:
         raise error("invalid_argument", f"{name} must be an integer from {least} to {most}, but it is {value!r}")
     return value
+
+
+def sharing(max_in_flight: int, ack_wait: Duration | None, key: str | None) -> Sharing:
+    return count("max_in_flight", max_in_flight, most=_MAX_IN_FLIGHT), optional_seconds("ack_wait", ack_wait), key
+
+
+def durable_options(
+    key: str | None, max_attempts: int | None, backoff: Duration | None, max_backoff: Duration | None
+) -> DurableOptions:
+    if max_attempts is not None:
+        count("max_attempts", max_attempts, most=255)
+    return key, max_attempts, optional_seconds("backoff", backoff), optional_seconds("max_backoff", max_backoff)
 
 
 def position(name: str, value: Position) -> str | float:

@@ -22,6 +22,7 @@ from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
 from ._errors import ForkedError, error
 from ._filter import Filter
+from ._filter_set import BaseFilterSet, NamedFilters, PutReport, list_limit
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._opening import opening
@@ -37,10 +38,12 @@ from ._options import (
     SlowSubscriber,
     WhenFull,
     count,
+    durable_options,
     optional_filter,
     parse_filter,
     route,
     seconds,
+    sharing,
     start_node,
     traced,
 )
@@ -49,7 +52,7 @@ from ._wait import NEVER, Deadline, must_yield, suspend, yield_now
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Client", "Delivery", "LiveQuery", "Node", "Publisher", "Subscription", "connect", "node"]
+__all__ = ["Client", "Delivery", "FilterSet", "LiveQuery", "Node", "Publisher", "Subscription", "connect", "node"]
 
 
 @opening
@@ -224,6 +227,59 @@ class Publisher(BasePublisher):
         await suspend(self._native.flush(Route.PRODUCER), Deadline(timeout))
 
 
+class FilterSet(BaseFilterSet):
+    """One durable queue with many named filters. An edit applies to later events, and never changes the backlog."""
+
+    async def create(
+        self,
+        within: str | Filter | None = None,
+        *,
+        key: str | None = None,
+        max_attempts: int | None = None,
+        backoff: Duration | None = None,
+        max_backoff: Duration | None = None,
+    ) -> None:
+        """Creates the set with options. Otherwise the first `put`, `put_many` or `consume` creates it."""
+        options = durable_options(key, max_attempts, backoff, max_backoff)
+        await suspend(self._native.create(optional_filter(within, None), options))
+
+    async def put(self, name: str, filter: str | Filter, *, params: Params | None = None) -> None:
+        """Adds or replaces a filter, and returns when it is stored and active."""
+        await suspend(self._native.put(name, parse_filter(filter, params)))
+
+    async def put_many(self, filters: NamedFilters) -> PutReport:
+        """Adds or replaces the filters of a dict, or of any number of pairs of a name and a filter."""
+        report = PutReport()
+        for batch in self._batches(filters, report):
+            report._add(*await suspend(self._native.put_many(batch)))
+        return report
+
+    async def remove(self, name: str) -> bool:
+        """Removes a filter, and returns whether it existed."""
+        return await suspend(self._native.remove(name))
+
+    async def match(self, data: Data) -> list[str]:
+        """Returns the sorted names of the filters that an event would match, without publishing it."""
+        return await suspend(self._native.matches(data))
+
+    async def list(
+        self, prefix: str = "", *, after: str | None = None, limit: int | None = None
+    ) -> AsyncIterator[tuple[str, Filter]]:
+        """Yields the names that start with a prefix, in order and with their filters. It fetches a page at a time."""
+        left = list_limit(limit)
+        while left > 0:
+            page, after = await suspend(self._native.page(prefix, after, left))
+            left = 0 if after is None else left - len(page)
+            for name, parsed in page:
+                yield name, Filter._of(parsed)
+
+    @opening
+    async def consume(self, *, max_in_flight: int = 16, ack_wait: Duration | None = None) -> Subscription[Delivery]:
+        """Attaches as one of several workers, as `Client.shared` does. A delivery's `matched` lists its filters."""
+        consumer = await suspend(self._native.consume(sharing(max_in_flight, ack_wait, None)))
+        return Subscription(self._client, consumer, Delivery, "shared")
+
+
 class Client(BaseClient):
     """A session with a broker, which several tasks may use at once. Durations are seconds or timedeltas."""
 
@@ -343,6 +399,10 @@ class Client(BaseClient):
         """Joins a queue group, in which each event goes to one member. Delivery is at-most-once."""
         consumer = await suspend(self._group(name, filter, params, max_in_flight, key))
         return Subscription(self, consumer, Delivery, "group", auto_ack)
+
+    def filter_set(self, name: str) -> FilterSet:
+        """Returns the handle of a filter set, without contacting the broker."""
+        return FilterSet(self, name)
 
     async def create_durable(
         self,

@@ -10,6 +10,7 @@ use crate::operation::{Operation, spawn};
 use crate::outbox::Outbox;
 use crate::runtime::{ProcessBound, runtime};
 use enroute_client::consumer::ConsumerBuilder;
+use enroute_client::filter_set::FilterSet;
 use enroute_client::{
     Answers, ConnectionState, DurableOptions, Mode, Publication, Publisher, Receipt, ResumeToken, StartPosition,
     WhenFull, chain_digest,
@@ -19,6 +20,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pyo3::prelude::*;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
@@ -27,8 +29,10 @@ use tokio::sync::Mutex as AsyncMutex;
 /// The values of `Route` in `_options.py`. The only other one stands for the idempotent producer.
 const MODES: [Mode; 3] = [Mode::BestEffort, Mode::Reliable, Mode::Durable];
 
-struct Session {
-    client: enroute_client::Client,
+pub(crate) struct Session {
+    pub(crate) client: enroute_client::Client,
+    /// The filter sets whose homes are known.
+    pub(crate) filter_sets: Mutex<HashMap<String, FilterSet>>,
     node: Option<Node>,
     outbox: Outbox,
     producer: AsyncMutex<Option<Publisher>>,
@@ -55,7 +59,7 @@ impl Session {
     }
 
     /// Starts a consumer. Python reports the session's losses instead of each consumer's.
-    async fn start(&self, builder: ConsumerBuilder) -> Result<Consumer, Failure> {
+    pub(crate) async fn start(&self, builder: ConsumerBuilder) -> Result<Consumer, Failure> {
         let state = ConsumerState::new(self.client.clone(), builder.ignore_losses().await?);
         track(&mut self.consumers.lock(), &state);
         Ok(Consumer::new(state))
@@ -121,6 +125,39 @@ impl Position {
     }
 }
 
+/// The result of `sharing` in `_options.py`.
+#[derive(FromPyObject)]
+pub(crate) struct Sharing(u16, Option<f64>, Option<String>);
+
+impl Sharing {
+    pub(crate) fn apply(self, mut builder: ConsumerBuilder) -> Result<ConsumerBuilder, Failure> {
+        let Sharing(max_in_flight, ack_wait, key) = self;
+        if let Some(seconds) = ack_wait {
+            builder = builder.ack_wait(duration(seconds)?);
+        }
+        if let Some(key) = &key {
+            builder = builder.key(key);
+        }
+        Ok(builder.max_in_flight(max_in_flight))
+    }
+}
+
+/// The result of `durable_options` in `_options.py`.
+#[derive(FromPyObject)]
+pub(crate) struct DurableFields(Option<String>, Option<u8>, Option<f64>, Option<f64>);
+
+impl DurableFields {
+    pub(crate) fn into_options(self) -> Result<DurableOptions, Failure> {
+        let DurableFields(key, max_attempts, backoff, max_backoff) = self;
+        let mut options = DurableOptions::default();
+        options.key = key.map(Into::into);
+        options.max_attempts = max_attempts;
+        options.backoff = backoff.map(duration).transpose()?;
+        options.max_backoff = max_backoff.map(duration).transpose()?;
+        Ok(options)
+    }
+}
+
 #[pyclass(frozen, module = "enroute_pubsub._native")]
 pub(crate) struct Client(ProcessBound<Arc<Session>>);
 
@@ -128,6 +165,7 @@ impl Client {
     pub(crate) fn new(client: enroute_client::Client, node: Option<Node>) -> Client {
         Client(ProcessBound::new(Arc::new(Session {
             client,
+            filter_sets: Mutex::default(),
             node,
             outbox: Outbox::default(),
             producer: AsyncMutex::default(),
@@ -138,7 +176,7 @@ impl Client {
         })))
     }
 
-    fn session(&self) -> Result<Arc<Session>, Failure> {
+    pub(crate) fn session(&self) -> Result<Arc<Session>, Failure> {
         let session = self.0.get()?;
         if session.is_closed.load(Ordering::Relaxed) {
             return Err(Failure::new("closed", "the client has been closed"));
@@ -260,37 +298,18 @@ impl Client {
         name: String,
         filter: Option<&Filter>,
         force: bool,
-        max_in_flight: u16,
-        ack_wait: Option<f64>,
-        key: Option<&str>,
+        sharing: Sharing,
     ) -> Result<Operation, Failure> {
         let (session, filter) = (self.session()?, filter.map(Filter::parsed));
-        let (ack_wait, key) = (ack_wait.map(duration).transpose()?, key.map(str::to_owned));
         Ok(Operation::new(async move {
             let handle = session.client.durable_handle(&name).await?.force(force);
-            let mut builder = handle.consumer(filter).shared().max_in_flight(max_in_flight);
-            if let Some(timeout) = ack_wait {
-                builder = builder.ack_wait(timeout);
-            }
-            if let Some(key) = &key {
-                builder = builder.key(key);
-            }
-            session.start(builder).await
+            session.start(sharing.apply(handle.consumer(filter).shared())?).await
         }))
     }
 
-    fn group(
-        &self,
-        name: String,
-        filter: &Filter,
-        max_in_flight: u16,
-        key: Option<&str>,
-    ) -> Result<Operation, Failure> {
-        let (session, filter) = (self.session()?, filter.parsed());
-        let mut builder = session.client.consumer(filter).group(&name).max_in_flight(max_in_flight);
-        if let Some(key) = key {
-            builder = builder.key(key);
-        }
+    fn group(&self, name: String, filter: &Filter, sharing: Sharing) -> Result<Operation, Failure> {
+        let session = self.session()?;
+        let builder = sharing.apply(session.client.consumer(filter.parsed()).group(&name))?;
         Ok(Operation::new(async move { session.start(builder).await }))
     }
 
@@ -299,16 +318,10 @@ impl Client {
         name: String,
         filter: &Filter,
         start: Position,
-        key: Option<&str>,
-        max_attempts: Option<u8>,
-        backoff: (Option<f64>, Option<f64>),
+        options: DurableFields,
     ) -> Result<Operation, Failure> {
-        let (session, filter, start) = (self.session()?, filter.parsed(), start.for_durable()?);
-        let mut options = DurableOptions::default();
-        options.key = key.map(Into::into);
-        options.max_attempts = max_attempts;
-        options.backoff = backoff.0.map(duration).transpose()?;
-        options.max_backoff = backoff.1.map(duration).transpose()?;
+        let (session, filter) = (self.session()?, filter.parsed());
+        let (start, options) = (start.for_durable()?, options.into_options()?);
         Ok(Operation::unit(async move {
             session.client.durable_handle(&name).await?.create(filter, start, options).await?;
             Ok(())
@@ -325,6 +338,7 @@ impl Client {
 
     fn delete_durable(&self, name: String) -> Result<Operation, Failure> {
         let session = self.session()?;
+        session.filter_sets.lock().remove(&name);
         Ok(Operation::unit(async move { Ok(session.client.delete_durable(&name).await?) }))
     }
 
@@ -416,6 +430,7 @@ impl Client {
         for query in session.queries.lock().drain(..).filter_map(|query| query.upgrade()) {
             query.close();
         }
+        session.filter_sets.lock().clear();
         let consumers = std::mem::take(&mut *session.consumers.lock());
         let acks: Vec<_> = consumers.iter().filter_map(Weak::upgrade).map(|consumer| consumer.close()).collect();
         let closing = session.clone();

@@ -231,6 +231,11 @@ impl Message {
         self.delivery.id.to_string()
     }
 
+    /// A filter set lists the matching names after its own.
+    fn matched(&self) -> Vec<&str> {
+        self.delivery.subscriptions.iter().skip(1).map(|name| &**name).collect()
+    }
+
     fn is_request(&self) -> bool {
         self.delivery.is_request()
     }

@@ -64,6 +64,12 @@ impl Filter {
     }
 }
 
+impl From<enroute_client::Filter> for Filter {
+    fn from(filter: enroute_client::Filter) -> Filter {
+        Filter { filter, warnings: Vec::new() }
+    }
+}
+
 fn parameter(role: &str, name: &str, value: &Bound<'_, PyAny>) -> PyResult<Value> {
     match scalar(value)? {
         Some(value) => Ok(value.to_value()),

@@ -15,6 +15,7 @@ mod encode;
 mod event;
 mod failure;
 mod filter;
+mod filter_set;
 mod flat;
 mod live;
 mod operation;
@@ -34,6 +35,7 @@ fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<consumer::Message>()?;
     module.add_class::<event::Event>()?;
     module.add_class::<filter::Filter>()?;
+    module.add_class::<filter_set::FilterSet>()?;
     module.add_class::<live::LiveQuery>()?;
     module.add_class::<operation::Operation>()?;
     module.add_class::<waker::LoopSignal>()?;

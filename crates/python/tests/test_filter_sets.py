@@ -1,0 +1,76 @@
+"""Filter sets, in both APIs."""
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from conftest import WAIT, Broker
+
+import enroute_pubsub as enroute
+
+
+def test_an_edit_applies_to_later_events_and_survives_a_crash(broker: Broker, client: enroute.Client) -> None:
+    alerts = client.filter_set("alerts")
+    alerts.put("ann/1", "dest IN :places", params={"places": ["SFO", "LAX"]})
+    alerts.put("bob/1", enroute.Filter("delay >= 60"))
+    flight = {"dest": "SFO", "delay": 75}
+    client.publish(flight, durable=True)
+    assert [alerts.remove("ann/1"), alerts.remove("ann/1")] == [True, False]
+    assert alerts.match(flight) == ["bob/1"]
+    client.publish(flight, durable=True)
+    broker.kill()
+    broker.start()
+    with enroute.connect(broker.address) as worker:
+        hits = worker.filter_set("alerts").consume()
+        for names in ["ann/1", "bob/1"], ["bob/1"]:
+            with hits.next(WAIT) as hit:
+                assert (hit.matched, hit.data) == (names, flight)
+
+
+def test_a_batch_names_its_bad_filters_and_is_listed_in_pages(client: enroute.Client) -> None:
+    alerts, good = client.filter_set("alerts"), {f"ann/{n:04}": f"n = {n}" for n in range(2_100)}
+    alerts.create("n >= 0")
+    report = alerts.put_many(iter([("syntax", "n >"), *good.items(), ("wide", "TRUE"), ("bob/1", "n = 1")]))
+    assert report.stored == len(good) + 1
+    assert {name: it.code for name, it in report.refused.items()} == {
+        "syntax": "invalid_filter",
+        "wide": "invalid_argument",
+    }
+    assert {name: str(filter) for name, filter in alerts.list("ann/")} == good
+    assert list(dict(alerts.list(after="ann/0007", limit=2))) == ["ann/0008", "ann/0009"]
+
+
+def test_a_set_is_used_through_another_broker(start_broker: Callable[..., Broker], tmp_path: Path) -> None:
+    with enroute.node(data_dir=tmp_path / "home", listen="127.0.0.1:0") as home:
+        other = start_broker("--peer", home.addresses[0])
+        home.wait_joined(1, WAIT)
+        home.filter_set("alerts").create(max_attempts=1)
+        dead_letters = home.subscribe("enroute.failed = 'alerts'")
+        with enroute.connect(other.address) as client:
+            alerts = client.filter_set("alerts")
+            alerts.put("ann/1", "n = 1")
+            assert home.filter_set("alerts").match({"n": 1}) == ["ann/1"]
+            client.publish({"n": 1}, durable=True)
+            unsettled = alerts.consume().next(WAIT)
+        assert dead_letters.next(WAIT).attributes["failed.n"] == unsettled.data["n"]
+        with pytest.raises(enroute.ClosedError):
+            alerts.remove("ann/1")
+
+
+def test_asyncio_retries_a_hit_with_its_names(broker: Broker) -> None:
+    async def main() -> None:
+        async with enroute.aio.connect(broker.address) as client:
+            alerts = client.filter_set("alerts")
+            await alerts.create(backoff=0.001)
+            await alerts.put("a", "n = 1")
+            assert await alerts.put_many({"b": "n > 0", "c": "n < 5"}) == enroute.PutReport(2)
+            assert await alerts.remove("c")
+            assert [name async for name, _ in alerts.list()] == await alerts.match({"n": 1}) == ["a", "b"]
+            await client.publish({"n": 1}, durable=True)
+            async with alerts.consume() as hits:
+                (await hits.next(WAIT)).nack()
+                async with await hits.next(WAIT) as hit:
+                    assert (hit.matched, hit.attempts) == (["a", "b"], 2)
+
+    asyncio.run(main())
