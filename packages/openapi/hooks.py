@@ -22,6 +22,7 @@ RULES_BEYOND_THE_SCHEMA = {
     "event",
     "event_syntax",
     "position",
+    "timestamp",
     "topic",
     # The range of a duration, and the length of a name in bytes.
     "duration",
@@ -31,6 +32,8 @@ RULES_BEYOND_THE_SCHEMA = {
     "invalid_argument",
     "key_reused",
     "no_filter",
+    # A handshake, which is not an ordinary request.
+    "no_websocket",
 }
 
 schemathesis.openapi.format("enroute-filter", strategies.sampled_from(FILTERS) | strategies.text())
@@ -92,12 +95,16 @@ def before_call(context: HookContext, case: Case, kwargs: dict[str, Any]) -> Non
     if case.operation.label == "POST /v1/requests":
         case.query.setdefault("timeout", "10ms")
         shorten(case.query, "timeout")
-    if case.operation.label == "GET /v1/live":
+    if case.operation.path == "/v1/live":
         end_after_snapshot(case.query)
         # Most random requests would both name a table and define one.
         if case.meta is not None and case.meta.generation.mode.is_positive and case.query.get("key"):
             case.query.pop("table", None)
-    if case.operation.label == "GET /v1/events":
+        if case.meta is not None and case.meta.generation.mode.is_positive and isinstance(case.body, dict):
+            # A condition must not be both in the query and in the body.
+            for name in case.body:
+                case.query.pop(name, None)
+    if case.operation.label in ("GET /v1/events", "POST /v1/subscribe"):
         end_after_one_tick(case.query)
         tickers.append(Ticker(case.operation.schema.get_base_url()))
         tickers[-1].start()

@@ -401,13 +401,18 @@ pub(crate) async fn serve_http(
     router: Router,
     peer: Option<Peer>,
     stopping: CancellationToken,
-    _permit: Option<Permit>,
+    permit: Option<Permit>,
 ) {
+    // A WebSocket outlives this function, and keeps the permit.
+    let permit = permit.map(Arc::new);
     // A layer for the peer would copy all routes for each connection.
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<_>| {
         if let Some(peer) = &peer {
             request.extensions_mut().insert(peer.clone());
+        }
+        if let Some(permit) = &permit {
+            request.extensions_mut().insert(Arc::clone(permit));
         }
         router.call(request)
     });

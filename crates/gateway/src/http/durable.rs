@@ -5,7 +5,7 @@
 //! of its own.
 
 use super::consumers::{Consumers, Prefetched};
-use super::filters::{Params, Values};
+use super::filters::{BoundFilter, FilterJson, Params};
 use super::input::{Count, check_name, check_range, count, duration, parse_duration, read_options};
 use super::json;
 use super::output::{Content, encode};
@@ -45,7 +45,7 @@ pub(crate) struct Target {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Definition {
-    filter: Option<String>,
+    filter: Option<FilterJson>,
     params: Option<Params>,
     from: Option<String>,
     key: Option<String>,
@@ -159,8 +159,8 @@ fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
 
 impl Definition {
     fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
-        let filter = Values::of_json(self.params.as_ref())?.parse_optional(self.filter.as_deref())?;
-        filter.map(|filter| caller.authorize_exclusive(filter)).transpose()
+        let filter = BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())?;
+        filter.map(|filter| caller.authorize_exclusive(filter.parse()?)).transpose()
     }
 
     fn options(&self) -> Result<DurableOptions, Problem> {

@@ -1,13 +1,20 @@
-//! `GET /v1/explain`: describes a filter, and optionally tests an event against it.
+//! `/v1/explain`: describes a filter, and optionally tests an event against it.
 
-use crate::http::filters::{Values, invalid_filter};
+use crate::http::filters::{BoundFilter, FilterJson, read_body};
 use crate::http::json;
 use crate::http::parameters::Parameters;
 use crate::http::publish::read_event;
 use crate::problem::Problem;
+use axum::extract::Request;
 use axum::response::Response;
-use enroute_filter::{Explanation, Filter, Hint, Limits};
-use serde::Serialize;
+use enroute_filter::{Explanation, Filter, Hint};
+use serde::{Deserialize, Serialize};
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ExplainBody {
+    filter: Option<FilterJson>,
+}
 
 #[derive(Serialize)]
 struct Explained {
@@ -43,19 +50,18 @@ impl Parts {
     }
 }
 
-pub(crate) async fn explain(parameters: Parameters) -> Result<Response, Problem> {
+pub(crate) async fn explain(parameters: Parameters, request: Request) -> Result<Response, Problem> {
     parameters.only(&["filter", ":NAME", "event", "time", "document"])?;
     // Without an event, nothing else would check this value.
     parameters.flag("document")?;
-    let values = Values::of(&parameters)?;
-    let Some(text) = parameters.all("filter").last() else {
+    let body: ExplainBody = read_body(request).await?;
+    let Some(bound) = BoundFilter::all(&parameters, "filter", body.filter)?.pop() else {
         return Err(Problem::bad("no_filter", "the parameter `filter` is missing").hint("add ?filter=dep_delay >= 60"));
     };
-    let explanation = Explanation::of_bound(text, values.iter(), &Limits::default());
-    let explanation = explanation.map_err(|error| invalid_filter(error, text))?;
+    let explanation = bound.explain()?;
     let event = parameters.all("event").last().map(|event| read_event(&parameters, event)).transpose()?;
-    let filter = values.parse(text)?;
+    let filter = bound.parse()?;
     let is_match = event.as_ref().map(|event| filter.matches(event));
-    let hints = event.map(|event| Hint::find(text, values.iter(), &event)).unwrap_or_default();
+    let hints = event.map(|event| bound.hints(&event)).unwrap_or_default();
     Ok(json(&Explained { explanation, parts: Parts::of(&filter), is_match, hints }))
 }

@@ -5,8 +5,8 @@
 //! machine after its page has loaded (DNS rebinding), which the browser treats as the same origin. Requests without a
 //! token must therefore use a host name that the gateway knows.
 
-use super::header_text;
 use super::publish::discard;
+use super::{header_text, socket};
 use crate::access::{Caller, Peer};
 use crate::config::MAIN_LISTENER;
 use crate::mqtt;
@@ -33,8 +33,8 @@ impl Policy {
 
     /// Admits or rejects the sender of a request, and attaches it as the caller.
     fn authenticate(&self, request: &mut Request) -> Result<(), Problem> {
-        // An MQTT client sends its token later, in CONNECT.
-        let comes_later = request.uri().path() == "/mqtt";
+        // An MQTT client sends its token later, in CONNECT, and the client of a socket sends it with each stream.
+        let comes_later = ["/mqtt", socket::PATH].contains(&request.uri().path());
         let caller = if comes_later { Caller::from(request) } else { self.access.caller(request)? };
         if !caller.is_known() && !comes_later {
             self.check_host(&host(request).to_ascii_lowercase())?;
@@ -169,7 +169,8 @@ fn preflight(request: &Request, foreign: Option<HeaderValue>) -> Response {
 
 /// Serves MQTT over WebSocket at any path, because clients differ in the one that they use by default.
 pub(crate) async fn divert_websockets(policy: State<SharedPolicy>, request: Request, next: Next) -> Response {
-    if header_text(request.headers(), header::UPGRADE).eq_ignore_ascii_case("websocket") {
+    let is_websocket = header_text(request.headers(), header::UPGRADE).eq_ignore_ascii_case("websocket");
+    if is_websocket && !socket::is_requested(&request) {
         return websocket(policy, request).await;
     }
     next.run(request).await

@@ -73,7 +73,15 @@ pub(super) async fn read_bytes(mut body: Body, what: &str, limit: usize) -> Resu
 
 /// Reads a body that is one JSON object with options. An empty body has none.
 pub(super) async fn read_options<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T, Problem> {
-    let (bytes, mut text) = (read_bytes(body, "options", MAX_OPTIONS_BYTES).await?, String::new());
+    read_options_within(headers, body, MAX_OPTIONS_BYTES).await
+}
+
+pub(super) async fn read_options_within<T: DeserializeOwned>(
+    headers: &HeaderMap,
+    body: Body,
+    limit: usize,
+) -> Result<T, Problem> {
+    let (bytes, mut text) = (read_bytes(body, "options", limit).await?, String::new());
     CharsetDecoder::of(headers)?.decode(&bytes, true, &mut text)?;
     let text = text.trim_start_matches('\u{feff}');
     match serde_json::from_str(if text.trim().is_empty() { "{}" } else { text }) {

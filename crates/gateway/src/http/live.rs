@@ -1,7 +1,7 @@
-//! `GET /v1/live`: streams the rows of a live query, and then their changes.
+//! `/v1/live`: streams the rows of a live query, and then their changes.
 
 use super::durable::position;
-use super::filters::Values;
+use super::filters::{BoundFilter, FilterJson, read_body};
 use super::header_text;
 use super::input::duration;
 use super::parameters::Parameters;
@@ -12,7 +12,7 @@ use crate::app::App;
 use crate::problem::Problem;
 use crate::quotas::{StreamKind, StreamPermit};
 use crate::topics;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
@@ -21,6 +21,7 @@ use enroute_protocol::StartPosition;
 use enroute_session::Client;
 use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions};
 use futures::stream::unfold;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
@@ -36,20 +37,31 @@ const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 86_400);
 const NARROWED: &str =
     "this user may read only part of the table's scope; a row stays unchanged if its next event is outside that part";
 
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LiveBody {
+    #[serde(default)]
+    filters: Vec<FilterJson>,
+    #[serde(rename = "where")]
+    condition: Option<FilterJson>,
+}
+
 pub(crate) async fn live(
     State(app): State<App>,
     caller: Caller,
     parameters: Parameters,
     headers: HeaderMap,
+    request: Request,
 ) -> Result<Response, Problem> {
     parameters.only(&[&TABLE_PARAMETERS[..], &QUERY_PARAMETERS].concat())?;
-    let values = Values::of(&parameters)?;
-    let (query, is_once) = (query(&parameters, &values)?, parameters.flag("once")?);
-    let filters = parameters.all("filter").chain(parameters.all("where"));
-    let mut warnings: Vec<String> = filters.flat_map(|text| values.warnings(text)).collect();
+    let body: LiveBody = read_body(request).await?;
+    let filters = BoundFilter::all(&parameters, "filter", body.filters)?;
+    let conditions = BoundFilter::all(&parameters, "where", body.condition)?;
+    let (query, is_once) = (query(&parameters, &conditions)?, parameters.flag("once")?);
+    let mut warnings: Vec<String> = filters.iter().chain(&conditions).flat_map(BoundFilter::warnings).collect();
     let source = match parameters.single("table")? {
-        Some(name) => named_table(name, &parameters, &caller)?,
-        None => private_table(&parameters, &values, &caller, &mut warnings)?,
+        Some(name) => named_table(name, &parameters, &filters, &caller)?,
+        None => private_table(&parameters, &filters, &caller, &mut warnings)?,
     };
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::LiveQuery).await?;
     let format = StreamFormat::of(&headers);
@@ -86,8 +98,11 @@ fn optional_duration(parameters: &Parameters, name: &str) -> Result<Option<Durat
     duration(name, parameters.single(name)?, Duration::ZERO..=MAX_DURATION)
 }
 
-fn query(parameters: &Parameters, values: &Values<'_>) -> Result<Query, Problem> {
-    let filter = parameters.single("where")?.map(|text| values.parse(text)).transpose();
+fn query(parameters: &Parameters, conditions: &[BoundFilter]) -> Result<Query, Problem> {
+    if conditions.len() > 1 {
+        return Err(Problem::bad("parameter_value", "where must not be repeated"));
+    }
+    let filter = conditions.first().map(BoundFilter::parse).transpose();
     let filter = filter.map_err(|problem| problem.with("parameter", "where"))?;
     let selected = parameters.all("select").flat_map(|names| names.split(',')).map(str::trim);
     let mut query = Query::new(filter.unwrap_or_else(Filter::always)).select(selected);
@@ -103,8 +118,14 @@ fn query(parameters: &Parameters, values: &Values<'_>) -> Result<Query, Problem>
     Ok(query)
 }
 
-fn named_table(name: &str, parameters: &Parameters, caller: &Caller) -> Result<Source, Problem> {
-    if let Some(other) = TABLE_PARAMETERS.into_iter().find(|other| parameters.all(other).next().is_some()) {
+fn named_table(
+    name: &str,
+    parameters: &Parameters,
+    filters: &[BoundFilter],
+    caller: &Caller,
+) -> Result<Source, Problem> {
+    let in_query = TABLE_PARAMETERS.into_iter().find(|other| parameters.all(other).next().is_some());
+    if let Some(other) = in_query.or(filters.first().map(|_| "filters")) {
         return Err(Problem::bad("invalid_argument", format!("{other} cannot be combined with table"))
             .hint("a named table has its own scope and key; choose its rows with where"));
     }
@@ -114,7 +135,7 @@ fn named_table(name: &str, parameters: &Parameters, caller: &Caller) -> Result<S
 
 fn private_table(
     parameters: &Parameters,
-    values: &Values<'_>,
+    filters: &[BoundFilter],
     caller: &Caller,
     warnings: &mut Vec<String>,
 ) -> Result<Source, Problem> {
@@ -122,7 +143,7 @@ fn private_table(
         Problem::bad("invalid_argument", "a query without a table needs a key")
             .hint("name a table, as in ?table=north, or define one, as in ?filter=kind='order'&key=order")
     })?;
-    let scope = union(&requested_filters(parameters, values)?)?;
+    let scope = union(&requested_filters(parameters, filters)?)?;
     if caller.is_restricted_reader() && !caller.may_read_all(&scope) {
         warnings.push(NARROWED.to_owned());
     }

@@ -16,6 +16,7 @@ mod parameters;
 mod privacy;
 mod publish;
 mod requests;
+mod socket;
 mod stream;
 mod subscribe;
 mod trace;
@@ -39,7 +40,9 @@ type Routes = Vec<(&'static str, MethodRouter<App>)>;
 fn routes() -> Routes {
     vec![
         ("/v1/events", get(subscribe::subscribe).post(publish::publish)),
-        ("/v1/live", get(live::live)),
+        ("/v1/subscribe", post(subscribe::subscribe)),
+        ("/v1/live", get(live::live).post(live::live)),
+        (socket::PATH, get(socket::upgrade)),
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
         ("/v1/requests", post(requests::request)),
         ("/v1/consumers", post(consumers::create)),
@@ -50,7 +53,7 @@ fn routes() -> Routes {
         ("/v1/durable/{name}/seek", post(durable::seek)),
         ("/v1/durable/{name}/purge", post(durable::purge)),
         ("/v1/durable/{name}/redeliver", post(durable::redeliver)),
-        ("/v1/explain", get(explain::explain)),
+        ("/v1/explain", get(explain::explain).post(explain::explain)),
         ("/v1/trace", get(trace::trace)),
         ("/v1/devices", get(health::devices)),
         ("/v1/fleet", get(fleet::list)),
@@ -62,6 +65,12 @@ fn routes() -> Routes {
     ]
 }
 
+/// Returns the routes that a WebSocket carries.
+fn socket_routes() -> Routes {
+    let shared = routes().into_iter().filter(|(path, _)| ["/v1/subscribe", "/v1/live"].contains(path));
+    shared.chain([("/v1/events", get(subscribe::subscribe))]).collect()
+}
+
 /// Returns the routes that need no token. Health probes have none and reveal little, and the dashboard asks for one
 /// itself.
 fn open_routes() -> Routes {
@@ -69,8 +78,10 @@ fn open_routes() -> Routes {
 }
 
 pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
+    let guard = middleware::from_fn_with_state(policy.clone(), guard::guard);
+    let carried = router_of(socket_routes()).fallback(not_carried).layer(guard.clone()).with_state(app.clone());
     let guarded = router_of(routes()).fallback(not_found).layer(Extension(consumers::Consumers::default()));
-    let guarded = guarded.layer(middleware::from_fn_with_state(policy.clone(), guard::guard));
+    let guarded = guarded.layer(Extension(socket::SocketRoutes(carried))).layer(guard);
     let open = router_of(open_routes()).layer(middleware::from_fn_with_state(policy.clone(), guard::allow_origins));
     let router = guarded.merge(open).with_state(app);
     router.layer(middleware::from_fn_with_state(policy, guard::divert_websockets))
@@ -100,6 +111,11 @@ async fn not_found(uri: Uri) -> Problem {
     let paths = paths();
     Problem::new(StatusCode::NOT_FOUND, "no_such_page", format!("no endpoint at {}", uri.path()))
         .hint(format!("the endpoints are {}", paths.join(", ")))
+}
+
+async fn not_carried(uri: Uri) -> Problem {
+    Problem::new(StatusCode::NOT_FOUND, "no_such_page", format!("a WebSocket does not carry {}", uri.path()))
+        .hint("use it for subscriptions and live queries, and HTTP for other requests")
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> Problem {

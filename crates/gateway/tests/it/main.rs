@@ -19,4 +19,5 @@ mod publish;
 mod reload;
 mod rules;
 mod site;
+mod socket;
 mod subscribe;

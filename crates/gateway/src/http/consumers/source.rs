@@ -2,7 +2,7 @@
 
 use crate::access::Caller;
 use crate::http::durable;
-use crate::http::filters::{Params, Values};
+use crate::http::filters::{BoundFilter, FilterJson, Params};
 use crate::http::input::{Count, check_name, count, duration};
 use crate::problem::Problem;
 use enroute_filter::Filter;
@@ -23,7 +23,7 @@ const MAX_GROUP_BYTES: usize = 200;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Definition {
-    filter: Option<String>,
+    filter: Option<FilterJson>,
     params: Option<Params>,
     pub(super) durable: Option<String>,
     group: Option<String>,
@@ -82,8 +82,10 @@ impl Definition {
 
     /// Returns the filter, and the warnings about likely mistakes in it.
     pub(super) fn filter(&self) -> Result<(Option<Filter>, Vec<String>), Problem> {
-        let (values, text) = (Values::of_json(self.params.as_ref())?, self.filter.as_deref());
-        Ok((values.parse_optional(text)?, text.map(|text| values.warnings(text)).unwrap_or_default()))
+        match BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())? {
+            Some(bound) => Ok((Some(bound.parse()?), bound.warnings())),
+            None => Ok((None, Vec::new())),
+        }
     }
 
     pub(super) async fn subscribe(

@@ -4,6 +4,7 @@ use super::idempotency::{Deferred, KeyedPublication, RequestKey};
 use crate::access::Caller;
 use crate::http::input::TraceHeaders;
 use crate::http::json;
+use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
@@ -76,8 +77,14 @@ struct ReceiptJson {
 
 impl<'c> Batch<'c> {
     /// An idempotency key in the headers makes the events durable, whatever `mode` says.
-    pub(crate) fn new(client: &'c Client, caller: Caller, mode: Mode, headers: &HeaderMap) -> Result<Self, Problem> {
-        let (trace, key) = (TraceHeaders::of(headers), RequestKey::of(headers, caller.name())?);
+    pub(crate) fn new(
+        client: &'c Client,
+        caller: Caller,
+        mode: Mode,
+        parameters: &Parameters,
+        headers: &HeaderMap,
+    ) -> Result<Self, Problem> {
+        let (trace, key) = (TraceHeaders::of(headers), RequestKey::of(parameters, headers, caller.name())?);
         let (open, published) = Default::default();
         Ok(Batch { client, caller, mode, open, published, trace, key, duplicates: 0 })
     }

@@ -51,12 +51,12 @@ pub(crate) async fn publish(
     body: Body,
 ) -> Result<Response, Problem> {
     let sessions = app.sessions(&caller).await?;
-    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?, &headers)?;
+    let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?, &parameters, &headers)?;
     if cloud_events::is_binary_mode(&headers) {
         parameters.only(&MODES)?;
         return publish_one(batch, read_binary_mode(&headers, body).await?, None).await;
     }
-    let reader = Reader::of(&parameters, &MODES, &headers)?;
+    let reader = Reader::of(&parameters, &[MODES, idempotency::PART_PARAMETERS].concat(), &headers)?;
     let mut records = Records::of(&headers, body, app.stopping())?;
     let added = add_all(&mut batch, reader, &mut records).await;
     let answer = batch.finish(added).await;
@@ -99,7 +99,7 @@ pub(crate) async fn publish_to_topic(
         mode = Mode::Durable;
     }
     let sessions = app.sessions(&caller).await?;
-    let batch = Batch::new(&sessions.publisher, caller, mode, &headers)?;
+    let batch = Batch::new(&sessions.publisher, caller, mode, &parameters, &headers)?;
     let body = read_payload(body).await?;
     // The event of a retained message has the time of this attempt.
     let digest = retain.then(|| chain_digest(chain_digest(qos.into(), topic.as_bytes()), &body));

@@ -1,4 +1,4 @@
-//! `GET /v1/events`: streams the events that match the request's filters.
+//! `GET /v1/events` and `POST /v1/subscribe`: stream the events that match the request's filters.
 
 mod cover;
 mod deliveries;
@@ -6,33 +6,43 @@ mod source;
 
 use crate::access::Caller;
 use crate::app::App;
-use crate::http::filters::Values;
+use crate::http::filters::{BoundFilter, FilterJson, read_body};
 use crate::http::header_text;
 use crate::http::parameters::Parameters;
 use crate::http::stream::StreamFormat;
 use crate::problem::Problem;
 use crate::quotas::StreamKind;
 use crate::topics;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
 use axum::response::Response;
 use deliveries::Deliveries;
 use enroute_filter::{Filter, Limits};
+use serde::Deserialize;
 use source::{Begun, ReplayStart, Source};
 
 /// Maximum filters per stream.
 pub(crate) const MAX_FILTERS: usize = 100;
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SubscribeBody {
+    #[serde(default)]
+    filters: Vec<FilterJson>,
+}
 
 pub(crate) async fn subscribe(
     State(app): State<App>,
     caller: Caller,
     parameters: Parameters,
     headers: HeaderMap,
+    request: Request,
 ) -> Result<Response, Problem> {
     parameters.only(&["filter", ":NAME", "topic", "since", "count", "document"])?;
-    let values = Values::of(&parameters)?;
-    let filters = requested_filters(&parameters, &values)?.into_iter().map(|filter| caller.authorize_filter(filter));
+    let body: SubscribeBody = read_body(request).await?;
+    let bound = BoundFilter::all(&parameters, "filter", body.filters)?;
+    let filters = requested_filters(&parameters, &bound)?.into_iter().map(|filter| caller.authorize_filter(filter));
     let (filters, count) = (filters.collect::<Result<_, _>>()?, parameters.number("count")?);
     let as_documents = parameters.flag("document")?;
     let format = StreamFormat::of(&headers);
@@ -47,7 +57,7 @@ pub(crate) async fn subscribe(
     if let Some(start) = past.filter(|_| format == StreamFormat::EventStream) {
         deliveries.send_ids(start);
     }
-    for warning in parameters.all("filter").flat_map(|text| values.warnings(text)) {
+    for warning in bound.iter().flat_map(BoundFilter::warnings) {
         deliveries.warn(&warning);
     }
     if let Some(fallback) = fallback {
@@ -57,8 +67,8 @@ pub(crate) async fn subscribe(
 }
 
 /// Returns the request's filters, each restricted to its topics.
-pub(super) fn requested_filters(parameters: &Parameters, values: &Values<'_>) -> Result<Vec<Filter>, Problem> {
-    let mut filters = parameters.all("filter").map(|text| values.parse(text)).collect::<Result<Vec<_>, _>>()?;
+pub(super) fn requested_filters(parameters: &Parameters, bound: &[BoundFilter]) -> Result<Vec<Filter>, Problem> {
+    let mut filters = bound.iter().map(BoundFilter::parse).collect::<Result<Vec<_>, _>>()?;
     let topics = parameters.all("topic").map(topics::filter).collect::<Result<Vec<_>, _>>()?;
     if filters.is_empty() && !topics.is_empty() {
         filters.push(Filter::always());

@@ -2,6 +2,7 @@
 
 mod consumers;
 mod durable;
+mod filters;
 mod publishing;
 mod requests;
 mod rights;

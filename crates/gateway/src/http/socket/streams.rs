@@ -1,0 +1,152 @@
+//! The open streams of one socket, and their flow control.
+
+use super::frame::{GatewayFrame, StreamId};
+use crate::problem::Problem;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use futures::future::{BoxFuture, ready};
+use futures::stream::{AbortHandle, BoxStream, SelectAll, abortable, once, unfold};
+use futures::{FutureExt, StreamExt};
+use std::collections::HashMap;
+use tokio::sync::watch;
+
+/// A stream pauses while the client has not read this many of its bytes.
+const WINDOW_BYTES: u64 = 256 << 10;
+const MAX_STREAMS: usize = 1_000;
+const MAX_UNACCEPTED: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Streams {
+    handles: HashMap<StreamId, Handle>,
+    frames: SelectAll<BoxStream<'static, GatewayFrame>>,
+    unaccepted: usize,
+}
+
+struct Handle {
+    abort: AbortHandle,
+    /// The total number of bytes after which the stream pauses.
+    credit: watch::Sender<u64>,
+    /// Whether the response has a successful status.
+    is_accepted: bool,
+}
+
+impl Streams {
+    pub(super) fn contains(&self, id: StreamId) -> bool {
+        self.handles.contains_key(&id)
+    }
+
+    pub(super) fn has_accepted(&self) -> bool {
+        self.handles.len() > self.unaccepted
+    }
+
+    /// Whether another request can be taken, if only to refuse it. Requests that are not accepted yet hold memory
+    /// without a quota, so only a few may exist.
+    pub(super) fn has_room(&self) -> bool {
+        self.handles.len() <= MAX_STREAMS && self.unaccepted < MAX_UNACCEPTED
+    }
+
+    pub(super) fn open(&mut self, id: StreamId, mut response: BoxFuture<'static, Response>) {
+        if self.handles.len() >= MAX_STREAMS {
+            let detail = format!("the limit of {MAX_STREAMS} streams per WebSocket is reached");
+            let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "limit_streams", detail);
+            response = ready(problem.with("limit", MAX_STREAMS).into_response()).boxed();
+        }
+        let (credit, granted) = watch::channel(WINDOW_BYTES);
+        let (frames, abort) = abortable(response.map(move |response| frames(id, response, granted)).flatten_stream());
+        self.handles.insert(id, Handle { abort, credit, is_accepted: false });
+        self.unaccepted += 1;
+        self.frames.push(frames.boxed());
+    }
+
+    /// Ignores an unknown stream, which may just have ended. So does [`Streams::close`].
+    pub(super) fn grant(&self, id: StreamId, bytes: u32) {
+        if let Some(handle) = self.handles.get(&id) {
+            handle.credit.send_modify(|credit| *credit = credit.saturating_add(bytes.into()));
+        }
+    }
+
+    pub(super) fn close(&mut self, id: StreamId) {
+        if let Some(handle) = self.handles.remove(&id) {
+            self.unaccepted -= usize::from(!handle.is_accepted);
+            handle.abort.abort();
+        }
+    }
+
+    /// Waits for the next frame of any stream. Returns `None` if there is no stream. This method is cancel safe.
+    pub(super) async fn next(&mut self) -> Option<GatewayFrame> {
+        let frame = self.frames.next().await?;
+        match frame {
+            GatewayFrame::Response { id, status: 200, .. } => {
+                self.handles.get_mut(&id)?.is_accepted = true;
+                self.unaccepted -= 1;
+            }
+            GatewayFrame::End { id } => self.close(id),
+            _ => {}
+        }
+        Some(frame)
+    }
+}
+
+fn frames(id: StreamId, response: Response, credit: watch::Receiver<u64>) -> BoxStream<'static, GatewayFrame> {
+    let (head, body) = response.into_parts();
+    let headers = head.headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?))).collect();
+    let first = GatewayFrame::Response { id, status: head.status.as_u16(), headers };
+    // An error needs no credit, so that a client without a token cannot make the gateway keep anything.
+    let is_error = !head.status.is_success();
+    let data = unfold((body.into_data_stream(), credit, 0), move |(mut body, mut credit, sent)| async move {
+        credit.wait_for(|credit| is_error || sent < *credit).await.ok()?;
+        let chunk = body.next().await?.ok()?;
+        // A chunk holds whole lines, so it never splits a character.
+        let text = String::from_utf8_lossy(&chunk).into_owned();
+        Some((GatewayFrame::Data { id, text }, (body, credit, sent + chunk.len() as u64)))
+    });
+    once(ready(first)).chain(data).chain(once(ready(GatewayFrame::End { id }))).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Body;
+    use std::convert::Infallible;
+
+    const CHUNK_BYTES: u32 = WINDOW_BYTES as u32 / 4;
+
+    fn endless() -> BoxFuture<'static, Response> {
+        let chunks = futures::stream::repeat(Ok::<_, Infallible>("x".repeat(CHUNK_BYTES as usize)));
+        ready(Response::new(Body::from_stream(chunks))).boxed()
+    }
+
+    /// Returns the stream of each chunk that is available.
+    fn chunks(streams: &mut Streams) -> Vec<StreamId> {
+        let frames = (0..100).filter_map(|_| streams.next().now_or_never().flatten());
+        frames.filter_map(|frame| if let GatewayFrame::Data { id, .. } = frame { Some(id) } else { None }).collect()
+    }
+
+    #[test]
+    fn a_stream_without_credit_pauses_alone() {
+        let mut streams = Streams::default();
+        for id in [1, 2] {
+            streams.open(id, endless());
+            assert_eq!(chunks(&mut streams), [id; 4]);
+        }
+        streams.grant(1, 2 * CHUNK_BYTES);
+        streams.grant(2, CHUNK_BYTES);
+        streams.close(2);
+        assert_eq!((chunks(&mut streams), streams.frames.len()), (vec![1, 1], 1));
+    }
+
+    #[tokio::test]
+    async fn a_stream_beyond_the_limit_is_refused() {
+        let mut streams = Streams::default();
+        for id in 0..1_000 {
+            let body = Body::from_stream(futures::stream::pending::<Result<String, Infallible>>());
+            streams.open(id, ready(Response::new(body)).boxed());
+            assert!(matches!(streams.next().await, Some(GatewayFrame::Response { status: 200, .. })));
+        }
+        streams.open(1_000, endless());
+        assert!(!streams.has_room());
+        assert!(matches!(streams.next().await, Some(GatewayFrame::Response { id: 1_000, status: 429, .. })));
+        while !matches!(streams.next().await, Some(GatewayFrame::End { .. })) {}
+        assert!(streams.has_room());
+    }
+}

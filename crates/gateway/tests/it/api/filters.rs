@@ -1,0 +1,37 @@
+//! Typed parameters, and filters in bodies.
+
+use super::Api;
+use crate::site::Site;
+use serde_json::{Value, json};
+
+#[tokio::test]
+async fn a_query_and_a_body_bind_lists_and_timestamps() {
+    let site = Site::start().await;
+    let (api, time) = (Api::new(&site), "2020-01-01T00:00:00Z");
+    let expected = format!("a IN (1, 2) AND t = TIMESTAMP '{time}'");
+    let params = json!({ "a": [1, 2], "t": { "timestamp": time } });
+    let body = json!({ "filter": { "text": "a IN :a AND t = :t", "params": params } });
+    assert_eq!(api.ok("POST /v1/explain", body).await["canonical"], expected);
+    let line = format!("GET /v1/explain?filter=a+IN+:a+AND+t=:t&:a:=%5B1,2%5D&:t:=%7B%22timestamp%22:%22{time}%22%7D");
+    assert_eq!(api.ok(&line, Value::Null).await["canonical"], expected);
+}
+
+#[tokio::test]
+async fn invalid_filters_in_bodies_are_refused() {
+    let site = Site::start().await;
+    let with = |value: Value| json!({ "filters": [{ "text": "a IN :a", "params": { "a": value } }] });
+    for (path, body, error) in [
+        ("subscribe", with(json!([[1]])), "400 options"),
+        ("subscribe", with(json!(null)), "400 options"),
+        ("subscribe", with(json!([{ "timestamp": "today" }])), "400 timestamp"),
+        ("subscribe", with("x".repeat(70_000).into()), "413 limit_filter_bytes"),
+        ("subscribe", json!({ "filters": [{ "all_of": [] }] }), "400 options"),
+        ("subscribe", json!({ "filters": [{ "text": "TRUE", "all_of": ["a"] }] }), "400 options"),
+        ("subscribe", json!({}), "400 no_filter"),
+        ("live?table=t", json!({ "filters": ["TRUE"] }), "400 invalid_argument"),
+        ("live?table=t&where=a", json!({ "where": "b" }), "400 parameter_value"),
+        ("consumers", json!({ "filter": { "text": "a = :a" }, "params": { "a": 1 } }), "400 invalid_argument"),
+    ] {
+        assert_eq!(Api::new(&site).error(&format!("POST /v1/{path}"), body.clone()).await, error, "{body}");
+    }
+}
