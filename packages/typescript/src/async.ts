@@ -6,6 +6,9 @@ export interface Abortable {
   signal?: AbortSignal | undefined;
 }
 
+/** Timers fire immediately if their delay exceeds 31 bits. */
+export const MAX_TIMEOUT = 2 ** 31 - 1;
+
 const abortCallbacks = new WeakMap<AbortSignal, Set<() => void>>();
 
 /**
@@ -65,10 +68,13 @@ export async function abortable<T>(promise: Promise<T>, signal: AbortSignal | un
   }
 }
 
-export async function sleep(milliseconds: number, signal?: AbortSignal): Promise<void> {
+/** In Node, a wait in the background does not keep the process running. */
+export async function sleep(milliseconds: number, signal?: AbortSignal, { isBackground = false } = {}): Promise<void> {
   let timer: ReturnType<typeof setTimeout> | undefined;
+  const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, milliseconds)));
+  if (isBackground) (timer as { unref?: () => void } | undefined)?.unref?.();
   try {
-    await abortable(new Promise((resolve) => (timer = setTimeout(resolve, milliseconds))), signal);
+    await abortable(elapsed, signal);
   } finally {
     clearTimeout(timer);
   }

@@ -62,6 +62,11 @@ export class Attachment {
     (this.#heartbeat as { unref?: () => void }).unref?.();
   }
 
+  /** Aborts when the attachment ends. */
+  get signal(): AbortSignal {
+    return this.#scope.signal;
+  }
+
   get hasEnded(): boolean {
     return this.#scope.signal.aborted;
   }

@@ -14,11 +14,12 @@ import {
   type Target,
 } from "./consumer.js";
 import { DurableHandle, type DurableInfo, infoOf } from "./durable.js";
-import { InvalidInputError, checkOptions, closedError } from "./errors.js";
-import type { Content, Params, Receiver } from "./event.js";
+import { checkOptions, closedError } from "./errors.js";
+import type { Content, Receiver } from "./event.js";
 import { Feed, sinceText } from "./feed.js";
+import { type Filter, type Params, type Validation, explain, wireFilter } from "./filter.js";
 import type { Json, JsonObject } from "./json.js";
-import { type LiveOptions, type LiveQuery, LiveStream, liveParameters } from "./live.js";
+import { type LiveOptions, type LiveQuery, LiveStream, liveRequest } from "./live.js";
 import {
   type BatchReceipt,
   type PublishOptions,
@@ -27,6 +28,7 @@ import {
   type Replies,
   type RequestOptions,
   type TopicOptions,
+  eventQuery,
 } from "./publish.js";
 import { QueuedSubscription, type SubscribeOptions, type Subscription } from "./subscription.js";
 import { type ClientOptions, Transport } from "./transport.js";
@@ -37,20 +39,13 @@ export interface Status {
   [member: string]: Json;
 }
 
+const CONNECTION_OPTIONS = ["transport", "timeout", "retryTimeout", "onRetry", "maxWaitingConnections"] as const;
 const CONSUMER_OPTIONS = ["signal", "params", "onGap", "ackWait"] as const;
 const TABLE_OPTIONS = ["table", "filter", "key", "order", "since"] as const;
 
 /** Returns a client for a broker's HTTP gateway, such as `http://localhost:7480`. It connects with its first call. */
 export function connect(address: string | URL, options: ClientOptions = {}): Client {
   return new Client(address, options);
-}
-
-function queryOf(params: Params): [string, string][] {
-  return Object.entries(params).map(([name, value]) => {
-    if (typeof value === "string") return [`:${name}`, value];
-    if (["boolean", "bigint"].includes(typeof value) || Number.isFinite(value)) return [`:${name}:`, String(value)];
-    throw new InvalidInputError("option", `the parameter "${name}" is invalid`, "pass a string, number or boolean");
-  });
 }
 
 /** A client of one broker. The type parameter `T` of a method describes the received data, and is not checked. */
@@ -64,7 +59,7 @@ export class Client {
   #isClosed = false;
 
   constructor(address: string | URL, options: ClientOptions = {}) {
-    checkOptions(options, ["signal", "token", "timeout", "retryTimeout", "onRetry", "maxWaitingConnections", "fetch"]);
+    checkOptions(options, ["signal", "token", ...CONNECTION_OPTIONS, "fetch"]);
     options.signal?.throwIfAborted();
     this.#transport = new Transport(address, options);
     this.#publisher = new Publisher(this.#transport);
@@ -98,19 +93,16 @@ export class Client {
   }
 
   /** Subscribes. Once this resolves, the subscription receives every matching event while it is connected. */
-  async subscribe<T = JsonObject>(filter: string, options: SubscribeOptions = {}): Promise<Subscription<T>> {
+  async subscribe<T = JsonObject>(filter: string | Filter, options: SubscribeOptions = {}): Promise<Subscription<T>> {
     checkOptions(options, ["signal", "params", "onGap", "since"]);
-    const { signal, params = {} } = options;
-    // This keeps an invalid filter away from a shared stream, and binds the parameters, whose names could clash there.
-    const query: [string, string][] = [["filter", filter], ...queryOf(params)];
-    const call = { method: "GET", path: "v1/explain", query, isIdempotent: true, signal } as const;
-    const explained = await this.#transport.json<{ canonical: string; warnings: { message: string }[] }>(call);
+    const { signal } = options;
+    const wire = wireFilter(filter, options.params);
+    // This keeps an invalid filter away from a shared stream.
+    const validation = await explain(this.#transport, wire, { signal });
     if (this.#isClosed) throw closedError();
 
     const feed = this.#feedFor(sinceText(options.since));
-    const text = query.length > 1 ? explained.canonical : filter;
-    const warnings = explained.warnings.map((warning) => warning.message);
-    const subscription: QueuedSubscription<T> = new QueuedSubscription(text, warnings, options, () => {
+    const subscription: QueuedSubscription<T> = new QueuedSubscription(wire, validation, options, () => {
       feed.remove(subscription);
       this.#receivers.delete(subscription);
     });
@@ -120,13 +112,23 @@ export class Client {
     return subscription;
   }
 
+  /** Describes a filter, and optionally tests a small `event` against it. Throws `FilterError` if it is invalid. */
+  async validate(
+    filter: string | Filter,
+    options: Abortable & { params?: Params; event?: object } = {},
+  ): Promise<Validation> {
+    checkOptions(options, ["signal", "params", "event"]);
+    const event = options.event && eventQuery(options.event);
+    const query: [string, string][] = event ? [...event.query, ["event", event.text]] : [];
+    return explain(this.#transport, wireFilter(filter, options.params), { signal: options.signal, query });
+  }
+
   /** Starts a live query, which reports the matching rows of a table and then their changes. */
   async live<T = JsonObject>(options: LiveOptions): Promise<LiveQuery<T>> {
     checkOptions(options, [...TABLE_OPTIONS, "signal", "where", "params", "select", "every", "silent", "staleAfter"]);
     if (this.#isClosed) throw closedError();
     options.signal?.throwIfAborted();
-    const query = [...liveParameters(options), ...queryOf(options.params ?? {})];
-    const live: LiveStream<T> = new LiveStream(this.#transport, query, options.signal, () =>
+    const live: LiveStream<T> = new LiveStream(this.#transport, liveRequest(options), options.signal, () =>
       this.#receivers.delete(live),
     );
     this.#receivers.add(live);
@@ -140,7 +142,7 @@ export class Client {
    */
   async durable<T = JsonObject>(
     name: string,
-    filter?: string,
+    filter?: string | Filter,
     options: DurableOptions = {},
   ): Promise<Receiver<DurableMessage<T>>> {
     checkOptions(options, [...CONSUMER_OPTIONS, "maxInFlight", "force"]);
@@ -150,17 +152,17 @@ export class Client {
   /** Like `durable`, but shares the events with other consumers. Each is acknowledged or rejected individually. */
   async shared<T = JsonObject>(
     name: string,
-    filter?: string,
+    filter?: string | Filter,
     options: SharedOptions = {},
   ): Promise<Receiver<SharedMessage<T>>> {
-    checkOptions(options, [...CONSUMER_OPTIONS, "maxInFlight", "force", "key"]);
+    checkOptions(options, [...CONSUMER_OPTIONS, "maxInFlight", "force", "key", "jobTimeout"]);
     return this.#consume<T>({ durable: name, shared: true, filter }, options);
   }
 
   /** Joins a queue group, in which each event or request goes to one member. Delivery is at-most-once. */
   async group<T = JsonObject>(
     name: string,
-    filter: string,
+    filter: string | Filter,
     options: GroupOptions = {},
   ): Promise<Receiver<GroupMessage<T>>> {
     checkOptions(options, [...CONSUMER_OPTIONS, "maxInFlight", "key"]);
@@ -168,7 +170,10 @@ export class Client {
   }
 
   /** Receives the requests that match a filter. */
-  async responder<T = JsonObject>(filter: string, options: ConsumerOptions = {}): Promise<Receiver<RequestMessage<T>>> {
+  async responder<T = JsonObject>(
+    filter: string | Filter,
+    options: ConsumerOptions = {},
+  ): Promise<Receiver<RequestMessage<T>>> {
     checkOptions(options, CONSUMER_OPTIONS);
     return this.#consume<T>({ filter }, options);
   }
@@ -207,7 +212,8 @@ export class Client {
   }
 
   #feedFor(since: string | undefined): Feed {
-    const isShared = since === undefined && this.#transport.maxWaitingConnections !== Infinity;
+    const { usesSocket, maxWaitingConnections } = this.#transport;
+    const isShared = since === undefined && !usesSocket && maxWaitingConnections !== Infinity;
     if (!isShared) return new Feed(this.#transport, since);
     if (!this.#sharedFeed?.hasRoom) this.#sharedFeed = new Feed(this.#transport);
     return this.#sharedFeed;

@@ -13,8 +13,10 @@ import {
   iterate,
   warnAboutGap,
 } from "./event.js";
+import { type Filter, filterFields } from "./filter.js";
+import { Jobs } from "./jobs.js";
 import { type JsonObject, stringify, stringifyEvent } from "./json.js";
-import { type Transport, durationText } from "./transport.js";
+import { type Transport, atLeast, durationText } from "./transport.js";
 
 export interface ConsumerOptions extends ReceiveOptions {
   /** The broker ends a consumer whose process is silent for this many milliseconds. Default: 30,000. */
@@ -31,9 +33,11 @@ export interface DurableOptions extends ConsumerOptions {
 export interface SharedOptions extends DurableOptions {
   /** The ordering key: events with the same value of this attribute are processed in order. */
   key?: string;
+  /** Rejects an event that is not settled within this many milliseconds after `next` has returned it. Default: none. */
+  jobTimeout?: number;
 }
 
-export type GroupOptions = Omit<SharedOptions, "force">;
+export type GroupOptions = Omit<SharedOptions, "force" | "jobTimeout">;
 
 /** An event of a durable subscription. */
 export interface DurableMessage<T = JsonObject> extends Delivery<T> {
@@ -46,7 +50,7 @@ export interface DurableMessage<T = JsonObject> extends Delivery<T> {
   ack(options?: Abortable): Promise<boolean>;
 }
 
-/** An event of a shared durable subscription. */
+/** An event of a shared durable subscription. Closing the consumer rejects it, unless it has been settled. */
 export interface SharedMessage<T = JsonObject> extends DurableMessage<T> {
   /** The number of earlier deliveries. */
   redeliveries: number;
@@ -69,7 +73,7 @@ type Message<T> = SharedMessage<T> & GroupMessage<T>;
 
 /** The source of a consumer's events. Without `durable` or `group`, the consumer receives only requests. */
 export interface Target {
-  filter: string | undefined;
+  filter: string | Filter | undefined;
   durable?: string;
   shared?: boolean;
   group?: string;
@@ -82,18 +86,19 @@ const CLOSE_TIMEOUT = 10_000;
 /** A nack's reason is cut to this length, because an error's text can be very long. */
 const MAX_REASON_LENGTH = 1_000;
 
-function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Target): Message<T> {
+function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Target, jobs: Jobs): Message<T> {
   const { number, redeliveries = 0, request: isRequest = false } = event;
-  return {
+  const message: Message<T> = {
     ...deliveryOf<T>(event),
     redeliveries,
     isRequest,
-    ack: ({ signal } = {}) => abortable(attachment.ack(number), signal),
+    ack: ({ signal } = {}) => abortable(jobs.settle(message, () => attachment.ack(number)), signal),
     async nack(reason, { signal } = {}) {
       if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be rejected", "use shared()");
       // The cut can split a surrogate pair, which the broker would refuse.
       const text = reason === undefined ? reason : String(reason).slice(0, MAX_REASON_LENGTH);
-      return abortable(attachment.nack(number, text?.replace(/\p{Surrogate}/gu, "\ufffd")), signal);
+      const send = (): Promise<boolean> => attachment.nack(number, text?.replace(/\p{Surrogate}/gu, "\ufffd"));
+      return abortable(jobs.settle(message, send), signal);
     },
     async reply(reply, options = {}) {
       checkOptions(options, ["signal", "traceparent", "tracestate"]);
@@ -102,6 +107,7 @@ function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Targ
       return attachment.reply(number, reply, options);
     },
   };
+  return message;
 }
 
 /** Fetches events on demand, and attaches again when the gateway has forgotten the consumer. */
@@ -116,7 +122,10 @@ export class Consumer<T> implements Receiver<Message<T>> {
   readonly #releaseConnection: () => void;
   readonly #changed = new Condition();
   readonly #queue: Message<T>[] = [];
+  readonly #jobs: Jobs;
   #attachment: Attachment | undefined;
+  /** Resolves when the previous attachment has left. */
+  #detached: Promise<void> | undefined;
   /** Whether a fetch or an attempt to attach is running. */
   #isBusy = false;
   #lost = 0;
@@ -127,6 +136,7 @@ export class Consumer<T> implements Receiver<Message<T>> {
   #removeAbortCallback = (): void => undefined;
 
   constructor(transport: Transport, target: Target, options: SharedOptions, onClosed: () => void) {
+    this.#jobs = new Jobs(atLeast(1, "jobTimeout", options.jobTimeout ?? Infinity), () => this.#detach());
     this.#releaseConnection = transport.reserveConnection();
     this.#transport = transport;
     this.#target = target;
@@ -156,6 +166,7 @@ export class Consumer<T> implements Receiver<Message<T>> {
       if (this.#end === "closed") return null;
       if (this.#end) throw this.#end.error;
       const message = this.#queue.shift();
+      if (message && this.#target.shared) this.#jobs.start(message);
       if (message) return message;
       // The fetch outlives this call, so that an abort loses nothing.
       void this.#advance();
@@ -180,8 +191,9 @@ export class Consumer<T> implements Receiver<Message<T>> {
       if (attachment && !attachment.hasEnded) {
         // A group loses the events that a leaving member has fetched, so a member fetches only what it will start.
         const fetched = await attachment.fetch(this.#target.group === undefined ? FETCH_EVENTS : 1);
-        if (fetched && !attachment.hasEnded) this.#accept(fetched, attachment);
+        if (fetched && !attachment.hasEnded && attachment === this.#attachment) this.#accept(fetched, attachment);
       } else {
+        await this.#detached;
         await this.#attach(false);
       }
     } catch (error) {
@@ -198,12 +210,13 @@ export class Consumer<T> implements Receiver<Message<T>> {
     const isReturning = !isFirst && this.#target.durable !== undefined;
     const body = stringify({
       ...this.#target,
-      ...(isReturning ? { filter: undefined } : { params, key, force }),
+      ...(isReturning ? { filter: undefined } : { ...filterFields(this.#target.filter, params), key, force }),
       max_in_flight: maxInFlight,
       ack_wait: durationText("ackWait", ackWait),
       document: true,
     });
-    const created = await this.#transport.json<{ id: string; missing: string[]; warnings: string[] }>({
+    type Created = { id: string; missing: string[]; warnings: string[] };
+    const { body: created, headers } = await this.#transport.jsonWithHeaders<Created>({
       method: "POST",
       path: "v1/consumers",
       body,
@@ -214,6 +227,14 @@ export class Consumer<T> implements Receiver<Message<T>> {
     if (isFirst) [this.warnings, this.unconfirmedBrokers] = [created.warnings, created.missing];
     this.#lost = 0;
     this.#attachment = new Attachment(this.#transport, created.id, ackWait, (error) => this.#onDetached(error));
+    this.#transport.keepLease(headers, this.#attachment.signal);
+  }
+
+  /** Leaves the gateway, which returns the prefetched events without counting an attempt. `next` attaches again. */
+  #detach(): void {
+    this.#queue.length = 0;
+    this.#detached = this.#attachment?.leave(AbortSignal.timeout(CLOSE_TIMEOUT)) ?? this.#detached;
+    this.#attachment = undefined;
   }
 
   #onDetached(error: unknown): void {
@@ -245,7 +266,7 @@ export class Consumer<T> implements Receiver<Message<T>> {
     this.#lost = lost;
     const wantsAll = this.#target.durable !== undefined || this.#target.group !== undefined;
     for (const event of events) {
-      if (wantsAll || event.request) this.#queue.push(messageOf(event, attachment, this.#target));
+      if (wantsAll || event.request) this.#queue.push(messageOf(event, attachment, this.#target, this.#jobs));
     }
   }
 
@@ -261,11 +282,13 @@ export class Consumer<T> implements Receiver<Message<T>> {
 
   async #leave(): Promise<void> {
     this.#removeAbortCallback();
-    this.#queue.length = 0;
+    // An iterator cannot tell an exception from a `break`, and a job that always throws must become a dead letter.
+    this.#jobs.rejectAll("the consumer was closed before it had settled the event");
+    this.#detach();
     this.#scope.abort(closedError());
     this.#scope.release();
     try {
-      await this.#attachment?.leave(AbortSignal.timeout(CLOSE_TIMEOUT));
+      await this.#detached;
     } finally {
       this.#releaseConnection();
       this.#onClosed();

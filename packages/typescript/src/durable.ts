@@ -2,7 +2,8 @@
 
 import type { Abortable } from "./async.js";
 import { InvalidInputError, checkOptions } from "./errors.js";
-import { type Delivery, type Params, type WireEvent, deliveryOf } from "./event.js";
+import { type Delivery, type WireEvent, deliveryOf } from "./event.js";
+import { type Filter, type Params, filterFields } from "./filter.js";
 import { type JsonObject, stringify } from "./json.js";
 import { pathSegment } from "./publish.js";
 import { type Call, type Transport, durationText } from "./transport.js";
@@ -65,9 +66,10 @@ export function infoOf(wire: object): DurableInfo {
   return Object.fromEntries(members) as DurableInfo;
 }
 
-function settingsOf({ params, key, maxAttempts, backoff, maxBackoff }: DurableSettings): object {
+function settingsOf(filter: string | Filter | undefined, settings: DurableSettings): object {
+  const { params, key, maxAttempts, backoff, maxBackoff } = settings;
   return {
-    params,
+    ...filterFields(filter, params),
     key,
     max_attempts: maxAttempts,
     backoff: durationText("backoff", backoff),
@@ -90,9 +92,9 @@ export class DurableHandle {
   }
 
   /** Creates the subscription without consuming it. It may already exist with the same filter and options. */
-  async create(filter: string, options: DurableSettings & { from?: Position } = {}): Promise<DurableInfo> {
+  async create(filter: string | Filter, options: DurableSettings & { from?: Position } = {}): Promise<DurableInfo> {
     checkOptions(options, [...SETTINGS, "from"]);
-    const body = stringify({ filter, from: options.from, ...settingsOf(options) });
+    const body = stringify({ from: options.from, ...settingsOf(filter, options) });
     return infoOf(await this.#call("PUT", "", { body, signal: options.signal }));
   }
 
@@ -101,9 +103,9 @@ export class DurableHandle {
   }
 
   /** Changes the filter or the options. A filter that would discard waiting events needs `force`. */
-  async update(changes: DurableSettings & { filter?: string; force?: boolean }): Promise<DurableInfo> {
+  async update(changes: DurableSettings & { filter?: string | Filter; force?: boolean }): Promise<DurableInfo> {
     checkOptions(changes, [...SETTINGS, "filter", "force"]);
-    const body = stringify({ filter: changes.filter, force: changes.force, ...settingsOf(changes) });
+    const body = stringify({ force: changes.force, ...settingsOf(changes.filter, changes) });
     return infoOf(await this.#call("PATCH", "", { body, signal: changes.signal }));
   }
 

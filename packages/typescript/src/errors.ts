@@ -89,7 +89,7 @@ function classify({ status, kind, span }: Problem): [typeof EnrouteError, string
     case 421:
       return [PermissionError, "ask the broker's administrator for this right"];
     case 404:
-      return [NotFoundError, "check the name, and that the broker is of release 0.1.2 or later"];
+      return [NotFoundError, "check the name, and that the broker is of this package's release"];
     case 409:
     case 422:
       return [ConflictError, "inspect the broker with `enroute status` and `enroute durable list`"];

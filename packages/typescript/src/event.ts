@@ -2,6 +2,7 @@
 
 import type { Abortable } from "./async.js";
 import type { ConnectionError } from "./errors.js";
+import type { Params } from "./filter.js";
 import type { JsonObject } from "./json.js";
 
 /** A W3C trace context. */
@@ -37,9 +38,6 @@ export type Gap =
   | { kind: "replaced"; lagging: boolean }
   /** The connection has failed. A subscription then receives the durable events that it has missed, but no others. */
   | { kind: "disconnected"; cause: ConnectionError };
-
-/** Values for the `:name` parameters of a filter. They are never parsed as filter text. */
-export type Params = Record<string, string | number | bigint | boolean>;
 
 /** The options of every subscription and consumer. Their `signal` closes them. */
 export interface ReceiveOptions extends Abortable {

@@ -13,6 +13,7 @@
 
 import { Condition, Scope, sleep } from "./async.js";
 import { ConnectionError, InvalidInputError } from "./errors.js";
+import { type FilterRequest, sendFilters } from "./filter.js";
 import { EventStream, type StreamItem } from "./stream.js";
 import type { QueuedSubscription } from "./subscription.js";
 import type { Transport } from "./transport.js";
@@ -54,7 +55,7 @@ export class Feed {
   #current: Source | undefined;
 
   constructor(transport: Transport, since?: string) {
-    this.#releaseConnection = transport.reserveConnection();
+    this.#releaseConnection = transport.reserveStream();
     this.#transport = transport;
     this.#since = since;
     this.#scope = new Scope(transport.signal);
@@ -184,14 +185,20 @@ export class Feed {
 
   /** Opens a stream. With a position, it resumes from there and waits for the broker as long as necessary. */
   #open(subscriptions: QueuedSubscription[], position?: string): Promise<EventStream> {
-    const query = subscriptions.map(({ filter }): [string, string] => ["filter", filter]);
-    query.push(["document", ""]);
+    const query: [string, string][] = [["document", ""]];
     // Unlike `since`, the header lets a broker that cannot replay go on with live events.
     const headers = { "last-event-id": this.#since === undefined ? position : undefined };
     if (this.#since !== undefined) query.push(["since", position ?? this.#since]);
     const retryTimeout = position === undefined ? this.#transport.retryTimeout : Infinity;
-    const call = { method: "GET", path: "v1/events", query, headers, isIdempotent: true, retryTimeout } as const;
-    return EventStream.open(this.#transport, { ...call, signal: this.#scope.signal });
+    const request: FilterRequest = {
+      paths: { get: "v1/events", post: "v1/subscribe" },
+      query,
+      filters: subscriptions.map(({ filter }) => ["filter", filter]),
+      body: { filters: subscriptions.map(({ filter }) => filter) },
+      expanded: subscriptions.map(({ expanded }) => ["filter", expanded]),
+    };
+    const rest = { headers, isIdempotent: true, retryTimeout, signal: this.#scope.signal };
+    return sendFilters(request, (call) => EventStream.open(this.#transport, { ...call, ...rest }));
   }
 
   #startReading(stream: EventStream, subscriptions: QueuedSubscription[], held: StreamItem[] | null): Source {

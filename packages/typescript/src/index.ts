@@ -26,7 +26,8 @@ export {
   type Problem,
   TimeoutError,
 } from "./errors.js";
-export type { Content, Delivery, Gap, Params, ReceiveOptions, Receiver, TraceContext } from "./event.js";
+export type { Content, Delivery, Gap, ReceiveOptions, Receiver, TraceContext } from "./event.js";
+export { type Filter, type ParamValue, type Params, type Validation, allOf } from "./filter.js";
 export type { Json, JsonObject } from "./json.js";
 export type { Change, Key, LiveOptions, LiveQuery, LiveSource } from "./live.js";
 export type {

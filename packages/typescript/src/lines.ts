@@ -4,7 +4,7 @@ import { Scope, onAbort } from "./async.js";
 import type { Transport } from "./transport.js";
 
 /** The gateway sends a heartbeat every 15 s, so this much silence means that the connection is dead. */
-const IDLE_TIMEOUT = 45_000;
+export const IDLE_TIMEOUT = 45_000;
 
 export class LineReader {
   readonly #transport: Transport;
@@ -19,6 +19,7 @@ export class LineReader {
     this.#reader = (response.body ?? new ReadableStream<Uint8Array>()).getReader();
     this.#scope = new Scope(signal);
     onAbort(this.#scope.signal, () => void this.#reader.cancel().catch(() => undefined));
+    transport.keepLease(response.headers, this.#scope.signal);
   }
 
   /** Waits for more data, and returns the lines that are complete. Throws a `ConnectionError` at the end. */

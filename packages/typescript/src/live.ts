@@ -7,7 +7,8 @@
 
 import { type Abortable, Scope, abortable, onAbort, sleep } from "./async.js";
 import { ClosedError, ConnectionError, checkOptions, closedError } from "./errors.js";
-import { type Params, iterate } from "./event.js";
+import { iterate } from "./event.js";
+import { type Filter, type FilterRequest, type Params, type WireFilter, sendFilters, wireFilter } from "./filter.js";
 import { type JsonObject, parse, stringify } from "./json.js";
 import { LineReader } from "./lines.js";
 import { type Transport, durationText } from "./transport.js";
@@ -21,7 +22,7 @@ export type LiveSource =
   | {
       table?: never;
       /** The scope: every event about the keys, whatever their state. */
-      filter: string;
+      filter: string | Filter;
       /** The attribute that identifies a row. */
       key: string;
       /** The attribute whose greatest value marks a key's latest event. */
@@ -34,8 +35,8 @@ export type LiveSource =
 export type LiveOptions = LiveSource &
   Abortable & {
     /** The condition that a row must meet to be in the result. */
-    where?: string | undefined;
-    /** The values of the parameters in `filter` and `where`. */
+    where?: string | Filter | undefined;
+    /** The values of the parameters in the filters that are strings. */
     params?: Params;
     /** Keeps only these attributes and the key. Other attributes cause no update. */
     select?: readonly string[] | undefined;
@@ -83,16 +84,33 @@ type Item<T> =
 /** The pause before a reconnection, in case the gateway ends every stream immediately. */
 const RECONNECT_DELAY = 1_000;
 
-/** Returns the query parameters of the options, except for `params`. */
-export function liveParameters(options: LiveOptions): [string, string][] {
-  const { table, filter, key, order, since, where, select = [] } = options;
+/** Returns the filters of the options, by the names of their query parameters. */
+function liveFilters({ filter, where, params }: LiveOptions): [string, WireFilter][] {
+  const given = Object.entries({ filter, where });
+  // `wireFilter` refuses `params` that apply to no filter.
+  const hasText = given.some(([, value]) => typeof value === "string");
+  return given.flatMap(([name, value]): [string, WireFilter][] =>
+    value === undefined ? [] : [[name, wireFilter(value, hasText && typeof value !== "string" ? undefined : params)]],
+  );
+}
+
+export function liveRequest(options: LiveOptions): FilterRequest {
+  const filters = liveFilters(options);
+  const { filter, ...others } = Object.fromEntries(filters);
+  const body = { filters: filter ? [filter] : [], ...others };
+  return { paths: { get: "v1/live", post: "v1/live" }, query: liveParameters(options), filters, body };
+}
+
+/** Returns the query parameters of the options, except for the filters. */
+function liveParameters(options: LiveOptions): [string, string][] {
+  const { table, key, order, since, select = [] } = options;
   const times = {
     every: durationText("every", options.every),
     silent: durationText("silent", options.silent),
     stale_after: durationText("staleAfter", options.staleAfter),
   };
   const parameters: [string, string][] = [];
-  for (const [name, value] of Object.entries({ table, filter, key, order, since, where, ...times })) {
+  for (const [name, value] of Object.entries({ table, key, order, since, ...times })) {
     if (value !== undefined) parameters.push([name, value]);
   }
   if (select.length > 0) parameters.push(["select", String(select)]);
@@ -102,7 +120,7 @@ export function liveParameters(options: LiveOptions): [string, string][] {
 export class LiveStream<T> implements LiveQuery<T> {
   readonly rows = new Map<Key, T>();
   readonly #transport: Transport;
-  readonly #query: [string, string][];
+  readonly #request: FilterRequest;
   /** Aborts when the query ends. After `close`, its reason is a `ClosedError`. */
   readonly #scope: Scope;
   /** The text of each row with its silence. Unlike `rows`, the application cannot change it. */
@@ -115,10 +133,10 @@ export class LiveStream<T> implements LiveQuery<T> {
   #reading: Promise<void> | undefined;
   #isStale = false;
 
-  constructor(transport: Transport, query: [string, string][], signal: AbortSignal | undefined, onEnd: () => void) {
-    const releaseConnection = transport.reserveConnection();
+  constructor(transport: Transport, request: FilterRequest, signal: AbortSignal | undefined, onEnd: () => void) {
+    const releaseConnection = transport.reserveStream();
     this.#transport = transport;
-    this.#query = query;
+    this.#request = request;
     this.#scope = new Scope(signal);
     onAbort(this.#scope.signal, () => {
       this.#scope.release();
@@ -166,10 +184,10 @@ export class LiveStream<T> implements LiveQuery<T> {
 
   #open(retryTimeout: number): Promise<LineReader> {
     const [{ signal }, headers] = [this.#scope, { accept: "text/event-stream" }];
-    const call = { method: "GET", path: "v1/live", headers, isIdempotent: true, retryTimeout, signal } as const;
+    const rest = { headers, isIdempotent: true, isStream: true, retryTimeout, signal };
     const read = (response: Response): Promise<LineReader> =>
       Promise.resolve(new LineReader(this.#transport, response, signal));
-    return this.#transport.call({ ...call, query: this.#query }, read);
+    return sendFilters(this.#request, (call) => this.#transport.call({ ...call, ...rest }, read));
   }
 
   async #read(): Promise<void> {

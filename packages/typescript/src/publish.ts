@@ -63,7 +63,7 @@ interface Published {
   warnings?: string[];
 }
 
-/** The events of one HTTP call. */
+/** The events that share an idempotency key. A large chunk is sent in several calls. */
 interface Chunk {
   lines: string[];
   times: Set<string>;
@@ -72,6 +72,8 @@ interface Chunk {
 /** The broker returns at most this many receipts. Both limits decide the keys of a batch, so they must not change. */
 const CHUNK_EVENTS = 1_000;
 const CHUNK_CHARACTERS = 1 << 20;
+/** nginx accepts bodies of 1 MiB by default. */
+const MAX_BODY_BYTES = 1_000_000;
 /** A retry must arrive well within the ten minutes for which the broker remembers a key. */
 const MAX_KEYED_RETRY_TIMEOUT = 300_000;
 const MAX_CONCURRENT_PUBLICATIONS = 16;
@@ -113,6 +115,31 @@ function* chunksOf(events: Iterable<object>): Generator<Chunk, void> {
     }
   }
   if (chunk.lines.length > 0) yield chunk;
+}
+
+/** Divides lines into parts that a proxy accepts as bodies. A line that is too large has a part to itself. */
+export function splitBySize(lines: string[]): string[][] {
+  // A UTF-16 code unit takes at most three bytes.
+  if (lines.reduce((bytes, line) => bytes + 3 * line.length + 1, 0) <= MAX_BODY_BYTES) return [lines];
+  const encoder = new TextEncoder();
+  const parts: string[][] = [];
+  let room = 0;
+  for (const line of lines) {
+    const bytes = encoder.encode(line).length + 1;
+    if (bytes > room) {
+      parts.push([]);
+      room = MAX_BODY_BYTES;
+    }
+    parts.at(-1)?.push(line);
+    room -= bytes;
+  }
+  return parts;
+}
+
+/** Returns an event's JSON, and the query with which the gateway reads it as `publish` would. */
+export function eventQuery(event: object): { text: string; query: [string, string][] } {
+  const { text, times } = stringifyEvent(event);
+  return { text, query: [...timeParameters(times), ["document", ""]] };
 }
 
 function timeParameters(names: Iterable<string>): [string, string][] {
@@ -166,10 +193,11 @@ export class Publisher {
     try {
       for (const chunk of chunksOf(events)) {
         const chunkOptions = key ? { ...options, key: `${key}#${ids.length}` } : options;
-        const { body } = await this.#postChunk(chunk, chunkOptions);
-        ids.push(...body.receipts.map((receipt) => receipt.id));
-        for (const warning of body.warnings ?? []) warnings.add(warning);
-        complete &&= body.incomplete === 0;
+        for await (const body of this.#postParts(chunk, chunkOptions)) {
+          ids.push(...body.receipts.map((receipt) => receipt.id));
+          for (const warning of body.warnings ?? []) warnings.add(warning);
+          complete &&= body.incomplete === 0;
+        }
       }
     } catch (error) {
       if (error instanceof EnrouteError) error.published = ids.length + (error.published ?? 0);
@@ -194,9 +222,8 @@ export class Publisher {
   async request<T>(event: object, options: RequestOptions, wantsAll: boolean): Promise<Replies<T>> {
     checkOptions(options, ["signal", "traceparent", "tracestate", "timeout"]);
     const { signal, traceparent, tracestate, timeout = DEFAULT_REQUEST_TIMEOUT } = options;
-    const { text, times } = stringifyEvent(event);
-    const query = timeParameters(times);
-    query.push(["document", ""], ["timeout", durationText("timeout", timeout) ?? ""]);
+    const { text, query } = eventQuery(event);
+    query.push(["timeout", durationText("timeout", timeout) ?? ""]);
     if (wantsAll) query.push(["all", ""]);
     const headers = { "content-type": "application/json", traceparent, tracestate };
     const call: Call = { method: "POST", path: "v1/requests", query, headers, body: text, isIdempotent: false };
@@ -206,9 +233,39 @@ export class Publisher {
     return { replies: replies.map((reply) => contentOf<T>(reply)), complete };
   }
 
-  #postChunk(chunk: Chunk, options: PublishOptions): Promise<{ body: Published; headers: Headers }> {
+  /** Sends a chunk in parts. Its events get the same keys as if it were sent whole. */
+  async *#postParts(chunk: Chunk, options: PublishOptions): AsyncGenerator<Published, void> {
+    let parts = splitBySize(chunk.lines);
+    if (options.key && parts.length > 1 && !(await this.#acceptsParts(options))) parts = [chunk.lines];
+    let offset = 0;
+    for (const lines of parts) {
+      const position: [string, string][] = offset > 0 ? [["key_offset", String(offset)]] : [];
+      offset += lines.length;
+      if (offset < chunk.lines.length) position.push(["key_continues", ""]);
+      // The gateway warns about a timestamp that no event of a call has.
+      const times = new Set([...chunk.times].filter((name) => lines.some((line) => mayHaveValue(line, name))));
+      yield (await this.#postChunk({ lines, times }, options, options.key ? position : [])).body;
+    }
+  }
+
+  /** Asks without events, because release 0.1.2 can reset the connection when it refuses a large body. */
+  async #acceptsParts(options: PublishOptions): Promise<boolean> {
+    try {
+      await this.#postChunk({ lines: ["[]"], times: new Set() }, options, [["key_continues", ""]]);
+      return true;
+    } catch (error) {
+      if (error instanceof EnrouteError && error.kind === "unknown_parameter") return false;
+      throw error;
+    }
+  }
+
+  #postChunk(
+    chunk: Chunk,
+    options: PublishOptions,
+    position: [string, string][] = [],
+  ): Promise<{ body: Published; headers: Headers }> {
     const query = timeParameters([...chunk.times, ...(options.times ?? [])]);
-    query.push(["document", ""]);
+    query.push(["document", ""], ...position);
     const headers = { "content-type": "application/json" };
     return this.#post({ path: "v1/events", query, headers, body: chunk.lines.join("\n") }, options);
   }

@@ -1,4 +1,4 @@
-/** One response of `GET /v1/events`, read as server-sent events, because only those carry a position to resume from. */
+/** One stream of events, read as server-sent events, because only those carry a position to resume from. */
 
 import type { WireEvent, WireGap } from "./event.js";
 import { parse } from "./json.js";
@@ -28,7 +28,8 @@ export class EventStream {
 
   /** Resolves when the filters are active. The call's signal also closes the stream. */
   static open(transport: Transport, call: Call & { signal: AbortSignal }): Promise<EventStream> {
-    return transport.call({ ...call, headers: { ...call.headers, accept: "text/event-stream" } }, async (response) => {
+    const headers = { ...call.headers, accept: "text/event-stream" };
+    return transport.call({ ...call, headers, isStream: true }, async (response) => {
       const stream = new EventStream(new LineReader(transport, response, call.signal));
       try {
         while (!stream.position) stream.#items = await stream.read();

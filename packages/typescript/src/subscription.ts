@@ -12,6 +12,7 @@ import {
   iterate,
   warnAboutGap,
 } from "./event.js";
+import type { Validation, WireFilter } from "./filter.js";
 
 export interface SubscribeOptions extends ReceiveOptions {
   /** First replays the durable events since a time, a duration such as `"2h"`, an event id or a `resumeToken`. */
@@ -40,7 +41,9 @@ function gapLogger(): (gap: Gap) => void {
 }
 
 export class QueuedSubscription<T = unknown> implements Subscription<T> {
-  readonly filter: string;
+  readonly filter: WireFilter;
+  /** The filter as text without parameters. */
+  readonly expanded: string;
   readonly warnings: readonly string[];
   unconfirmedBrokers: readonly string[] = [];
   resumeToken = "";
@@ -55,8 +58,9 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
   #end: { error: unknown } | "closed" | undefined;
   #removeAbortCallback = (): void => undefined;
 
-  constructor(filter: string, warnings: string[], options: ReceiveOptions, onEnd: () => void) {
+  constructor(filter: WireFilter, { canonical, warnings }: Validation, options: ReceiveOptions, onEnd: () => void) {
     this.filter = filter;
+    this.expanded = "text" in filter && Object.keys(filter.params).length === 0 ? filter.text : canonical;
     this.warnings = warnings;
     this.#onGap = options.onGap ?? gapLogger();
     this.#onEnd = onEnd;

@@ -1,13 +1,21 @@
 /** HTTP calls with timeouts and retries, and the budget of connections in browsers. */
 
-import { type Abortable, Scope, sleep } from "./async.js";
+import { type Abortable, MAX_TIMEOUT, Scope, sleep } from "./async.js";
 import { ConnectionError, EnrouteError, InvalidInputError, type Problem, errorOf } from "./errors.js";
 import { parse } from "./json.js";
+import { keepLease } from "./lease.js";
+import { HandshakeError, Socket } from "./socket.js";
+import { TokenSource } from "./token.js";
 
 /** The options of `connect`. Its `signal` closes the client. All times are in milliseconds. */
 export interface ClientOptions extends Abortable {
-  /** A token from `enroute token`. */
-  token?: string | undefined;
+  /**
+   * A token from `enroute token`, a JWT, or a function that returns one. The function is called at the first use, when
+   * the broker refuses the token, and before the token of a subscription, a live query or a consumer expires.
+   */
+  token?: string | (() => string | Promise<string>) | undefined;
+  /** With `"websocket"`, all plain subscriptions and live queries share one WebSocket. Default: `"http"`. */
+  transport?: "http" | "websocket" | undefined;
   /** How long to wait for a response. Default: 30,000. */
   timeout?: number;
   /** How long a call is retried while the broker is unavailable. Default: 30,000. Receivers retry without a limit. */
@@ -34,15 +42,16 @@ export interface Call extends Abortable {
   /** The time for which the broker may hold the call on purpose. It extends the timeout. */
   wait?: number;
   retryTimeout?: number;
+  /** Whether the call belongs to a stream, and so uses the WebSocket if there is one. */
+  isStream?: boolean;
 }
 
 const DEFAULT_TIMEOUT = 30_000;
-/** Timers fire immediately if their delay exceeds 31 bits. */
-const MAX_TIMEOUT = 2 ** 31 - 1;
 const INITIAL_RETRY_DELAY = 100;
 const MAX_RETRY_DELAY = 2_000;
 /** Two of a browser's six connections stay free for publications and acknowledgements. */
 const BROWSER_WAITING_CONNECTIONS = 4;
+const HANDSHAKE: Call = { method: "GET", path: "v1/socket", isIdempotent: true };
 
 /** Node's error codes for a request that was certainly not sent. Browsers do not reveal the reason for a failure. */
 const UNSENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
@@ -87,6 +96,17 @@ export function durationText(name: string, milliseconds: number | undefined): st
   return milliseconds === undefined ? undefined : `${Math.ceil(atLeast(0, name, milliseconds))}ms`;
 }
 
+function usesSocket({ transport = "http" }: ClientOptions): boolean {
+  if (!["http", "websocket"].includes(transport)) {
+    throw new InvalidInputError("option", `unknown transport "${transport}"`, 'pass "http" or "websocket"');
+  }
+  if (transport === "websocket" && typeof WebSocket === "undefined") {
+    const hint = "use Node 22 or `node --experimental-websocket`, or omit `transport`";
+    throw new InvalidInputError("option", "this runtime has no WebSocket", hint);
+  }
+  return transport === "websocket";
+}
+
 async function problemOf(response: Response): Promise<Problem> {
   const text = await response.text();
   if (response.headers.get("content-type")?.startsWith("application/problem+json")) return parse(text) as Problem;
@@ -101,10 +121,16 @@ async function problemOf(response: Response): Promise<Problem> {
 export class Transport {
   readonly maxWaitingConnections: number;
   readonly retryTimeout: number;
+  readonly usesSocket: boolean;
   readonly #base: URL;
   readonly #options: ClientOptions;
   readonly #timeout: number;
   readonly #lifetime = new AbortController();
+  readonly #tokens: TokenSource;
+  /** The token and the kind of call that have led to a response. */
+  readonly #requests = new WeakMap<Headers, { token: string | undefined; isStream: boolean }>();
+  #socket: Socket | undefined;
+  #hasSocketWorked = false;
   #hasConnected = false;
 
   constructor(address: string | URL, options: ClientOptions) {
@@ -114,6 +140,8 @@ export class Transport {
     this.retryTimeout = atLeast(0, "retryTimeout", options.retryTimeout ?? DEFAULT_TIMEOUT);
     const maxWaiting = options.maxWaitingConnections ?? (isBrowser() ? BROWSER_WAITING_CONNECTIONS : Infinity);
     this.maxWaitingConnections = atLeast(1, "maxWaitingConnections", maxWaiting);
+    this.usesSocket = usesSocket(options);
+    this.#tokens = new TokenSource(() => options.token, Math.min(this.#timeout, MAX_TIMEOUT), this.signal);
   }
 
   /** Aborts when the client is closed. */
@@ -128,6 +156,12 @@ export class Transport {
 
   close(reason: unknown): void {
     this.#lifetime.abort(reason);
+    this.#socket?.close("the client has been closed");
+  }
+
+  /** Like `reserveConnection`, for a stream, which needs no connection of its own on a WebSocket. */
+  reserveStream(): () => void {
+    return this.usesSocket ? () => undefined : this.reserveConnection();
   }
 
   /** Reserves a connection that waits for events. Returns a function that releases it, and must be called once. */
@@ -137,7 +171,7 @@ export class Transport {
       throw new InvalidInputError(
         "too_many_connections",
         `${this.maxWaitingConnections} connections to ${this.#base.origin} are already waiting for events`,
-        "close a consumer, a replay or a live query; behind an HTTP/2 proxy, raise `maxWaitingConnections`",
+        'close a receiver, or use transport: "websocket"; behind an HTTP/2 proxy, raise `maxWaitingConnections`',
       );
     }
     const { origin } = this.#base;
@@ -146,6 +180,20 @@ export class Transport {
     };
     add(1);
     return () => add(-1);
+  }
+
+  /** Lets the stream or the consumer of a response outlive its token, until the signal aborts. */
+  keepLease(headers: Headers, signal: AbortSignal): void {
+    let request = this.#requests.get(headers);
+    if (!request || !this.#tokens.isRenewable) return;
+    // Behind a load balancer, only the WebSocket is sure to reach the same gateway.
+    const call = { method: "POST", body: "", isIdempotent: true, isStream: request.isStream, signal } as const;
+    void keepLease(headers, signal, async (id) => {
+      this.#tokens.discard(request?.token);
+      const renewed = await this.jsonWithHeaders<{ expires_in_ms: number }>({ ...call, path: `v1/leases/${id}` });
+      request = this.#requests.get(renewed.headers);
+      return renewed.body.expires_in_ms;
+    });
   }
 
   /** Makes a call and returns its JSON response. */
@@ -159,7 +207,7 @@ export class Transport {
       headers: response.headers,
     }));
     try {
-      return { body: (call.method === "DELETE" ? null : parse(text)) as T, headers };
+      return { body: (call.method === "DELETE" && !text ? null : parse(text)) as T, headers };
     } catch (cause) {
       const hint = "check that the address is that of a broker's HTTP gateway";
       throw new EnrouteError("protocol", `the response of ${this.#base.origin} is not JSON`, hint, cause);
@@ -173,7 +221,7 @@ export class Transport {
     try {
       for (let delay = INITIAL_RETRY_DELAY; ; delay = Math.min(2 * delay, MAX_RETRY_DELAY)) {
         try {
-          return await this.#attempt(call, scope.signal, read);
+          return await this.#attemptWithToken(call, scope.signal, read);
         } catch (error) {
           scope.signal.throwIfAborted();
           deadline ??= Date.now() + (call.retryTimeout ?? this.retryTimeout);
@@ -193,22 +241,39 @@ export class Transport {
     const code = errorCode(error);
     // A wrong address fails quickly. That includes the broker's port for native clients, which resets the connection.
     if (!this.#hasConnected && !(BROKEN_CODES.includes(code) && delay < MAX_RETRY_DELAY / 2)) return false;
-    return call.isIdempotent || UNSENT_CODES.includes(code);
+    return call.isIdempotent || UNSENT_CODES.includes(code) || error.kind === "token_function";
   }
 
-  async #attempt<T>(call: Call, signal: AbortSignal, read: (response: Response) => Promise<T>): Promise<T> {
+  /** Makes one attempt, and a second one with a new token if the broker has refused the first. */
+  async #attemptWithToken<T>(call: Call, signal: AbortSignal, read: (response: Response) => Promise<T>): Promise<T> {
+    for (let isFirst = true; ; isFirst = false) {
+      signal.throwIfAborted();
+      const token = await this.#tokens.get(signal);
+      try {
+        return await this.#attempt(call, token, signal, read);
+      } catch (error) {
+        if (!(error instanceof EnrouteError) || error.status !== 401 || !this.#tokens.isRenewable) throw error;
+        this.#tokens.discard(token);
+        // A token can expire in the middle of a batch.
+        if (!isFirst || (error.published && !call.isIdempotent)) throw error;
+      }
+    }
+  }
+
+  async #attempt<T>(
+    call: Call,
+    token: string | undefined,
+    signal: AbortSignal,
+    read: (response: Response) => Promise<T>,
+  ): Promise<T> {
     signal.throwIfAborted();
-    const url = new URL(call.path, this.#base);
-    url.search = new URLSearchParams(call.query).toString();
-    const headers = this.#headers(call);
+    const headers = this.#headers(call, token);
     const timeout = Math.min(this.#timeout + (call.wait ?? 0), MAX_TIMEOUT);
     const scope = new Scope(signal);
     scope.setTimeout(timeout, () => new Error(`no response within ${timeout} ms`));
     try {
-      const { method, body = null } = call;
-      const send = this.#options.fetch ?? fetch;
-      // With its cache, Chromium makes a request wait for an earlier one to the same URL.
-      const response = await send(url, { method, headers, body, signal: scope.signal, cache: "no-store" });
+      const response = await this.#send(call, headers, scope.signal);
+      this.#requests.set(response.headers, { token, isStream: call.isStream ?? false });
       this.#hasConnected = true;
       if (!response.ok) throw errorOf(await problemOf(response));
       return await read(response);
@@ -219,8 +284,32 @@ export class Transport {
     }
   }
 
-  #headers(call: Call): Headers {
-    const token = this.#options.token?.trim();
+  async #send(call: Call, headers: Headers, signal: AbortSignal): Promise<Response> {
+    const url = new URL(call.path, this.#base);
+    url.search = new URLSearchParams(call.query).toString();
+    if (!call.isStream || !this.usesSocket) {
+      const { method, body = null } = call;
+      const send = this.#options.fetch ?? fetch;
+      // With its cache, Chromium makes a request wait for an earlier one to the same URL.
+      return send(url, { method, headers, body, signal, cache: "no-store" });
+    }
+    if (!this.#socket || this.#socket.isClosed) this.#socket = new Socket(new URL(HANDSHAKE.path, this.#base));
+    try {
+      const body = call.body as string | undefined;
+      const response = await this.#socket.request(`/${call.path}${url.search}`, headers, body, signal);
+      this.#hasSocketWorked = true;
+      return response;
+    } catch (error) {
+      if (this.#hasSocketWorked || !(error instanceof HandshakeError)) throw error;
+      // The same request over HTTP reveals the cause, such as an older broker.
+      const cause = errorOf(await problemOf(await this.#send(HANDSHAKE, headers, signal)));
+      if (cause.kind !== "no_such_page") throw cause;
+      const hint = "upgrade the broker to this package's release, or omit `transport`";
+      throw new InvalidInputError("unsupported", "this broker has no WebSocket transport", hint, cause);
+    }
+  }
+
+  #headers(call: Call, token: string | undefined): Headers {
     const headers = new Headers();
     for (const [name, value] of Object.entries({ ...call.headers, authorization: token && `Bearer ${token}` })) {
       if (!value) continue;

@@ -5,12 +5,25 @@ import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { skip, startBrowser } from "./chromium.mjs";
+import { skipNginx, startNginx } from "./nginx.mjs";
 import { Broker, LONG, numbers } from "./support.mjs";
 
 function serveFile(request, response) {
   if (!/^\/\w+\.js$/.test(request.url)) return response.writeHead(200, { "content-type": "text/html" }).end();
   const script = readFileSync(new URL(`../dist${request.url}`, import.meta.url));
   response.writeHead(200, { "content-type": "text/javascript" }).end(script);
+}
+
+/** Runs in a tab. */
+async function openQueries([tab, queries, timeout]) {
+  const { connect } = await import("/index.js");
+  const client = connect("/enroute", { token: () => "a", transport: "websocket", timeout });
+  const open = async (query) => {
+    const live = await client.live({ filter: "tab = :tab AND query = :query", key: "query", params: { tab, query } });
+    while ((await live.next()).kind !== "ready");
+    return live;
+  };
+  Object.assign(globalThis, { client, queries: await Promise.all(queries.map(open)) });
 }
 
 test("in Chromium", { skip }, async (t) => {
@@ -96,5 +109,23 @@ test("in Chromium", { skip }, async (t) => {
       return { serials, maxAttempts, remaining };
     });
     assert.deepEqual([results, uncaught], [{ serials: [2, 2], maxAttempts: 3, remaining: [] }, []]);
+  });
+
+  await t.test("ten tabs have ten live queries each behind nginx", { skip: skipNginx }, async (t) => {
+    const site = await startNginx(t, { "/": `http://127.0.0.1:${port}`, "/enroute/": broker.url });
+    const [tabs, sockets] = [[], []];
+    for (const number of numbers(10)) {
+      // The tabs of one context share its six connections to a host.
+      const tab = await page.context().newPage();
+      tab.on("websocket", (socket) => sockets.push(socket)).on("pageerror", (error) => uncaught.push(error));
+      await tab.goto(site, { timeout: LONG });
+      await tab.evaluate(openQueries, [number, numbers(10), LONG]);
+      tabs.push(tab);
+    }
+    const rows = numbers(10).map((tab) => numbers(10).map((query) => ({ tab, query })));
+    await tabs[0].evaluate((events) => globalThis.client.publishBatch(events), rows.flat());
+    const read = () => Promise.all(globalThis.queries.map(async (live) => (await live.next()).data));
+    const received = await Promise.all(tabs.map((tab) => tab.evaluate(read)));
+    assert.deepEqual([received, sockets.length, uncaught], [rows, 10, []]);
   });
 });

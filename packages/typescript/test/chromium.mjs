@@ -21,7 +21,7 @@ export async function startBrowser(t, serve) {
   t.after(() => server.close().closeAllConnections());
   const browser = await chromium.launch({ executablePath, args: ["--disable-quic"], timeout: 2 * LONG });
   t.after(() => browser.close());
-  const page = await browser.newPage();
+  const page = await (await browser.newContext()).newPage();
   page.setDefaultTimeout(LONG);
   const uncaught = [];
   page.on("pageerror", (error) => uncaught.push(error));

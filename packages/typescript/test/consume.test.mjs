@@ -137,3 +137,31 @@ test("responders and groups answer requests, also after a restart", async (t) =>
   await client.responder("silent = TRUE");
   await assert.rejects(client.request({ silent: true }, { timeout: 1 }), { name: "TimeoutError", kind: "timeout" });
 });
+
+test("a job that makes its worker throw becomes a dead letter, and prefetched jobs do not", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  const handle = client.durableHandle("jobs");
+  await handle.create("n > 0", { maxAttempts: 1 });
+  await client.publishBatch(events(3), { durable: true });
+  await assert.rejects(async () => {
+    for await (const job of await client.shared("jobs")) throw new RangeError(job.id);
+  }, RangeError);
+  assert.deepEqual(await take(await client.shared("jobs"), 2), [2, 3]);
+  assert.equal((await handle.show()).deadLetters, 1);
+});
+
+test("a worker that exceeds jobTimeout loses its jobs, and can return", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  await client.durableHandle("jobs").create("n > 0", { maxAttempts: 1 });
+  const letters = await client.subscribe("enroute.failed = 'jobs'");
+  const slow = await client.shared("jobs", undefined, { jobTimeout: 1 });
+  await client.publishBatch(events(2), { durable: true });
+  const overdue = await slow.next();
+  for await (const job of await client.shared("jobs")) {
+    assert.deepEqual([job.data.n, await job.ack(), await overdue.ack()], [2, true, false]);
+    break;
+  }
+  assert.match((await letters.next()).data.enroute.reason, /timeout/);
+  await client.publish({ n: 3 }, { durable: true });
+  assert.deepEqual(await take(slow, 1), [3]);
+});

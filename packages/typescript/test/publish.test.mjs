@@ -153,3 +153,15 @@ test("filters see a large event, and its receipt names only the hidden values", 
   const { warnings } = await client.publish({ n: 1, article: `${"x".repeat(70_000)}alert`, "a.b": 1, a: { b: 2 } });
   assert.deepEqual([await take(alerts, 1), warnings.map((warning) => warning.includes('"a.b"'))], [[1], [true]]);
 });
+
+test("a batch stays below 1 MiB per call, with the keys of a gateway that needs whole chunks", async (t) => {
+  const broker = await Broker.start(t);
+  const events = numbers(60).map((n) => ({ n, text: "é".repeat(20_000) }));
+  const sizes = [];
+  const spy = (url, options) => (sizes.push(Buffer.byteLength(options.body)), fetch(url, options));
+  const older = (url, options) => spy(url.href.replace("key_", "unknown_"), options);
+  const { ids } = await broker.connect({ fetch: spy }).publishBatch(events, { key: "import" });
+  assert.ok(Math.max(...sizes) < 1 << 20);
+  assert.deepEqual((await broker.connect({ fetch: older }).publishBatch(events, { key: "import" })).ids, ids);
+  assert.deepEqual([Math.max(...sizes) > 1 << 20, new Set(ids).size], [true, 60]);
+});

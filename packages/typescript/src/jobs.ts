@@ -1,0 +1,47 @@
+/** The events that the application has taken from a shared consumer and has not settled yet. */
+
+import { MAX_TIMEOUT } from "./async.js";
+
+/** A message that can be rejected. */
+interface Job {
+  nack(reason: string): Promise<boolean>;
+}
+
+export class Jobs {
+  readonly #timers = new Map<Job, ReturnType<typeof setTimeout> | undefined>();
+  readonly #overdue = new WeakSet<Job>();
+  readonly #timeout: number;
+  readonly #onStalled: () => void;
+  /** Whether a job has timed out since the application last took one. */
+  #hasTimedOut = false;
+
+  /** `onStalled` is called when a job has timed out and the application has no other. */
+  constructor(timeout: number, onStalled: () => void) {
+    this.#timeout = timeout;
+    this.#onStalled = onStalled;
+  }
+
+  start(job: Job): void {
+    this.#hasTimedOut = false;
+    const expire = (): void => {
+      this.#hasTimedOut = true;
+      void job.nack(`the job has exceeded its timeout of ${this.#timeout} ms`);
+      this.#overdue.add(job);
+    };
+    this.#timers.set(job, this.#timeout > MAX_TIMEOUT ? undefined : setTimeout(expire, this.#timeout));
+  }
+
+  /** Sends the outcome of a job, unless the job has timed out. */
+  settle(job: Job, send: () => Promise<boolean>): Promise<boolean> {
+    if (this.#overdue.has(job)) return Promise.resolve(false);
+    const isConfirmed = send();
+    clearTimeout(this.#timers.get(job));
+    if (this.#timers.delete(job) && this.#timers.size === 0 && this.#hasTimedOut) this.#onStalled();
+    return isConfirmed;
+  }
+
+  rejectAll(reason: string): void {
+    this.#hasTimedOut = false;
+    for (const job of this.#timers.keys()) void job.nack(reason);
+  }
+}
