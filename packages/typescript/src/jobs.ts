@@ -9,7 +9,7 @@ interface Job {
 
 export class Jobs {
   readonly #timers = new Map<Job, ReturnType<typeof setTimeout> | undefined>();
-  readonly #overdue = new WeakSet<Job>();
+  readonly #rejected = new WeakSet<Job>();
   readonly #timeout: number;
   readonly #onStalled: () => void;
   /** Whether a job has timed out since the application last took one. */
@@ -25,15 +25,14 @@ export class Jobs {
     this.#hasTimedOut = false;
     const expire = (): void => {
       this.#hasTimedOut = true;
-      void job.nack(`the job has exceeded its timeout of ${this.#timeout} ms`);
-      this.#overdue.add(job);
+      this.#reject(job, `the job has exceeded its timeout of ${this.#timeout} ms`);
     };
     this.#timers.set(job, this.#timeout > MAX_TIMEOUT ? undefined : setTimeout(expire, this.#timeout));
   }
 
-  /** Sends the outcome of a job, unless the job has timed out. */
+  /** Sends the outcome of a job, unless a timeout or closing has rejected it. */
   settle(job: Job, send: () => Promise<boolean>): Promise<boolean> {
-    if (this.#overdue.has(job)) return Promise.resolve(false);
+    if (this.#rejected.has(job)) return Promise.resolve(false);
     const isConfirmed = send();
     clearTimeout(this.#timers.get(job));
     if (this.#timers.delete(job) && this.#timers.size === 0 && this.#hasTimedOut) this.#onStalled();
@@ -42,6 +41,11 @@ export class Jobs {
 
   rejectAll(reason: string): void {
     this.#hasTimedOut = false;
-    for (const job of this.#timers.keys()) void job.nack(reason);
+    for (const job of this.#timers.keys()) this.#reject(job, reason);
+  }
+
+  #reject(job: Job, reason: string): void {
+    void job.nack(reason);
+    this.#rejected.add(job);
   }
 }

@@ -20,7 +20,7 @@ const SUBPROTOCOL = "enroute.v1";
 /** Credit is returned in parts of this size. It must be below the gateway's window of 256 KiB. */
 const CREDIT_BYTES = 64 << 10;
 /** A larger message would make the gateway close the socket. */
-const MAX_MESSAGE_BYTES = 1 << 20;
+const MAX_MESSAGE_BYTES = 128 << 10;
 /** A socket without streams stays open for this time, because a page often replaces one query with another. */
 const LINGER_TIME = 2_000;
 

@@ -27,14 +27,22 @@ export class TokenSource {
   async get(signal: AbortSignal): Promise<string | undefined> {
     const option = this.#option();
     if (typeof option !== "function") return option?.trim();
-    if (this.#current !== undefined) return this.#current;
-    this.#fetching ??= this.#fetch(option).finally(() => (this.#fetching = undefined));
-    return abortable(this.#fetching, signal);
+    return this.#current ?? abortable(this.#fetchOnce(option), signal);
+  }
+
+  /** Replaces a token that is still valid, unless that has happened already. Other calls use it in the meantime. */
+  async refresh(token: string | undefined): Promise<void> {
+    const option = this.#option();
+    if (typeof option === "function" && this.#current === token) await this.#fetchOnce(option);
   }
 
   /** Makes `get` ask for a new token, unless this one has been replaced already. */
   discard(token: string | undefined): void {
     if (this.#current === token) this.#current = undefined;
+  }
+
+  #fetchOnce(supply: TokenFunction): Promise<string> {
+    return (this.#fetching ??= this.#fetch(supply).finally(() => (this.#fetching = undefined)));
   }
 
   async #fetch(supply: TokenFunction): Promise<string> {

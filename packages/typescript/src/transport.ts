@@ -189,7 +189,7 @@ export class Transport {
     // Behind a load balancer, only the WebSocket is sure to reach the same gateway.
     const call = { method: "POST", body: "", isIdempotent: true, isStream: request.isStream, signal } as const;
     void keepLease(headers, signal, async (id) => {
-      this.#tokens.discard(request?.token);
+      await this.#tokens.refresh(request?.token);
       const renewed = await this.jsonWithHeaders<{ expires_in_ms: number }>({ ...call, path: `v1/leases/${id}` });
       request = this.#requests.get(renewed.headers);
       return renewed.body.expires_in_ms;
@@ -284,7 +284,7 @@ export class Transport {
     }
   }
 
-  async #send(call: Call, headers: Headers, signal: AbortSignal): Promise<Response> {
+  async #send(call: Call, headers: Headers, signal: AbortSignal, isRepeated = false): Promise<Response> {
     const url = new URL(call.path, this.#base);
     url.search = new URLSearchParams(call.query).toString();
     if (!call.isStream || !this.usesSocket) {
@@ -303,6 +303,8 @@ export class Transport {
       if (this.#hasSocketWorked || !(error instanceof HandshakeError)) throw error;
       // The same request over HTTP reveals the cause, such as an older broker.
       const cause = errorOf(await problemOf(await this.#send(HANDSHAKE, headers, signal)));
+      // A healthy gateway gives this answer too, so the failure may have been transient.
+      if (cause.kind === "no_websocket" && !isRepeated) return this.#send(call, headers, signal, true);
       if (cause.kind !== "no_such_page") throw cause;
       const hint = "upgrade the broker to this package's release, or omit `transport`";
       throw new InvalidInputError("unsupported", "this broker has no WebSocket transport", hint, cause);

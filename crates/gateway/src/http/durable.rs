@@ -154,13 +154,21 @@ async fn show_if_exists(handle: &DurableHandle) -> Result<Option<DurableInfo>, C
 }
 
 fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
-    !caller.is_restricted_reader() || info.filter.parse().is_ok_and(|filter| caller.may_read_all(&filter))
+    // The canonical text of a valid filter can exceed the limits. The name then decides; events are still checked.
+    !caller.is_restricted_reader()
+        || info.filter.parse().map_or_else(|_| caller.owns_durable(&info.name), |filter| caller.may_read_all(&filter))
 }
 
 impl Definition {
     fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
         let filter = BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())?;
-        filter.map(|filter| caller.authorize_exclusive(filter.parse()?)).transpose()
+        let filter = filter.map(|filter| caller.authorize_exclusive(filter.parse()?)).transpose()?;
+        // These commands carry a filter as its canonical text.
+        if let Some(Err(error)) = filter.as_ref().map(|filter| Filter::parse(&filter.to_string())) {
+            let detail = format!("the filter is too large with its values written out: {}", error.message());
+            return Err(Problem::bad(&error.kind.name(), detail).hint("use shorter lists, or a filter set"));
+        }
+        Ok(filter)
     }
 
     fn options(&self) -> Result<DurableOptions, Problem> {

@@ -9,13 +9,15 @@ use super::parameters::Parameters;
 use crate::problem::Problem;
 use axum::extract::Request;
 use axum::http::Method;
-use enroute_filter::{Bindings, Event, Explanation, Filter, Hint, Limit, Limits, ParseError, Warning, WarningKind};
+use enroute_filter::{Bindings, Event, Explanation, Filter, Hint, Limits, ParseError, Warning, WarningKind};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// The maximum size of a body that holds only filters.
-pub(super) const MAX_BODY_BYTES: usize = 256 << 10;
+const MAX_BODY_BYTES: usize = 256 << 10;
+/// Maximum filters per stream.
+const MAX_FILTERS: usize = 100;
 const MAX_PARTS: usize = 16;
 
 /// A filter in a body.
@@ -64,10 +66,6 @@ impl Part {
             PartJson::Text(text) => (text, None),
             PartJson::WithParams(Object(part)) => (&part.text, part.params.as_ref()),
         };
-        // The parser copies a value for each use, before it checks the size of the filter.
-        for string in params.into_iter().flatten().filter_map(|(_, value)| value.as_str()) {
-            Limits::default().check(Limit::FilterBytes, string.len())?;
-        }
         Ok(Part { text: text.clone(), bindings: params::of_json(params)?.into() })
     }
 
@@ -120,7 +118,14 @@ impl BoundFilter {
     ) -> Result<Vec<BoundFilter>, Problem> {
         let bindings = Arc::new(params::of_query(parameters)?);
         let in_query = parameters.all(name).map(|text| Ok(BoundFilter::new(text, Arc::clone(&bindings))));
-        in_query.chain(in_body.into_iter().map(|json| BoundFilter::of(&json))).collect()
+        let all =
+            in_query.chain(in_body.into_iter().map(|json| BoundFilter::of(&json))).collect::<Result<Vec<_>, _>>()?;
+        match all.len() {
+            ..=MAX_FILTERS => Ok(all),
+            many => Err(Problem::bad("limit_filters", format!("{many} filters, at most {MAX_FILTERS} allowed"))
+                .hint("combine some with OR, or open another stream")
+                .with("limit", MAX_FILTERS)),
+        }
     }
 
     pub(super) fn parse(&self) -> Result<Filter, Problem> {

@@ -2,7 +2,7 @@
 
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
-use enroute_filter::{Bindings, Timestamp, Value};
+use enroute_filter::{Bindings, Limit, Limits, Timestamp, Value};
 use serde_json::Value as Json;
 
 /// The values of filter parameters in a JSON body.
@@ -28,6 +28,10 @@ pub(super) fn of_query(parameters: &Parameters) -> Result<Bindings, Problem> {
 pub(super) fn of_json(params: Option<&Params>) -> Result<Bindings, Problem> {
     let mut bindings = Bindings::new();
     for (name, json) in params.into_iter().flatten() {
+        // The parser copies a value for each use, before it checks the size of the filter.
+        if let Err(excess) = Limits::default().check(Limit::FilterBytes, json.as_str().map_or(0, str::len)) {
+            return Err(Problem::bad("limit_filter_bytes", format!("params.{name} is too long: {excess}")));
+        }
         bind_json(&mut bindings, name, json).ok_or_else(|| {
             if has_timestamp(json) {
                 let detail = format!("params.{name} has a timestamp that is not in the format of RFC 3339");

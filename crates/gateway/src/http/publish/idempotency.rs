@@ -45,8 +45,9 @@ impl RequestKey {
         headers: &HeaderMap,
         user: Option<&str>,
     ) -> Result<Option<RequestKey>, Problem> {
-        let (next_index, continues) =
-            (parameters.number("key_offset")?.unwrap_or(0), parameters.flag("key_continues")?);
+        let is_first = parameters.all("key_offset").last() == Some("0");
+        let next_index = if is_first { 0 } else { parameters.number("key_offset")?.unwrap_or(0) };
+        let continues = parameters.flag("key_continues")?;
         match headers.get_all(HEADER).iter().collect::<Vec<_>>()[..] {
             [] if next_index > 0 || continues => {
                 Err(Problem::bad("invalid_argument", "key_offset and key_continues need an Idempotency-Key"))

@@ -31,8 +31,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
 pub(super) const PATH: &str = "/v1/socket";
 const SUBPROTOCOL: &str = "enroute.v1";
-/// It has room for the largest body, whose size escaping can double, and for a path and a token.
-const MAX_MESSAGE_BYTES: usize = 4 * super::filters::MAX_BODY_BYTES;
+/// It has room for the largest filter. A client without a token can make the gateway buffer this much.
+const MAX_MESSAGE_BYTES: usize = 128 << 10;
 const READ_BUFFER_BYTES: usize = 8 << 10;
 /// The headers that a stream may set. Its origin and host are always those of the handshake.
 const STREAM_HEADERS: [&str; 3] = ["accept", "authorization", "last-event-id"];

@@ -13,7 +13,8 @@ use tokio::sync::watch;
 /// A stream pauses while the client has not read this many of its bytes.
 const WINDOW_BYTES: u64 = 256 << 10;
 const MAX_STREAMS: usize = 1_000;
-const MAX_UNACCEPTED: usize = 16;
+/// Requests that are not accepted yet hold memory without a quota.
+const MAX_UNACCEPTED: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Streams {
@@ -39,17 +40,18 @@ impl Streams {
         self.handles.len() > self.unaccepted
     }
 
-    /// Whether another request can be taken, if only to refuse it. Requests that are not accepted yet hold memory
-    /// without a quota, so only a few may exist.
+    /// Whether another message can be read. It cannot while many refusals wait to be sent.
     pub(super) fn has_room(&self) -> bool {
-        self.handles.len() <= MAX_STREAMS && self.unaccepted < MAX_UNACCEPTED
+        self.unaccepted < 2 * MAX_UNACCEPTED
     }
 
     pub(super) fn open(&mut self, id: StreamId, mut response: BoxFuture<'static, Response>) {
-        if self.handles.len() >= MAX_STREAMS {
-            let detail = format!("the limit of {MAX_STREAMS} streams per WebSocket is reached");
+        let limits =
+            [(self.handles.len(), MAX_STREAMS, "streams"), (self.unaccepted, MAX_UNACCEPTED, "pending requests")];
+        if let Some((_, limit, things)) = limits.into_iter().find(|(count, limit, _)| count >= limit) {
+            let detail = format!("the limit of {limit} {things} per WebSocket is reached");
             let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "limit_streams", detail);
-            response = ready(problem.with("limit", MAX_STREAMS).into_response()).boxed();
+            response = ready(problem.with("limit", limit).into_response()).boxed();
         }
         let (credit, granted) = watch::channel(WINDOW_BYTES);
         let (frames, abort) = abortable(response.map(move |response| frames(id, response, granted)).flatten_stream());
@@ -144,9 +146,16 @@ mod tests {
             assert!(matches!(streams.next().await, Some(GatewayFrame::Response { status: 200, .. })));
         }
         streams.open(1_000, endless());
-        assert!(!streams.has_room());
         assert!(matches!(streams.next().await, Some(GatewayFrame::Response { id: 1_000, status: 429, .. })));
-        while !matches!(streams.next().await, Some(GatewayFrame::End { .. })) {}
+    }
+
+    #[tokio::test]
+    async fn slow_requests_do_not_stop_the_reading() {
+        let mut streams = Streams::default();
+        for id in 0..=64 {
+            streams.open(id, std::future::pending().boxed());
+        }
         assert!(streams.has_room());
+        assert!(matches!(streams.next().await, Some(GatewayFrame::Response { id: 64, status: 429, .. })));
     }
 }

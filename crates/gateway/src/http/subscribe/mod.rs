@@ -22,9 +22,6 @@ use enroute_filter::{Filter, Limits};
 use serde::Deserialize;
 use source::{Begun, ReplayStart, Source};
 
-/// Maximum filters per stream.
-pub(crate) const MAX_FILTERS: usize = 100;
-
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SubscribeBody {
@@ -73,14 +70,11 @@ pub(super) fn requested_filters(parameters: &Parameters, bound: &[BoundFilter]) 
     if filters.is_empty() && !topics.is_empty() {
         filters.push(Filter::always());
     }
-    match filters.len() {
-        0 => Err(Problem::bad("no_filter", "the request has no filter or topic")
-            .hint("add a filter, such as ?filter=dest='SFO'; filter=TRUE matches every event")),
-        1..=MAX_FILTERS => filters.into_iter().map(|filter| within(filter, &topics)).collect(),
-        many => Err(Problem::bad("limit_filters", format!("{many} filters, at most {MAX_FILTERS} allowed"))
-            .hint("combine some with OR, or open another stream")
-            .with("limit", MAX_FILTERS)),
+    if filters.is_empty() {
+        return Err(Problem::bad("no_filter", "the request has no filter or topic")
+            .hint("add a filter, such as ?filter=dest='SFO'; filter=TRUE matches every event"));
     }
+    filters.into_iter().map(|filter| within(filter, &topics)).collect()
 }
 
 /// Restricts a filter to any of the given topics, if there are some.

@@ -128,7 +128,7 @@ async fn options_without_an_effect_are_refused() {
         (json!({ "filter": "TRUE", "shared": true }), "400 options"),
         (json!({ "filter": "TRUE", "key": "n" }), "400 options"),
         (json!({ "filter": "TRUE", "durable": "a", "group": "a" }), "400 options"),
-        (json!({ "filter": "n = :n", "params": { "n": [1] } }), "400 options"),
+        (json!({ "filter": "n = :n", "params": { "n": [[1]] } }), "400 options"),
         (json!({ "filter": "TRUE", "group": "a\nb" }), "400 name"),
         (json!({ "filter": "TRUE", "group": "a".repeat(201) }), "400 name"),
         (json!({ "filter": "TRUE", "max_in_flight": 1.5 }), "400 options"),

@@ -1,7 +1,7 @@
 //! Typed parameters, and filters in bodies.
 
-use super::Api;
-use crate::site::Site;
+use super::{Api, site};
+use crate::site::{Site, user};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn invalid_filters_in_bodies_are_refused() {
         ("subscribe", with(json!([[1]])), "400 options"),
         ("subscribe", with(json!(null)), "400 options"),
         ("subscribe", with(json!([{ "timestamp": "today" }])), "400 timestamp"),
-        ("subscribe", with("x".repeat(70_000).into()), "413 limit_filter_bytes"),
+        ("subscribe", with("x".repeat(70_000).into()), "400 limit_filter_bytes"),
         ("subscribe", json!({ "filters": [{ "all_of": [] }] }), "400 options"),
         ("subscribe", json!({ "filters": [{ "text": "TRUE", "all_of": ["a"] }] }), "400 options"),
         ("subscribe", json!({}), "400 no_filter"),
@@ -34,4 +34,18 @@ async fn invalid_filters_in_bodies_are_refused() {
     ] {
         assert_eq!(Api::new(&site).error(&format!("POST /v1/{path}"), body.clone()).await, error, "{body}");
     }
+}
+
+#[tokio::test]
+async fn a_long_list_leaves_a_subscription_to_its_restricted_owner() {
+    let users = ["ann", "bob"].map(|name| user(name, name) + "subscribe = 'n > 0'\n").concat();
+    let site = site("long-list", &users).await;
+    let [ann, bob] =
+        ["authorization: Bearer ann", "authorization: Bearer bob"].map(|headers| Api { site: &site, headers });
+    let mut body = json!({ "filter": "n IN :n", "params": { "n": (1..=1_000).collect::<Vec<_>>() } });
+    assert_eq!(ann.error("PUT /v1/durable/ann:long", body.clone()).await, "400 limit_tokens");
+    body["durable"] = "ann:long".into();
+    ann.consumer(body).await.leave().await;
+    assert_eq!(bob.error("GET /v1/durable/ann:long", Value::Null).await, "403 not_owner");
+    ann.ok("DELETE /v1/durable/ann:long", Value::Null).await;
 }
