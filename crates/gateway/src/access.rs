@@ -248,6 +248,15 @@ impl Caller {
         self.grant.as_deref()
     }
 
+    /// Returns whether two callers with JWTs differ only in their tokens.
+    pub(crate) fn has_same_rights(&self, other: &Caller) -> bool {
+        let [own, others] = [self, other].map(|caller| {
+            let (user, grant) = caller.user.as_ref().zip(caller.grant())?;
+            Some((&user.name, &user.publish, &user.subscribe, &grant.issuer))
+        });
+        own.is_some() && own == others
+    }
+
     pub(crate) fn is_known(&self) -> bool {
         self.name.is_some()
     }

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
+import { createHash, createHmac } from "node:crypto";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
-import { Broker, numbers, take } from "./support.mjs";
+import { Broker, numbers, scratch, take } from "./support.mjs";
 
 const user = (token) =>
   `[[gateway.users]]\nname = "ann"\ntoken = "sha256:${createHash("sha256").update(token).digest("hex")}"`;
@@ -19,3 +21,49 @@ for (const transport of ["http", "websocket"]) {
     await assert.rejects(broker.connect({ token: () => undefined }).publish({}), { kind: "option" });
   });
 }
+
+const SECRET = "0123456789abcdef".repeat(2);
+
+function jwt(seconds, claims = {}) {
+  const payload = { iss: "login", aud: "enroute", sub: "ann", least: 0, exp: Date.now() / 1_000 + seconds, ...claims };
+  const text = [{ alg: "HS256" }, payload].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"));
+  return [...text, createHmac("sha256", SECRET).update(text.join(".")).digest("base64url")].join(".");
+}
+
+function startWithIssuer(t) {
+  const file = join(scratch(), "secret");
+  writeFileSync(file, SECRET);
+  const issuer = `issuer = "login"\naudience = "enroute"\nalgorithm = "HS256"\nkey_file = "${file}"`;
+  return Broker.start(t, `${user("a")}\n[[gateway.issuers]]\n${issuer}\nsubscribe = "n > :least"`);
+}
+
+test("receivers outlive their first JWT without an interruption, but only if their client renews it", async (t) => {
+  const broker = await startWithIssuer(t);
+  const [first, receivers] = [jwt(8), []];
+  for (const transport of ["http", "websocket"]) {
+    const tokens = [first, undefined, jwt(3_600)]; // The first renewal fails.
+    const client = broker.connect({ transport, token: () => tokens.shift() });
+    const live = await client.live({ filter: "n > 0", key: "n" });
+    while ((await live.next()).kind !== "ready");
+    const options = { onGap: assert.fail };
+    receivers.push(live, await client.subscribe("TRUE", options), await client.responder("TRUE", options));
+  }
+  const expiring = await broker.connect({ token: first }).subscribe("TRUE", { onGap: () => undefined });
+  await assert.rejects(expiring.next(), { name: "PermissionError", message: /expired/ });
+  const publisher = broker.connect({ token: "a" });
+  await publisher.publish({ n: 1 });
+  await assert.rejects(publisher.request({ n: 1 }, { timeout: 100 }), { kind: "timeout" });
+  for (const receiver of receivers) assert.deepEqual(await take(receiver, 1), [1]);
+});
+
+test("a lease needs the same user and rights, and ends with its latest token", async (t) => {
+  const { url } = await startWithIssuer(t);
+  const stream = await fetch(`${url}/v1/events?filter=TRUE&token=${jwt(3_600)}`);
+  const lease = `${url}/v1/leases/${stream.headers.get("enroute-lease")}`;
+  const renew = async (token) => (await fetch(`${lease}?token=${token}`, { method: "POST" })).status;
+  const refused = [jwt(-1), "a", jwt(3_600, { sub: "bob" }), jwt(3_600, { least: 5 })];
+  assert.deepEqual(await Promise.all(refused.map(renew)), [401, 404, 404, 409]);
+  while ((await renew(jwt(0.2))) === 401);
+  assert.match(await stream.text(), /ended/);
+  assert.equal(await renew(jwt(3_600)), 404);
+});

@@ -24,6 +24,7 @@ use std::net::IpAddr;
 const ALLOWED_HEADERS: &str = "authorization, content-type, last-event-id";
 /// The headers that it may send if its preflight request names them, besides those of CloudEvents.
 const OPTIONAL_HEADERS: [&str; 4] = ["idempotency-key", "traceparent", "tracestate", "baggage"];
+const EXPOSED_HEADERS: &str = "idempotent-replayed, location, retry-after, enroute-lease, enroute-expires-in-ms";
 
 impl Policy {
     /// Checks the request's origin, and returns it if it is an allowed foreign site.
@@ -196,7 +197,7 @@ fn with_security_headers(mut response: Response, reader: Option<HeaderValue>) ->
     if let Some(reader) = reader {
         set(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST");
         set(header::ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
-        set(header::ACCESS_CONTROL_EXPOSE_HEADERS, "idempotent-replayed, location, retry-after");
+        set(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
         // Seconds for which a browser may cache the preflight result.
         set(header::ACCESS_CONTROL_MAX_AGE, "600");
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, reader);

@@ -8,6 +8,7 @@ mod fleet;
 mod guard;
 mod health;
 mod input;
+mod leases;
 mod live;
 mod metrics;
 mod output;
@@ -39,13 +40,14 @@ type Routes = Vec<(&'static str, MethodRouter<App>)>;
 
 fn routes() -> Routes {
     vec![
-        ("/v1/events", get(subscribe::subscribe).post(publish::publish)),
-        ("/v1/subscribe", post(subscribe::subscribe)),
-        ("/v1/live", get(live::live).post(live::live)),
+        ("/v1/events", leased(get(subscribe::subscribe)).post(publish::publish)),
+        ("/v1/subscribe", leased(post(subscribe::subscribe))),
+        ("/v1/live", leased(get(live::live).post(live::live))),
+        ("/v1/leases/{id}", post(leases::renew)),
         (socket::PATH, get(socket::upgrade)),
         ("/v1/topics/{*topic}", post(publish::publish_to_topic)),
         ("/v1/requests", post(requests::request)),
-        ("/v1/consumers", post(consumers::create)),
+        ("/v1/consumers", leased(post(consumers::create))),
         ("/v1/consumers/{id}", post(consumers::call).delete(consumers::delete)),
         ("/v1/durable", get(durable::list)),
         ("/v1/durable/{name}", get(durable::show).put(durable::create).patch(durable::update).delete(durable::delete)),
@@ -65,10 +67,16 @@ fn routes() -> Routes {
     ]
 }
 
+/// Lets the streams or consumers of these handlers outlive a JWT.
+fn leased(handlers: MethodRouter<App>) -> MethodRouter<App> {
+    handlers.route_layer(middleware::from_fn(leases::attach))
+}
+
 /// Returns the routes that a WebSocket carries.
 fn socket_routes() -> Routes {
-    let shared = routes().into_iter().filter(|(path, _)| ["/v1/subscribe", "/v1/live"].contains(path));
-    shared.chain([("/v1/events", get(subscribe::subscribe))]).collect()
+    let shared =
+        routes().into_iter().filter(|(path, _)| ["/v1/subscribe", "/v1/live", "/v1/leases/{id}"].contains(path));
+    shared.chain([("/v1/events", leased(get(subscribe::subscribe)))]).collect()
 }
 
 /// Returns the routes that need no token. Health probes have none and reveal little, and the dashboard asks for one
@@ -78,7 +86,7 @@ fn open_routes() -> Routes {
 }
 
 pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
-    let guard = middleware::from_fn_with_state(policy.clone(), guard::guard);
+    let guard = (middleware::from_fn_with_state(policy.clone(), guard::guard), Extension(leases::Leases::default()));
     let carried = router_of(socket_routes()).fallback(not_carried).layer(guard.clone()).with_state(app.clone());
     let guarded = router_of(routes()).fallback(not_found).layer(Extension(consumers::Consumers::default()));
     let guarded = guarded.layer(Extension(socket::SocketRoutes(carried))).layer(guard);

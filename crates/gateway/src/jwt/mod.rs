@@ -248,6 +248,16 @@ impl Grant {
         Instant::now() >= self.expires
     }
 
+    pub(crate) fn remaining(&self) -> Duration {
+        self.expires.saturating_duration_since(Instant::now())
+    }
+
+    /// Returns a copy that neither the expiry nor a reload revokes. Its owner must do that.
+    pub(crate) fn detached(&self) -> Grant {
+        let (issuer, publish_arguments) = (Arc::clone(&self.issuer), self.publish_arguments.clone());
+        Grant { issuer, revoked: CancellationToken::new(), expires: self.expires, publish_arguments }
+    }
+
     pub(crate) fn stored_claims(&self) -> StoredClaims {
         StoredClaims { audience: self.issuer.audience.clone(), publish: self.publish_arguments.clone() }
     }

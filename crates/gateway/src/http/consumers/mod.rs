@@ -56,8 +56,8 @@ pub(crate) struct Consumers(Arc<Mutex<HashMap<String, Handle>>>);
 /// The way to a consumer's task.
 #[derive(Clone)]
 struct Handle {
-    /// The name of the only user who may call it, or `None` for anonymous clients.
-    owner: Option<String>,
+    /// The only user who may call it. A JWT must also have the same rights.
+    owner: Caller,
     /// The name of its durable subscription.
     durable: Option<String>,
     as_documents: bool,
@@ -94,7 +94,10 @@ impl Handle {
     /// Finds a consumer. That of another user is reported like an unknown one.
     fn of(consumers: &Consumers, caller: &Caller, id: Result<Path<String>, PathRejection>) -> Result<Handle, Problem> {
         let handle = id.ok().and_then(|Path(id)| consumers.0.lock().get(&id).cloned());
-        handle.filter(|handle| handle.owner.as_deref() == caller.name()).ok_or_else(no_consumer)
+        let is_owner = |owner: &Caller| {
+            owner.name() == caller.name() && (owner.grant().is_none() || owner.has_same_rights(caller))
+        };
+        handle.filter(|handle| is_owner(&handle.owner)).ok_or_else(no_consumer)
     }
 
     /// Passes a call to the consumer's task, and waits for the answer.
@@ -156,7 +159,7 @@ pub(crate) async fn create(
 
     let id = format!("{:032x}", u128::from_le_bytes(random_bytes()));
     let (sender, calls) = mpsc::channel(1);
-    let owner = caller.name().map(str::to_owned);
+    let owner = caller.clone();
     consumers.0.lock().insert(
         id.clone(),
         Handle { owner, durable: definition.durable, as_documents: settings.as_documents, calls: sender },

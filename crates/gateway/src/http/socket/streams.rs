@@ -1,6 +1,7 @@
 //! The open streams of one socket, and their flow control.
 
 use super::frame::{GatewayFrame, StreamId};
+use crate::http::leases::Revocation;
 use crate::problem::Problem;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -95,12 +96,15 @@ fn frames(id: StreamId, response: Response, credit: watch::Receiver<u64>) -> Box
     let first = GatewayFrame::Response { id, status: head.status.as_u16(), headers };
     // An error needs no credit, so that a client without a token cannot make the gateway keep anything.
     let is_error = !head.status.is_success();
-    let data = unfold((body.into_data_stream(), credit, 0), move |(mut body, mut credit, sent)| async move {
-        credit.wait_for(|credit| is_error || sent < *credit).await.ok()?;
+    let Revocation(revoked) = head.extensions.get().cloned().unwrap_or_default();
+    let state = (body.into_data_stream(), credit, revoked, 0);
+    let data = unfold(state, move |(mut body, mut credit, revoked, sent)| async move {
+        // A revoked stream must be read to its end, which frees its quota.
+        revoked.run_until_cancelled(credit.wait_for(|credit| is_error || sent < *credit)).await;
         let chunk = body.next().await?.ok()?;
         // A chunk holds whole lines, so it never splits a character.
         let text = String::from_utf8_lossy(&chunk).into_owned();
-        Some((GatewayFrame::Data { id, text }, (body, credit, sent + chunk.len() as u64)))
+        Some((GatewayFrame::Data { id, text }, (body, credit, revoked, sent + chunk.len() as u64)))
     });
     once(ready(first)).chain(data).chain(once(ready(GatewayFrame::End { id }))).boxed()
 }
@@ -135,6 +139,16 @@ mod tests {
         streams.grant(2, CHUNK_BYTES);
         streams.close(2);
         assert_eq!((chunks(&mut streams), streams.frames.len()), (vec![1, 1], 1));
+    }
+
+    #[test]
+    fn a_revoked_stream_needs_no_credit() {
+        let (mut streams, revocation) = (Streams::default(), Revocation::default());
+        let extension = axum::Extension(revocation.clone());
+        streams.open(1, endless().map(|response| (extension, response).into_response()).boxed());
+        assert_eq!(chunks(&mut streams).len(), 4);
+        revocation.0.cancel();
+        assert!(!chunks(&mut streams).is_empty());
     }
 
     #[tokio::test]
