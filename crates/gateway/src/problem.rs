@@ -73,6 +73,12 @@ impl Problem {
     }
 }
 
+impl From<Problem> for Value {
+    fn from(problem: Problem) -> Value {
+        Value::Object(problem.members)
+    }
+}
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response = (self.status, format!("{}\n", Value::Object(self.members))).into_response();

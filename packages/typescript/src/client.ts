@@ -30,6 +30,7 @@ import {
   type TopicOptions,
   eventQuery,
 } from "./publish.js";
+import { FilterSet } from "./sets.js";
 import { QueuedSubscription, type SubscribeOptions, type Subscription } from "./subscription.js";
 import { type ClientOptions, Transport } from "./transport.js";
 
@@ -176,6 +177,12 @@ export class Client {
   ): Promise<Receiver<RequestMessage<T>>> {
     checkOptions(options, CONSUMER_OPTIONS);
     return this.#consume<T>({ filter }, options);
+  }
+
+  /** Returns a handle that edits and consumes a filter set: one durable queue with many named filters. */
+  filterSet(name: string): FilterSet {
+    const target = { durable: name, shared: true, filter: undefined };
+    return new FilterSet(this.#transport, name, (options) => this.#consume(target, options));
   }
 
   /** Returns a handle that administers a durable subscription. */

@@ -30,6 +30,8 @@ export interface DurableInfo {
   /** The id of its home broker. */
   broker: string;
   filter: string;
+  /** The number of filters, if this is a filter set. */
+  filters?: number;
   key: string | null;
   maxAttempts: number;
   backoffMs: number;
@@ -56,9 +58,11 @@ export interface DurableInfo {
 /** An event in the backlog. */
 export interface PeekedEvent<T = JsonObject> extends Delivery<T> {
   ageMs: number;
+  /** The names of the filters that matched, in a filter set. */
+  matched?: string[];
 }
 
-const SETTINGS = ["signal", "params", "key", "maxAttempts", "backoff", "maxBackoff"] as const;
+export const SETTINGS = ["signal", "params", "key", "maxAttempts", "backoff", "maxBackoff"] as const;
 
 export function infoOf(wire: object): DurableInfo {
   const camelCase = (name: string): string => name.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
@@ -66,7 +70,7 @@ export function infoOf(wire: object): DurableInfo {
   return Object.fromEntries(members) as DurableInfo;
 }
 
-function settingsOf(filter: string | Filter | undefined, settings: DurableSettings): object {
+export function settingsOf(filter: string | Filter | undefined, settings: DurableSettings): object {
   const { params, key, maxAttempts, backoff, maxBackoff } = settings;
   return {
     ...filterFields(filter, params),

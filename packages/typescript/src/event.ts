@@ -54,6 +54,7 @@ export function warnAboutGap(gap: Gap): void {
 /** An event in a response of the HTTP API. */
 export interface WireEvent extends TraceContext {
   id: string;
+  matched?: string[];
   document: unknown;
   payload?: string;
   payload_base64?: string;
@@ -78,7 +79,7 @@ export function contentOf<T>(wire: Omit<WireEvent, "id">): Content<T> {
 }
 
 export function deliveryOf<T>(wire: WireEvent): Delivery<T> {
-  return { id: wire.id, ...contentOf<T>(wire) };
+  return { id: wire.id, ...contentOf<T>(wire), ...(wire.matched && { matched: wire.matched }) };
 }
 
 /** A source of events. Leaving a `for await` loop over it closes it. */

@@ -39,5 +39,6 @@ export type {
   RequestOptions,
   TopicOptions,
 } from "./publish.js";
+export type { FilterEntry, FilterSet, MatchedMessage, PutReport, SetConsumerOptions } from "./sets.js";
 export type { SubscribeOptions, Subscription } from "./subscription.js";
 export type { ClientOptions } from "./transport.js";

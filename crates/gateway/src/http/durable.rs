@@ -25,6 +25,7 @@ use enroute_session::{Client, ClientError, DurableHandle, DurableInfo, DurableOp
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 const DEFAULT_PEEK_COUNT: u64 = 10;
@@ -35,24 +36,24 @@ const MAX_BACKOFF: Duration = Duration::from_secs(7 * 86_400);
 
 /// The subscription that a request names, and the caller.
 pub(crate) struct Target {
-    app: App,
-    caller: Caller,
-    name: String,
-    parameters: Parameters,
+    pub(super) app: App,
+    pub(super) caller: Caller,
+    pub(super) name: String,
+    pub(super) parameters: Parameters,
 }
 
 /// The body of `PUT` and `PATCH`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Definition {
+pub(super) struct Definition {
     filter: Option<FilterJson>,
     params: Option<Params>,
-    from: Option<String>,
+    pub(super) from: Option<String>,
     key: Option<String>,
     max_attempts: Option<Count>,
     backoff: Option<String>,
     max_backoff: Option<String>,
-    force: Option<bool>,
+    pub(super) force: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -65,6 +66,8 @@ struct Seek {
 struct Peeked<'a> {
     id: String,
     age_ms: u128,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    matched: &'a [Arc<str>],
     #[serde(flatten)]
     content: Content<'a>,
 }
@@ -95,7 +98,7 @@ impl Target {
         self.connect(may_create).await
     }
 
-    async fn connect(&self, may_create: bool) -> Result<DurableHandle, Problem> {
+    pub(super) async fn connect(&self, may_create: bool) -> Result<DurableHandle, Problem> {
         open(&self.app.administrator(&self.caller).await?, &self.caller, &self.name, may_create).await
     }
 }
@@ -146,7 +149,7 @@ async fn locate(client: &Client, name: &str) -> Result<Option<Home>, ClientError
     }
 }
 
-async fn show_if_exists(handle: &DurableHandle) -> Result<Option<DurableInfo>, ClientError> {
+pub(super) async fn show_if_exists(handle: &DurableHandle) -> Result<Option<DurableInfo>, ClientError> {
     match handle.show().await {
         Err(ClientError::Refused(Refusal::UnknownName { .. })) => Ok(None),
         shown => shown.map(Some),
@@ -160,7 +163,7 @@ fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
 }
 
 impl Definition {
-    fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
+    pub(super) fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
         let filter = BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())?;
         let filter = filter.map(|filter| caller.authorize_exclusive(filter.parse()?)).transpose()?;
         // These commands carry a filter as its canonical text.
@@ -171,7 +174,7 @@ impl Definition {
         Ok(filter)
     }
 
-    fn options(&self) -> Result<DurableOptions, Problem> {
+    pub(super) fn options(&self) -> Result<DurableOptions, Problem> {
         let backoff =
             |name, text: &Option<String>| duration(name, text.as_deref(), Duration::from_millis(1)..=MAX_BACKOFF);
         // An empty key removes the current one.
@@ -285,7 +288,7 @@ pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
     let waiting = target.connect(false).await?.peek(count as u32).await?;
     let events = waiting.iter().filter(|it| caller.may_read(&it.event)).map(|it| {
         let content = Content::new(&it.event, as_documents);
-        encode(&Peeked { id: it.id.to_string(), age_ms: it.age.as_millis(), content })
+        encode(&Peeked { id: it.id.to_string(), age_ms: it.age.as_millis(), matched: &it.matched, content })
     });
     Ok(json(&PeekedEvents { events: events.collect() }))
 }

@@ -161,7 +161,7 @@ fn preflight(request: &Request, foreign: Option<HeaderValue>) -> Response {
     if let Ok(allowed) = HeaderValue::try_from(allowed.collect::<Vec<_>>().join(", ")) {
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     }
-    if ["/v1/consumers/", "/v1/durable/"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
+    if ["/v1/consumers/", "/v1/durable/", "/v1/sets/"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
         let methods = HeaderValue::from_static("GET, POST, PUT, PATCH, DELETE");
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
     }

@@ -17,6 +17,7 @@ mod parameters;
 mod privacy;
 mod publish;
 mod requests;
+mod sets;
 mod socket;
 mod stream;
 mod subscribe;
@@ -31,7 +32,7 @@ use crate::problem::Problem;
 use axum::http::header::{AsHeaderName, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::{MethodRouter, get, post, put};
 use axum::{Extension, Router, middleware};
 use serde::Serialize;
 
@@ -55,6 +56,9 @@ fn routes() -> Routes {
         ("/v1/durable/{name}/seek", post(durable::seek)),
         ("/v1/durable/{name}/purge", post(durable::purge)),
         ("/v1/durable/{name}/redeliver", post(durable::redeliver)),
+        ("/v1/sets/{name}", put(sets::create)),
+        ("/v1/sets/{name}/filters", get(sets::list).put(sets::put).post(sets::put_many).delete(sets::remove)),
+        ("/v1/sets/{name}/match", post(sets::matches)),
         ("/v1/explain", get(explain::explain).post(explain::explain)),
         ("/v1/trace", get(trace::trace)),
         ("/v1/devices", get(health::devices)),

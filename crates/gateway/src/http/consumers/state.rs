@@ -72,6 +72,8 @@ struct Numbered<'a> {
     redeliveries: Option<u8>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     request: bool,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    matched: &'a [Arc<str>],
     #[serde(flatten)]
     content: Content<'a>,
 }
@@ -161,6 +163,8 @@ impl Consumer {
             id: delivery.id.to_string(),
             redeliveries: handle.as_ref().and_then(AckHandle::redeliveries),
             request: delivery.is_request(),
+            // The names of a set's filters follow that of the set.
+            matched: delivery.subscriptions.get(1..).filter(|_| self.source.is_durable()).unwrap_or_default(),
             content: Content::new(&delivery.event, self.settings.as_documents),
         })
     }

@@ -1,0 +1,167 @@
+//! `/v1/sets`: edits filter sets. Their queues are consumed and administered as durable subscriptions.
+
+use super::durable::{Definition, Target, authorize_change, show_if_exists};
+use super::filters::{BoundFilter, FilterJson, Params};
+use super::input::{Object, check_range, read_options};
+use super::{json, output, publish};
+use crate::access::Caller;
+use crate::problem::Problem;
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use enroute_filter::Filter;
+use enroute_session::filter_set::FilterSet;
+use enroute_session::{ClientError, DurableOptions};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+/// The most filters in one request or page.
+const MAX_FILTERS: u64 = 1_000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Batch {
+    filters: Vec<Object<Entry>>,
+}
+
+/// Its filter is read later, so that an invalid one does not fail the batch.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    name: String,
+    filter: Option<Box<RawValue>>,
+    params: Option<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Single {
+    filter: FilterJson,
+    params: Option<Params>,
+}
+
+fn field<T: DeserializeOwned>(json: Option<&RawValue>) -> Result<Option<T>, Problem> {
+    let value = json.map(|json| serde_json::from_str(json.get())).transpose();
+    value.map_err(|error| Problem::bad("options", error.to_string()))
+}
+
+/// Returns the filter to store for the caller, and the warnings about it.
+fn prepare(
+    caller: &Caller,
+    filter: Option<FilterJson>,
+    params: Option<Params>,
+) -> Result<(Filter, Vec<String>), Problem> {
+    let bound = BoundFilter::of_fields(filter.as_ref(), params.as_ref())?.ok_or_else(Problem::no_filter)?;
+    Ok((caller.authorize_exclusive(bound.parse()?)?, bound.warnings()))
+}
+
+impl Entry {
+    fn prepare(&self, caller: &Caller) -> Result<(Filter, Vec<String>), Problem> {
+        prepare(caller, field(self.filter.as_deref())?, field(self.params.as_deref())?)
+    }
+}
+
+/// Opens the set. Reading it needs the right to change it, because its filters are as private as their users.
+async fn open(target: &Target, may_create: bool) -> Result<FilterSet, Problem> {
+    // The size of a set has no quota per user.
+    if target.caller.grant().is_some() {
+        return Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", "a user with a JWT may not use filter sets")
+            .hint("let your backend edit the set, with a token of its own"));
+    }
+    authorize_change(&target.caller, &target.name)?;
+    Ok(target.connect(may_create).await?.into())
+}
+
+/// Returns the events to which a new set of this caller is confined. The broker does not know the caller's filters.
+fn default_scope(caller: &Caller) -> Result<Option<Filter>, Problem> {
+    caller.is_restricted_reader().then(|| caller.authorize_exclusive(Filter::always())).transpose()
+}
+
+async fn open_to_put(target: &Target) -> Result<FilterSet, Problem> {
+    let set = open(target, true).await?;
+    if target.caller.is_restricted_reader() && show_if_exists(set.queue()).await?.is_none() {
+        set.create(default_scope(&target.caller)?, DurableOptions::default()).await?;
+    }
+    Ok(set)
+}
+
+fn filter_name(target: &Target) -> Result<&str, Problem> {
+    target.parameters.only(&["name"])?;
+    let name = target.parameters.single("name")?;
+    name.ok_or_else(|| Problem::bad("name", "the parameter `name` is missing").hint("add ?name=ann/17"))
+}
+
+pub(super) async fn create(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    target.parameters.only(&[])?;
+    let definition: Definition = read_options(&headers, body).await?;
+    if definition.from.is_some() || definition.force.is_some() {
+        return Err(Problem::bad("options", "a filter set has neither from nor force"));
+    }
+    let (within, options) = (definition.filter(&target.caller)?, definition.options()?);
+    let set = open(&target, true).await?;
+    let (status, within) = match show_if_exists(set.queue()).await? {
+        Some(_) => (StatusCode::OK, within),
+        None if within.is_some() => (StatusCode::CREATED, within),
+        None => (StatusCode::CREATED, default_scope(&target.caller)?),
+    };
+    set.create(within, options).await?;
+    Ok((status, json(&set.queue().show().await?)).into_response())
+}
+
+pub(super) async fn put(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    let name = filter_name(&target)?;
+    let Single { filter, params } = read_options(&headers, body).await?;
+    let (filter, warnings) = prepare(&target.caller, Some(filter), params)?;
+    let subscribed = open_to_put(&target).await?.put(name, filter).await?;
+    Ok(json(&json!({ "missing": output::missing([subscribed]), "warnings": warnings })))
+}
+
+pub(super) async fn put_many(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    target.parameters.only(&[])?;
+    let batch: Batch = read_options(&headers, body).await?;
+    check_range("the number of filters", batch.filters.len() as u64, 0..=MAX_FILTERS)?;
+    let set = open_to_put(&target).await?;
+    let (mut filters, mut refused, mut warnings) = (Vec::new(), Vec::<Value>::new(), Vec::new());
+    for Object(entry) in batch.filters {
+        match entry.prepare(&target.caller) {
+            Ok((filter, messages)) => {
+                warnings.extend(messages.iter().map(|message| json!({ "name": entry.name, "message": message })));
+                filters.push((entry.name, filter));
+            }
+            Err(problem) => refused.push(problem.with("name", entry.name).into()),
+        }
+        // Parsing a filter can take milliseconds.
+        tokio::task::yield_now().await;
+    }
+    let report = set.put_many(filters).await?;
+    for filter in report.refused {
+        refused.push(Problem::from(ClientError::from(filter.reason)).with("name", &*filter.name).into());
+    }
+    let missing = output::missing([report.subscribed]);
+    Ok(json(&json!({ "stored": report.stored, "refused": refused, "warnings": warnings, "missing": missing })))
+}
+
+pub(super) async fn remove(target: Target) -> Result<Response, Problem> {
+    let name = filter_name(&target)?;
+    let removed = open(&target, false).await?.remove(name).await?;
+    Ok(json(&json!({ "removed": removed })))
+}
+
+pub(super) async fn list(target: Target) -> Result<Response, Problem> {
+    let parameters = &target.parameters;
+    parameters.only(&["prefix", "after", "count"])?;
+    let count = check_range("count", parameters.number("count")?.unwrap_or(MAX_FILTERS), 1..=MAX_FILTERS)?;
+    let prefix = parameters.single("prefix")?.unwrap_or_default();
+    let after = parameters.single("after")?.filter(|after| !after.is_empty());
+    let page = open(&target, false).await?.list(prefix, after, count as u32).await?;
+    let filters = page.filters.iter().map(|it| json!({ "name": &*it.name, "filter": it.filter.to_string() }));
+    Ok(json(&json!({ "filters": filters.collect::<Value>(), "next": page.next.as_deref() })))
+}
+
+pub(super) async fn matches(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    let (event, warnings) = publish::read_single(&target.app, &target.parameters, &[], &headers, body).await?;
+    let matched = open(&target, false).await?.matches(&event).await?;
+    Ok(json(&json!({ "matched": matched, "warnings": warnings })))
+}
