@@ -31,6 +31,7 @@ RULES_BEYOND_THE_SCHEMA = {
     # Rules that involve several fields, or earlier requests.
     "invalid_argument",
     "key_reused",
+    "limit_filters",
     "no_filter",
     # A handshake, which is not an ordinary request.
     "no_websocket",
