@@ -14,6 +14,9 @@ from conftest import ROOT, run
 WHEELS = Path(sys.prefix).with_name("wheels")
 PAGE = (ROOT / "docs/clients/python.md").read_text(encoding="utf-8")
 EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+#: The examples of this guide form one program.
+GUIDE = (ROOT / "docs/guides/alerts.md").read_text(encoding="utf-8")
+EXAMPLES.append("".join(re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)))
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=range(len(EXAMPLES)))
