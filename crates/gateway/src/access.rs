@@ -134,7 +134,11 @@ impl Access {
 
     /// Returns the user who has this token.
     pub(crate) fn user(&self, token: &str) -> Result<Caller, Rejection> {
-        self.users.get(&TokenHash::of(token)).cloned().map_or_else(|| self.issuers.caller(token), Ok)
+        if let Some(caller) = self.users.get(&TokenHash::of(token)) {
+            return Ok(caller.clone());
+        }
+        let (user, grant) = self.issuers.verify(token)?;
+        Ok(Caller::of_user(user, self.issuers.acl.as_deref()).with_grant(grant))
     }
 
     /// Returns whether clients without a token are served.

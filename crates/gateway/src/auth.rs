@@ -132,7 +132,8 @@ impl FormerClient<'_> {
                 continue;
             };
             if let Some(claims) = self.claims {
-                callers.extend(policy.access.issuers.former_caller(user, claims).map(with_rules));
+                let user = policy.access.issuers.former_user(user, claims);
+                callers.extend(user.map(|user| with_rules(Caller::of_user(user, None))));
                 continue;
             }
             let has_password = listener.passwords.as_ref().is_some_and(|file| file.get(user).is_some());

@@ -7,7 +7,6 @@
 mod keys;
 mod rights;
 
-use crate::access::Caller;
 use crate::auth_files::acl::AclFile;
 use crate::config::{GatewayConfig, Issuer, User};
 use crate::error::GatewayError;
@@ -40,7 +39,7 @@ pub(crate) const EXPIRED: &str = "the token has expired";
 pub(crate) struct Issuers {
     verifiers: Vec<Verifier>,
     /// The ACL file for HTTP.
-    acl: Option<Arc<AclFile>>,
+    pub(crate) acl: Option<Arc<AclFile>>,
 }
 
 struct Verifier {
@@ -118,15 +117,12 @@ impl Issuers {
     }
 
     /// Authenticates a token. The first issuer applies whose key, `iss` and `aud` it has.
-    pub(crate) fn caller(&self, token: &str) -> Result<Caller, Rejection> {
+    pub(crate) fn verify(&self, token: &str) -> Result<(User, Grant), Rejection> {
         let mut detail = "invalid token";
         for verifier in &self.verifiers {
             for (key, revoked) in &verifier.keys {
                 let error = match jsonwebtoken::decode::<Json>(token, &key.decoding_key(), &verifier.validation) {
-                    Ok(decoded) => {
-                        let (user, grant) = verifier.admit(token, &decoded.claims, revoked)?;
-                        return Ok(Caller::of_user(user, self.acl.as_deref()).with_grant(grant));
-                    }
+                    Ok(decoded) => return verifier.admit(token, &decoded.claims, revoked),
                     Err(error) => error,
                 };
                 match error.kind() {
@@ -141,11 +137,10 @@ impl Issuers {
     }
 
     /// Returns a disconnected user with the right to publish that its claims have now.
-    pub(crate) fn former_caller(&self, name: &str, claims: &StoredClaims) -> Option<Caller> {
+    pub(crate) fn former_user(&self, name: &str, claims: &StoredClaims) -> Option<User> {
         let is_same = |it: &&Verifier| is_user_of(&it.settings, name) && it.settings.audience == claims.audience;
         let publish = Some(self.verifiers.iter().find(is_same)?.publish.bind(&claims.publish).ok()?);
-        let user = User { name: name.to_owned(), token: TokenHash::of(""), publish, subscribe: Some(Filter::never()) };
-        Some(Caller::of_user(user, None))
+        Some(User { name: name.to_owned(), token: TokenHash::of(""), publish, subscribe: Some(Filter::never()) })
     }
 }
 

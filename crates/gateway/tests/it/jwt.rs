@@ -245,3 +245,14 @@ fn mistakes_in_the_settings_are_refused() {
         assert!(error.contains(reason) && !error.contains(OLD), "{error}");
     }
 }
+
+#[tokio::test]
+async fn only_a_token_gives_the_name_of_a_subject() {
+    let listener = "[[listeners]]\naddress = '127.0.0.1:0'\nanonymous = true\ntrust_user_names = true";
+    let site = Site::with(&settings("names", OLD, listener)).await;
+    for (name, expected) in [("ann", ConnectAckReason::Success), ("jwt:ann", ConnectAckReason::NotAuthorized)] {
+        let mut mqtt = Client::over(tokio::net::TcpStream::connect(site.gateway.listeners()[0].1).await.unwrap());
+        mqtt.send(Connect { username: Some(name.into()), clean_start: true, ..Connect::default() }).await;
+        assert!(matches!(mqtt.next().await, Packet::ConnectAck(ack) if ack.reason_code == expected), "{name}");
+    }
+}

@@ -27,7 +27,8 @@ fn example_value(path: &str) -> Option<Value> {
     let start = format!("{} = ", path.rsplit('.').next()?);
     let values = EXAMPLE.lines().filter_map(|line| line.trim_start_matches(['#', ' ']).strip_prefix(&start));
     let tables = EXAMPLE.contains(&format!("[[{path}]]")).then_some("[]");
-    values.chain(tables).max_by_key(|value| value.len())?.parse().ok()
+    // A list of tables can have the name of another table's setting.
+    tables.or_else(|| values.max_by_key(|value| value.len()))?.parse().ok()
 }
 
 /// Writes a value as people write it in a variable: without quotes or brackets.
