@@ -11,8 +11,19 @@ export type ParamValue = string | number | bigint | boolean | Date;
 /** Values for the `:name` parameters of a filter. They are never parsed as filter text. An array is for `IN :name`. */
 export type Params = Record<string, ParamValue | readonly ParamValue[]>;
 
-/** A filter with its own parameters, or the result of {@link allOf}. It is accepted wherever a filter's text is. */
-export type Filter = { text: string; params?: Params | undefined } | { allOf: readonly (string | Filter)[] };
+/** A filter with its own parameters. */
+export interface BoundFilter {
+  text: string;
+  params?: Params | undefined;
+}
+
+/** The result of {@link allOf}. */
+export interface CombinedFilter {
+  allOf: readonly (string | Filter)[];
+}
+
+/** A filter that is accepted wherever a filter's text is. */
+export type Filter = BoundFilter | CombinedFilter;
 
 /** The description of a valid filter. */
 export interface Validation {

@@ -27,7 +27,8 @@ export {
   TimeoutError,
 } from "./errors.js";
 export type { Content, Delivery, Gap, ReceiveOptions, Receiver, TraceContext } from "./event.js";
-export { type Filter, type ParamValue, type Params, type Validation, allOf } from "./filter.js";
+export { allOf } from "./filter.js";
+export type { BoundFilter, CombinedFilter, Filter, ParamValue, Params, Validation } from "./filter.js";
 export type { Json, JsonObject } from "./json.js";
 export type { Change, Key, LiveOptions, LiveQuery, LiveSource } from "./live.js";
 export type {
