@@ -6,7 +6,7 @@ use crate::config::{DEFAULT_ADDRESS, GatewayConfig, Listener, MAIN_LISTENER};
 use crate::directory::{Directory, system};
 use crate::dormant::Dormant;
 use crate::error::GatewayError;
-use crate::http::{router, websocket_router};
+use crate::http::{IDLE_TIMEOUT, MAX_BUFFER_BYTES, router, websocket_router};
 use crate::mqtt::Mqtt;
 use crate::policy::{Policy, SharedPolicy};
 use crate::quotas::{Permit, Quota};
@@ -34,10 +34,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Time limit for an idle connection, and for receiving a request's headers.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
-/// Maximum size of a request's headers and of a connection's write buffer.
-pub(crate) const MAX_BUFFER_BYTES: usize = 64 << 10;
 /// Time that shutdown waits for requests in progress.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that may wait to be accepted. Devices reconnect all at once after a restart.

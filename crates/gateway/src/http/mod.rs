@@ -35,6 +35,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get, post, put};
 use axum::{Extension, Router, middleware};
 use serde::Serialize;
+use std::time::Duration;
+
+/// Time limit for an idle connection, and for receiving a request's headers.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(65);
+/// Maximum size of a request's headers and of a connection's write buffer.
+pub(crate) const MAX_BUFFER_BYTES: usize = 64 << 10;
 
 /// Paths with their handlers.
 type Routes = Vec<(&'static str, MethodRouter<App>)>;

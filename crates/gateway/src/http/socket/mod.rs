@@ -7,11 +7,11 @@ mod frame;
 mod streams;
 
 use super::stream::KEEPALIVE_INTERVAL;
+use super::{IDLE_TIMEOUT, MAX_BUFFER_BYTES};
 use crate::access::Peer;
 use crate::app::App;
 use crate::problem::Problem;
 use crate::quotas::Permit;
-use crate::server::{IDLE_TIMEOUT, MAX_BUFFER_BYTES};
 use axum::body::{Body, Bytes};
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
