@@ -222,7 +222,7 @@ pub(crate) fn export(filter: &str, max_in_flight: u16, envelope: bool) -> Result
     if !(1..=MAX_IN_FLIGHT).contains(&max_in_flight) {
         return Err(Failure::permanent(format_args!("`max_in_flight` must be from 1 to {MAX_IN_FLIGHT}")));
     }
-    Ok(Export { filter: filter.parse().context("invalid filter")?, max_in_flight, envelope })
+    Ok(Export { filter: filter.parse().context("invalid filter")?, max_in_flight, envelope, keeps_empty: true })
 }
 
 pub(crate) fn no_direction() -> Failure {

@@ -62,7 +62,7 @@ fn concerns_one_event(error: &ClientError) -> bool {
         ClientError::Refused(Refusal::Reserved | Refusal::NotAdvertised) => true,
         ClientError::Refused(refusal @ Refusal::Limit { what, .. }) => match refusal.rejection() {
             Some(rejection) => matches!(rejection.kind, RejectionKind::InvalidArgument | RejectionKind::KeyReused),
-            None => what == "bytes of a durable event",
+            None => what == "bytes of a durable event" || what.contains("retained message"),
         },
         ClientError::Unsendable(error) => !matches!(error, WireError::Older { .. }),
         _ => false,

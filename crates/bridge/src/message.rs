@@ -5,18 +5,17 @@
 //! twice.
 
 use bytes::Bytes;
-use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits, PayloadFields};
+use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits};
 use enroute_client::{Delivery, Event, TraceContext, Value, ValueRef};
 use enroute_protocol::attribute;
+use enroute_session::conversion::{MAX_LEVELS, MessageOptions, fields, is_empty_message};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const VIA_HEADER: &str = "Enroute-Via";
 const TRACEPARENT: &str = TraceContext::TRACEPARENT;
 const TRACESTATE: &str = TraceContext::TRACESTATE;
-/// The following two limits are those of Enroute's own MQTT gateway, so that the same filters work for both.
-const MAX_LEVELS: usize = 32;
-const MAX_VALUE_BYTES: usize = 256;
 /// A durable event must leave room in a frame for its id and its idempotency key.
 const MAX_EVENT_BYTES: usize = (1024 + 63) * 1024;
 const EVENT_HEADER_BYTES: usize = 12;
@@ -51,8 +50,8 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Returns `None` if the event has crossed this bridge before.
-    pub(crate) fn new(delivery: &Delivery, bridge: &str, envelope: bool) -> Option<Outgoing> {
+    /// Returns `None` if the event has crossed this bridge before. Without `keeps_empty`, an empty message becomes JSON.
+    pub(crate) fn new(delivery: &Delivery, bridge: &str, envelope: bool, keeps_empty: bool) -> Option<Outgoing> {
         let (id, event) = (delivery.id.to_string(), delivery.event.clone());
         let via = event.get(attribute::VIA).and_then(ValueRef::as_str).unwrap_or_default();
         if bridges(via).any(|name| name == bridge) {
@@ -64,9 +63,12 @@ impl Outgoing {
             headers.extend(trace.tracestate().map(|state| (TRACESTATE, state.to_owned())));
         }
         headers.retain(|(_, value)| value.bytes().all(|byte| (b' '..=b'~').contains(&byte)));
+        let is_message = ["topic.l1", "subject.l1"].iter().any(|name| event.get(name).is_some());
         let (body, is_json) = match event.payload() {
             _ if envelope => (to_envelope(&id, &event).into(), true),
-            payload if payload.is_empty() => (event.to_document().into(), true),
+            payload if payload.is_empty() && !(keeps_empty && is_message && is_empty_message(&event)) => {
+                (event.to_document().into(), true)
+            }
             payload => (payload.clone(), serde_json::from_slice::<&RawValue>(&payload).is_ok()),
         };
         Some(Outgoing { id, event, body, is_json, headers })
@@ -95,7 +97,7 @@ impl Addressing {
         if self == Addressing::Topic { "topic" } else { "subject" }
     }
 
-    fn separator(self) -> char {
+    pub(crate) fn separator(self) -> char {
         if self == Addressing::Topic { '/' } else { '.' }
     }
 }
@@ -107,6 +109,7 @@ pub(crate) struct Incoming {
     /// NATS headers, or MQTT user properties.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) payload: Bytes,
+    pub(crate) options: MessageOptions,
     /// The reason why the source could not read the message.
     pub(crate) defect: Option<String>,
     /// The idempotency key, if the source identifies its messages.
@@ -127,7 +130,7 @@ impl Incoming {
         if let Some(defect) = &self.defect {
             return Err(defect.clone());
         }
-        let (mut own, fields) = (self.attributes(bridge), fields(&self.payload).unwrap_or_default());
+        let (mut own, fields) = (self.attributes(bridge), fields(&self.payload, scalar));
         // The payload's own trace context takes precedence over that of the headers.
         let trace = self.header(TRACEPARENT).and_then(|id| TraceContext::parse(id, self.header(TRACESTATE)));
         if let Some(trace) = trace.filter(|_| fields.values.iter().all(|(name, _)| name != TRACEPARENT)) {
@@ -154,7 +157,8 @@ impl Incoming {
             .expect("four short attributes and the payload are within the limits")
     }
 
-    /// The attributes that come from the address and the headers.
+    /// The attributes that come from the address, the options and the headers. Unlike at the gateway, a header is
+    /// always a string, as filters on imported events expect.
     fn attributes(&self, bridge: &str) -> Attributes {
         let is_carried = |name: &str| {
             let has_own_handling = [VIA_HEADER, TRACEPARENT, TRACESTATE].iter().any(|it| name.eq_ignore_ascii_case(it));
@@ -168,6 +172,7 @@ impl Incoming {
         }
         attributes.insert(name.into(), self.address.as_str().into());
         attributes.insert(attribute::VIA.into(), extend(self.header(VIA_HEADER).unwrap_or_default(), bridge).into());
+        attributes.extend(self.options.attributes(Duration::ZERO));
         attributes
     }
 
@@ -181,16 +186,8 @@ impl Incoming {
     }
 }
 
-/// Returns the members of a JSON object. A JSON array or a short text is the attribute `value`.
-fn fields(payload: &[u8]) -> Option<PayloadFields> {
-    PayloadFields::read(payload).or_else(|| scalar(payload).map(PayloadFields::of_scalar))
-}
-
-fn scalar(payload: &[u8]) -> Option<Value> {
-    let text = std::str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim();
-    if text.is_empty() || text.len() > MAX_VALUE_BYTES || text.starts_with('{') {
-        return None;
-    }
+/// Reads a short payload as JSON, or else as a string.
+fn scalar(text: &str) -> Option<Value> {
     if serde_json::from_str::<&RawValue>(text).is_err() {
         return Some(text.into());
     }

@@ -128,7 +128,7 @@ class BothDirections:
         self.assertEqual([event["attributes"]["n"] for event in first(bridge, 6, events)], [1, 2, 3, 4, 5, 6])
         self.assertEqual([json.loads(payload)["n"] for _, _, payload in messages()], [1, 2, 3, 4, 5, 6])
         imported = {self.ADDRESS: self.address("in/x"), f"{self.ADDRESS}.l1": "in", f"{self.ADDRESS}.l2": "x"}
-        self.assertEqual(events()[0]["attributes"], {"n": 1, "enroute.via": "b", **imported, **TRACE})
+        self.assertEqual(events()[0]["attributes"], {"n": 1, "enroute.via": "b", **imported, **TRACE, **self.QOS})
         address, headers, _ = messages()[1]
         self.assertEqual((address, headers), (self.address("in/2"), headers | TRACE | {"Enroute-Via": "b"}))
 
@@ -159,7 +159,7 @@ class BothDirections:
         self.assertEqual(letter["attributes"]["enroute.failed"], "bridge-b")
         for (payload, expected), event in zip(cases, received, strict=True):
             attributes = {k: v for k, v in event["attributes"].items() if not k.startswith((self.ADDRESS, "enroute."))}
-            self.assertEqual(attributes, {"site": "north", **expected})
+            self.assertEqual(attributes, {"site": "north", **expected, **self.QOS})
             self.assertEqual(
                 event.get("payload", "").encode() or base64.b64decode(event.get("payload_base64", "")), payload
             )
@@ -179,6 +179,7 @@ class BothDirections:
 class Mqtt(BothDirections, Case):
     KIND, SERVER, ADDRESS, SEPARATOR, WILDCARD = "mqtt", Mosquitto, "topic", "/", "in/#"
     IMPORT, SMALL, LARGE = "import.topics = ['in/+']", "max_packet_size 4096", ""
+    QOS = {"mqtt.qos": 1}
 
     def watch(self, server):
         return server.subscribe("in/#")
@@ -205,6 +206,7 @@ class Mqtt(BothDirections, Case):
 
 
 class JetStream(BothDirections, Case):
+    QOS = {}
     KIND, SERVER, ADDRESS, SEPARATOR, WILDCARD = "nats", Nats, "subject", ".", "in.>"
     IMPORT, SMALL, LARGE = "import = { stream = 'IN', subject = 'in.*' }", "max_payload: 4096", "max_payload: 4MB"
 

@@ -3,11 +3,9 @@
 use crate::problem::Problem;
 use bytes::Bytes;
 use enroute_filter::{Event, EventBuilder, JsonEvent, JsonEvents, JsonReader, Limits, PayloadFields, Value};
-use enroute_protocol::attribute::{MQTT_PREFIX, TTL};
+use enroute_protocol::attribute::TTL;
+use enroute_session::conversion::{self, MAX_VALUE_BYTES, is_reserved, trimmed};
 use std::cell::RefCell;
-
-/// Maximum length of a text payload that becomes the attribute `value`.
-const MAX_VALUE_BYTES: usize = 256;
 
 type Attribute = (String, Value);
 
@@ -52,10 +50,6 @@ pub(crate) fn extend(base: &Event, payload: &[u8]) -> Option<Event> {
     base.merged(&fields, payload).ok()
 }
 
-fn trimmed(payload: &[u8]) -> Option<&str> {
-    Some(std::str::from_utf8(payload).ok()?.trim_start_matches('\u{feff}').trim())
-}
-
 /// Reads an object with a reader that knows the keys of earlier payloads. That reader suppresses repeated warnings, so
 /// this returns `None` if a value was dropped.
 fn read_repeated(text: &str) -> Option<JsonEvent> {
@@ -81,9 +75,7 @@ pub(crate) fn fit(attributes: Vec<Attribute>, payload: Bytes) -> Result<Converte
 }
 
 fn fields(payload: &[u8]) -> PayloadFields {
-    let is_scalar = |text: &&str| (1..=MAX_VALUE_BYTES).contains(&text.len()) && !text.starts_with(['{', '[']);
-    let scalar = || Some(PayloadFields::of_scalar(value(trimmed(payload).filter(is_scalar)?)));
-    PayloadFields::read(payload).or_else(scalar).unwrap_or_default()
+    conversion::fields(payload, |text| (!text.starts_with('[')).then(|| value(text)))
 }
 
 fn with(builder: EventBuilder, attributes: &[Attribute]) -> EventBuilder {
@@ -94,11 +86,6 @@ fn with(builder: EventBuilder, attributes: &[Attribute]) -> EventBuilder {
 pub(crate) fn or_document(event: &Event) -> Bytes {
     let payload = event.payload();
     if payload.is_empty() && event.has_shape() { event.to_document().into() } else { payload }
-}
-
-/// Returns whether a name is reserved for topic levels and MQTT metadata.
-pub(crate) fn is_reserved(name: &str) -> bool {
-    name.starts_with("topic.l") || name.starts_with(MQTT_PREFIX)
 }
 
 /// Returns whether a field of a topic's payload has to be renamed. A payload cannot make its message expire.

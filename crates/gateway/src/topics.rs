@@ -4,8 +4,7 @@ use crate::problem::Problem;
 use enroute_filter::{Event, Filter, Value, ValueRef};
 use std::sync::LazyLock;
 
-/// Maximum levels in a topic.
-pub(crate) const MAX_LEVELS: usize = 32;
+pub(crate) use enroute_session::conversion::MAX_LEVELS;
 
 /// The attribute names of the levels, and of one more.
 pub(crate) static LEVEL_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| (0..=MAX_LEVELS).map(level_name).collect());

@@ -20,6 +20,8 @@ mod connection;
 mod consume;
 pub mod consumer;
 #[doc(hidden)]
+pub mod conversion;
+#[doc(hidden)]
 pub mod descriptors;
 mod error;
 pub mod filter_set;

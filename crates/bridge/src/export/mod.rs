@@ -32,6 +32,8 @@ pub(crate) struct Export {
     pub(crate) filter: Filter,
     pub(crate) max_in_flight: u16,
     pub(crate) envelope: bool,
+    /// Whether an empty message stays empty. A webhook has no topic, so it gets the attributes instead.
+    pub(crate) keeps_empty: bool,
 }
 
 /// Identifies one attempt to send an event. Later attempts have greater tickets.
@@ -144,7 +146,7 @@ impl<D: Destination> Forwarder<'_, D> {
     }
 
     fn accept(&mut self, message: Message) -> Result<(), Failure> {
-        match Outgoing::new(&message, self.route.name, self.options.envelope) {
+        match Outgoing::new(&message, self.route.name, self.options.envelope, self.options.keeps_empty) {
             Some(outgoing) => self.window.push((message, outgoing), Instant::now()),
             None => message.ack_nowait()?,
         }

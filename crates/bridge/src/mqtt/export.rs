@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::message::Outgoing;
 use crate::template::Template;
 use bytes::BytesMut;
+use enroute_session::conversion::is_retained;
 use rmqtt_codec::types::{Publish, QoS};
 use rmqtt_codec::v5::{Codec, Connect, Packet, PublishAck, PublishAckReason, PublishProperties};
 use std::collections::HashMap;
@@ -17,6 +18,7 @@ use tokio_util::codec::Encoder;
 pub(crate) struct Exporter<'a> {
     connection: Connection,
     topic: &'a Template,
+    keeps_retain: bool,
     unconfirmed: Unconfirmed<()>,
     /// The packet ids in use.
     tickets: HashMap<NonZeroU16, Ticket>,
@@ -33,7 +35,13 @@ impl Mqtt {
         if connection.connack.max_qos == QoS::AtMostOnce {
             return Err(Failure::permanent("the MQTT server does not support QoS 1"));
         }
+        if self.exports_retain && !connection.connack.retain_available {
+            return Err(
+                Failure::permanent("the MQTT server does not support retained messages").hint("remove `export.retain`")
+            );
+        }
         Ok(Exporter {
+            keeps_retain: self.exports_retain,
             connection,
             topic,
             unconfirmed: Unconfirmed::new(),
@@ -107,7 +115,7 @@ impl Exporter<'_> {
         let user_properties = message.headers.iter().map(|(name, value)| ((*name).into(), value.as_str().into()));
         let packet = Packet::Publish(Box::new(Publish {
             dup: false,
-            retain: false,
+            retain: self.keeps_retain && is_retained(&message.event),
             qos: QoS::AtLeastOnce,
             topic: self.topic.render(&message.event)?.into(),
             packet_id: Some(id),

@@ -2,21 +2,26 @@
 
 use super::Mqtt;
 use super::connection::{Connection, RESPONSE_TIMEOUT};
+use super::copies::{Copies, subscription_id};
 use super::decoder::Received;
 use crate::failure::{Failure, log};
 use crate::import::{MAX_BATCH, Source};
 use crate::message::{Addressing, Incoming};
 use crate::template::is_mqtt_text;
 use bytes::Bytes;
+use enroute_session::conversion::MessageOptions;
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{
     Connect, Packet, PublishAck, RetainHandling, Subscribe, SubscribeAckReason, SubscriptionOptions,
 };
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 
 pub(crate) struct Importer<'a> {
     connection: Connection,
     topics: &'a [String],
+    keeps_retain: bool,
+    copies: Copies,
     /// The messages that `receive` has yet to return.
     received: Vec<Incoming>,
     unacknowledged: Vec<NonZeroU16>,
@@ -44,8 +49,15 @@ impl Mqtt {
             tokio::time::sleep(RESPONSE_TIMEOUT).await; // sleep: the timeout
             activity.silence(ping_interval * 2 / 3).await;
         };
-        let mut importer =
-            Importer { connection, topics, received: Vec::new(), unacknowledged: Vec::new(), returned: 0 };
+        let mut importer = Importer {
+            connection,
+            topics,
+            keeps_retain: self.imports_retain,
+            copies: Copies::default(),
+            received: Vec::new(),
+            unacknowledged: Vec::new(),
+            returned: 0,
+        };
         let granted = tokio::select! {
             granted = importer.subscribe() => granted?,
             () = timeout => return Err(Failure::temporary("the MQTT server sent no SUBACK")),
@@ -67,21 +79,44 @@ impl Importer<'_> {
     async fn subscribe(&mut self) -> Result<Vec<SubscribeAckReason>, Failure> {
         // Without this retain handling, every reconnect would import the retained messages again.
         let retain_handling = RetainHandling::AtSubscribeNew;
-        let options = SubscriptionOptions { qos: QoS::AtLeastOnce, retain_handling, ..SubscriptionOptions::default() };
-        let topic_filters = self.topics.iter().map(|topic| (topic.as_str().into(), options)).collect();
-        let subscribe = Subscribe { packet_id: NonZeroU16::MIN, id: None, user_properties: Vec::new(), topic_filters };
-        self.connection.send(Packet::Subscribe(subscribe));
-        loop {
+        let options = SubscriptionOptions {
+            qos: QoS::AtLeastOnce,
+            retain_handling,
+            retain_as_published: self.keeps_retain,
+            ..SubscriptionOptions::default()
+        };
+        let has_ids = self.connection.connack.subscription_identifiers_available;
+        // A packet has only one subscription identifier.
+        for (topic, packet_id) in self.topics.iter().zip((1..=u16::MAX).filter_map(NonZeroU16::new)) {
+            let (id, topic_filters) =
+                (subscription_id(topic).filter(|_| has_ids), vec![(topic.as_str().into(), options)]);
+            self.connection.send(Packet::Subscribe(Subscribe {
+                packet_id,
+                id,
+                user_properties: Vec::new(),
+                topic_filters,
+            }));
+        }
+        let mut granted = BTreeMap::new();
+        while granted.len() < self.topics.len() {
             match self.connection.next().await? {
-                Received::Packet(Packet::SubscribeAck(ack)) => return Ok(ack.status),
+                Received::Packet(Packet::SubscribeAck(ack)) => _ = granted.insert(ack.packet_id, ack.status),
                 packet => self.accept(packet),
             }
         }
+        Ok(granted.into_values().flatten().collect())
     }
 
     fn accept(&mut self, received: Received) {
+        let mut options = MessageOptions::default();
         let (id, address, properties, payload, defect) = match received {
+            Received::Packet(Packet::Publish(it)) if self.copies.is_copy(&it) => {
+                return self.unacknowledged.extend(it.packet_id);
+            }
             Received::Packet(Packet::Publish(it)) => {
+                (options.qos, options.is_retained) = (it.qos.value(), it.retain && self.keeps_retain);
+                options.expiry =
+                    it.properties.as_ref().filter(|_| options.is_retained).and_then(|it| it.message_expiry_interval);
                 (it.packet_id, it.topic.to_string(), it.properties, it.payload, None)
             }
             Received::InvalidPublish { topic, id, reason } => (id, topic, None, Bytes::new(), Some(reason)),
@@ -97,6 +132,7 @@ impl Importer<'_> {
                 address,
                 headers,
                 payload,
+                options,
                 defect,
                 key: None,
             });

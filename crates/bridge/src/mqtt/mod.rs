@@ -1,6 +1,7 @@
 //! A bridge to an MQTT 5 broker. Each direction has its own connection, and both use QoS 1.
 
 mod connection;
+mod copies;
 mod decoder;
 mod export;
 mod import;
@@ -33,6 +34,8 @@ pub(crate) struct MqttSettings {
 #[serde(deny_unknown_fields)]
 struct ImportSettings {
     topics: Vec<String>,
+    #[serde(default)]
+    retain: bool,
 }
 
 #[derive(Deserialize)]
@@ -43,6 +46,8 @@ struct ExportSettings {
     max_in_flight: Option<u16>,
     #[serde(default)]
     envelope: bool,
+    #[serde(default)]
+    retain: bool,
 }
 
 pub(crate) struct Mqtt {
@@ -50,6 +55,9 @@ pub(crate) struct Mqtt {
     /// The topic filters to subscribe to.
     pub(crate) import: Option<Vec<String>>,
     pub(crate) export: Option<(Export, Template)>,
+    /// Whether each direction keeps the retain flag.
+    imports_retain: bool,
+    exports_retain: bool,
     endpoint: Endpoint,
     /// The start of the client ids of both connections.
     client_id: String,
@@ -70,6 +78,8 @@ impl MqttSettings {
             client_id: self.client_id.unwrap_or_else(|| format!("enroute-{}", self.name)),
             username: self.username,
             password: self.password.map(|secret| secret.read(directory)).transpose()?,
+            imports_retain: self.import.as_ref().is_some_and(|import| import.retain),
+            exports_retain: self.export.as_ref().is_some_and(|export| export.retain),
             import: self.import.map(ImportSettings::load).transpose()?,
             export: self.export.map(ExportSettings::load).transpose()?,
             name: self.name,

@@ -100,6 +100,7 @@ impl Source for Importer<'_> {
                 address: message.subject.to_string(),
                 headers: headers.collect(),
                 payload: message.payload,
+                options: Default::default(),
                 defect: None,
                 key: position.map(|position| format!("bridge-{}/{position}", self.bridge.name)),
             });

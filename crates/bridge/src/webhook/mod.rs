@@ -95,7 +95,10 @@ impl WebhookSettings {
         let connector = connector.https_or_http().enable_http1().wrap_connector(Connector::new());
         Ok(Webhook {
             name: self.name,
-            export: config::export(&self.filter, self.max_in_flight.unwrap_or(DEFAULT_IN_FLIGHT), self.envelope)?,
+            export: Export {
+                keeps_empty: false,
+                ..config::export(&self.filter, self.max_in_flight.unwrap_or(DEFAULT_IN_FLIGHT), self.envelope)?
+            },
             endpoint,
             client: Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector),
             headers,

@@ -20,13 +20,15 @@ use crate::{payload, topics};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
-use enroute_protocol::attribute::{MQTT_AT, MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, MQTT_RETAIN, TTL};
+use enroute_protocol::attribute::{MQTT_AT, MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
 use enroute_session::TraceContext;
+use enroute_session::conversion::{MessageOptions, is_empty_message, is_reserved};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::num::NonZeroU32;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+
+pub(crate) use enroute_session::conversion::{is_retained, now};
 
 const TRACE_CONTEXT: [&str; 2] = [TraceContext::TRACEPARENT, TraceContext::TRACESTATE];
 const MAX_TRACE_BYTES: usize = 4_096;
@@ -60,14 +62,6 @@ pub(super) struct MessageConverter {
     pub(super) age: Duration,
 }
 
-/// Returns microseconds since 1970, strictly increasing between calls.
-pub(crate) fn now() -> i64 {
-    static LAST: AtomicI64 = AtomicI64::new(0);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros() as i64);
-    let next = |last: i64| now.max(last.saturating_add(1));
-    next(LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last))).unwrap_or(now))
-}
-
 impl MessageConverter {
     pub(super) fn event(&self, publish: &Publish) -> Result<Converted, Problem> {
         let is_plain = publish.properties.as_ref().is_none_or(is_plain) && !publish.retain && self.client.is_none();
@@ -82,23 +76,10 @@ impl MessageConverter {
 
     fn attributes(&self, publish: &Publish) -> Result<Vec<(String, Value)>, Problem> {
         let mut attributes = topics::attributes(&publish.topic)?;
-        let mut set = |name: &str, value: Value| attributes.push((name.to_owned(), value));
-        if publish.qos > QoS::AtMostOnce {
-            set(MQTT_QOS, i64::from(publish.qos.value()).into());
-        }
-        if publish.retain {
-            set(MQTT_RETAIN, true.into());
-        }
-        if let Some(client) = self.client {
-            set(MQTT_CLIENT, client.into());
-        }
         let expiry = publish.properties.as_ref().and_then(|properties| properties.message_expiry_interval);
-        if let Some(expiry) = expiry {
-            set(TTL, i64::from(expiry.get()).into());
-        }
-        if publish.retain || expiry.is_some() {
-            set(MQTT_AT, now().saturating_sub(self.age.as_micros().try_into().unwrap_or_default()).into());
-        }
+        let options = MessageOptions { qos: publish.qos.value(), is_retained: publish.retain, expiry };
+        attributes.extend(options.attributes(self.age));
+        attributes.extend(self.client.map(|client| (MQTT_CLIENT.to_owned(), client.into())));
         if let Some(properties) = &publish.properties {
             add_properties(properties, &mut attributes)?;
         }
@@ -152,7 +133,7 @@ fn add_properties(properties: &PublishProperties, attributes: &mut Vec<(String, 
     }
     let mut taken: HashSet<String> = attributes.iter().map(|(name, _)| name.clone()).collect();
     for (name, text) in others.user {
-        let is_free = !name.is_empty() && name.len() < 256 && !payload::is_reserved(&name);
+        let is_free = !name.is_empty() && name.len() < 256 && !is_reserved(&name);
         if is_free && taken.insert(name.clone()) {
             attributes.push((name, payload::value(&text)));
         }
@@ -206,11 +187,11 @@ fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     let written: Option<Properties> = text(MQTT_PROPERTIES).and_then(|json| serde_json::from_str(json).ok());
     let mut properties = PublishProperties::default();
     let mut payload = payload::or_document(event);
-    match written {
-        Some(written) => written.restore(&mut properties),
-        // The event consists only of attributes, so send those as the payload.
-        None if payload.is_empty() && has_own_attributes(event) => payload = event.to_json().into(),
-        None => {}
+    if payload.is_empty() && !is_empty_message(event) {
+        payload = event.to_json().into();
+    }
+    if let Some(written) = written {
+        written.restore(&mut properties);
     }
     add_trace_context(event, &mut properties);
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
@@ -250,10 +231,6 @@ pub(super) fn expires(publish: &Publish) -> bool {
     publish.properties.as_ref().is_some_and(|properties| properties.message_expiry_interval.is_some())
 }
 
-pub(super) fn is_retained(event: &Event) -> bool {
-    event.get(MQTT_RETAIN).and_then(ValueRef::as_bool) == Some(true)
-}
-
 pub(super) fn is_from(event: &Event, client: i64) -> bool {
     event.get(MQTT_CLIENT).and_then(ValueRef::as_i64) == Some(client)
 }
@@ -266,13 +243,6 @@ pub(super) fn qos(event: &Event) -> QoS {
     }
 }
 
-/// Returns whether an event has attributes other than those of an empty MQTT message.
-fn has_own_attributes(event: &Event) -> bool {
-    event.attributes().any(|(name, _)| {
-        !["topic", TTL].contains(&name) && !TRACE_CONTEXT.contains(&name) && !payload::is_reserved(name)
-    })
-}
-
 /// Returns whether a topic is valid in MQTT. Publishers that do not use MQTT can set any string.
 fn is_topic(topic: &str) -> bool {
     !topic.is_empty() && topic.len() <= usize::from(u16::MAX) && !topics::has_wildcard_or_nul(topic)
@@ -281,6 +251,7 @@ fn is_topic(topic: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use enroute_protocol::attribute::MQTT_RETAIN;
 
     fn messages() -> impl Iterator<Item = Publish> {
         let (deep, too_deep) = ("a/".repeat(11), "/".repeat(topics::MAX_LEVELS));
