@@ -10,7 +10,7 @@ use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
-use enroute_protocol::rights::{guard_publish, guard_unseen, may_publish};
+use enroute_protocol::rights::{granted_rows, guard_publish, guard_unseen, may_publish};
 use enroute_protocol::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
     page_filter,
@@ -399,8 +399,8 @@ impl Caller {
         }
     }
 
-    /// Checks that the caller may query a named table, which is granted whole or not at all.
-    pub(crate) fn authorize_table(&self, name: &str) -> Result<(), Problem> {
+    /// Checks that the caller may query a named table, and returns the rows that it may read.
+    pub(crate) fn authorize_table(&self, name: &str) -> Result<Filter, Problem> {
         if self.topics.as_ref().is_some_and(|topics| topics.rules().is_some()) {
             return Err(forbidden("an ACL file grants only topics, and so no named table")
                 .hint("query a private table, as in ?topic=sensors/%23&key=topic"));
@@ -408,7 +408,10 @@ impl Caller {
         let ask = Event::builder().attribute(ASK_ATTRIBUTE, name).build()?;
         let page = Event::builder().attribute(TABLE_ATTRIBUTE, name).attribute(READER_ATTRIBUTE, 0).build()?;
         if self.may_read(&page) && self.authorize_publish(&ask).is_ok() {
-            return Ok(());
+            return Ok(Filter::always());
+        }
+        if let Some(rows) = self.readable.as_ref().and_then(|right| granted_rows(right, name)) {
+            return Ok(guard_dead_letters(&rows));
         }
         let (pages, asks) = (page_filter(name), ask_filter(name));
         Err(forbidden(&format!("this user may not query the table {name:?}"))

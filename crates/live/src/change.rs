@@ -34,7 +34,7 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Row {
-    /// The value of the key attribute.
+    /// The value of the key.
     pub key: Value,
     /// The selected attributes of the key's latest event, without a payload.
     pub attributes: Event,
@@ -52,6 +52,10 @@ pub enum LeaveReason {
     Evicted,
     /// A new snapshot does not have the row, for example after a restart of the table.
     Reset,
+    /// An event has deleted the row, or its retained topic was cleared.
+    Deleted,
+    /// The key has had no event for the table's [expiry time](crate::TableOptions::expire_after).
+    Expired,
 }
 
 /// A condition that deserves the user's attention. Its `Display` form names the cause and the remedy.
@@ -68,6 +72,12 @@ pub enum Warning {
     Unordered,
     /// Two tables answer to the same name.
     DuplicateName,
+    /// The table has discarded this many events so far, because an earlier event has a greater order value.
+    Outranked(u64),
+    /// The named table has not read all of its broker's past, so keys that have been quiet since are missing.
+    Partial,
+    /// The table was disconnected or stopped. It gets the durable events of that time, but misses any others.
+    Interrupted,
 }
 
 /// The totals of a table's problems, which every page carries.
@@ -77,6 +87,9 @@ pub struct Counters {
     pub(crate) evicted: u64,
     pub(crate) ignored: u64,
     pub(crate) is_unordered: bool,
+    pub(crate) outranked: u64,
+    pub(crate) is_partial: bool,
+    pub(crate) was_interrupted: bool,
 }
 
 impl Counters {
@@ -88,6 +101,9 @@ impl Counters {
             has_grown(self.evicted, earlier.evicted).then_some(Warning::Evicted(self.evicted)),
             has_grown(self.ignored, earlier.ignored).then_some(Warning::Ignored(self.ignored)),
             (self.is_unordered && !earlier.is_unordered).then_some(Warning::Unordered),
+            has_grown(self.outranked, earlier.outranked).then_some(Warning::Outranked(self.outranked)),
+            (self.is_partial && !earlier.is_partial).then_some(Warning::Partial),
+            (self.was_interrupted && !earlier.was_interrupted).then_some(Warning::Interrupted),
         ];
         let lost = (self.lost > earlier.lost).then(|| Change::Lost(self.lost - earlier.lost));
         lost.into_iter().chain(warnings.into_iter().flatten().map(Change::Warning))
@@ -128,12 +144,14 @@ impl Change {
 }
 
 impl LeaveReason {
-    /// Returns `unmatched`, `evicted` or `reset`.
+    /// Returns `unmatched`, `evicted`, `reset`, `deleted` or `expired`.
     pub fn as_str(self) -> &'static str {
         match self {
             LeaveReason::Unmatched => "unmatched",
             LeaveReason::Evicted => "evicted",
             LeaveReason::Reset => "reset",
+            LeaveReason::Deleted => "deleted",
+            LeaveReason::Expired => "expired",
         }
     }
 }
@@ -161,6 +179,18 @@ impl fmt::Display for Warning {
             Warning::Unordered => f.write_str(
                 "several brokers publish events for the same key, so the latest is an estimate: give the table an \
                  order attribute",
+            ),
+            Warning::Outranked(events) => write!(
+                f,
+                "the table discards events that an earlier one outranks ({events} so far): if the order attribute can \
+                 start again, order by a time instead"
+            ),
+            Warning::Partial => f.write_str(
+                "the table lacks the keys whose last event is older than its start or its `since`: only a configured \
+                 table with `store = true` keeps its rows through restarts",
+            ),
+            Warning::Interrupted => f.write_str(
+                "the table was offline for a time: it gets the durable events of that time, but misses any others",
             ),
             Warning::DuplicateName => {
                 f.write_str("two tables answer to this name, and each query follows one of them: stop or rename one")

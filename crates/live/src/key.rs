@@ -1,6 +1,6 @@
 //! The keys of rows, and the comparison of ordering values.
 
-use enroute_filter::{Number, Timestamp, Value, ValueRef};
+use enroute_filter::{Event, Formula, Number, Timestamp, TimestampError, Value, ValueRef};
 use std::cmp::Ordering;
 use triomphe::ThinArc;
 
@@ -9,6 +9,11 @@ const INT: u8 = 1;
 const FLOAT: u8 = 2;
 const STRING: u8 = 3;
 const TIME: u8 = 4;
+/// The key of a cleared topic's tombstone, which no row can have.
+const TOPIC: u8 = 5;
+
+/// The longest key that is computed or read from a payload. Readers may receive the key as an attribute.
+const MAX_DERIVED_BYTES: usize = 32 << 10;
 
 /// The value of a key attribute, encoded as a type byte and the value's bytes. Values that are equal in a filter, such
 /// as 7 and 7.0, are the same key. It is one shared pointer, since tables and readers hold millions.
@@ -58,6 +63,42 @@ pub(crate) fn encode(value: ValueRef<'_>, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
+/// Encodes an event's key: the value of the expressions if there are any, and otherwise that of the attribute.
+pub(crate) fn read(event: &Event, attribute: &str, expressions: &[Formula], out: &mut Vec<u8>) -> Option<()> {
+    match expressions {
+        [] => match event.get(attribute) {
+            Some(value) => return encode(value, out),
+            None => encode(event.expanded().get(attribute)?, out)?,
+        },
+        [expression] => encode(expression.evaluate(event)?.as_ref(), out)?,
+        // Every client can use a string as a key, so several values become the text of a JSON array.
+        _ => {
+            out.clear();
+            out.push(STRING);
+            for (index, expression) in expressions.iter().enumerate() {
+                out.push(if index == 0 { b'[' } else { b',' });
+                serde_json::to_writer(&mut *out, &normalise(expression.evaluate(event)?.as_ref())?).ok()?;
+            }
+            out.push(b']');
+        }
+    }
+    (out.len() - 1 <= MAX_DERIVED_BYTES).then_some(())
+}
+
+pub(crate) fn of_topic(topic: &str) -> Vec<u8> {
+    [&[TOPIC], topic.as_bytes()].concat()
+}
+
+/// Reads a string as a time if it is one. A date and time without a zone counts as UTC.
+fn as_time(value: ValueRef<'_>) -> ValueRef<'_> {
+    let Some(text) = value.as_str() else { return value };
+    let time = text.parse().or_else(|error| match error {
+        TimestampError::NoZone => format!("{text}Z").parse().or_else(|_| format!("{text}T00:00Z").parse()),
+        error => Err(error),
+    });
+    time.map_or(value, ValueRef::Time)
+}
+
 fn decode(bytes: &[u8]) -> Option<ValueRef<'_>> {
     Some(match bytes.split_first()? {
         (&BOOL, &[value]) => ValueRef::Bool(value != 0),
@@ -77,8 +118,10 @@ pub(crate) fn normalise(value: ValueRef<'_>) -> Option<ValueRef<'_>> {
     }
 }
 
-/// Compares two values as a filter does. Values of different types are ordered by their types.
+/// Compares two values as a filter does, but the texts of times as times. Values of different types are
+/// ordered by their types.
 pub(crate) fn compare(left: ValueRef<'_>, right: ValueRef<'_>) -> Ordering {
+    let (left, right) = (as_time(left), as_time(right));
     let number = |value| match value {
         ValueRef::Int(int) => Some(Number::from(int)),
         ValueRef::Float(float) => Number::from_f64(float),

@@ -32,6 +32,19 @@ impl<T> KeyMap<T> {
         &self.slots[slot]
     }
 
+    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut T> {
+        self.at_mut(self.find(key)?.0)
+    }
+
+    pub(crate) fn at_mut(&mut self, slot: u32) -> Option<&mut T> {
+        Some(&mut self.slots[slot].as_mut()?.1)
+    }
+
+    /// Returns the occupied slots with their values.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = (u32, &T)> {
+        (0..).zip(self.slots.iter()).filter_map(|(slot, entry)| Some((slot, &entry.as_ref()?.1)))
+    }
+
     /// Adds a key that the map does not have, and returns its slot.
     pub(crate) fn add(&mut self, key: Key, value: T) -> u32 {
         let hash = self.index.hash(key.as_bytes());

@@ -13,7 +13,7 @@
 //! 4. `connected`: Silence counts only while the table is connected.
 //! 5. `visit`: A round visits each key that it has listed, and reads the current row.
 //! 6. `list-silent`: A round lists the keys that have fallen silent, as well as the changed ones.
-//! 7. `list-evicted`: It also lists the keys that were evicted.
+//! 7. `list-evicted`: It also lists the keys that were evicted or deleted, or have expired.
 //! 8. `removal`: A removal is sent only for a row that was sent to this reader.
 //! 9. `unchanged`: A row is sent only if it differs from the last one that was sent.
 //! 10. `repeat`: An ask with the previous cursor gets the same page again.
@@ -22,22 +22,30 @@
 //! 13. `cursor`: The reader accepts only the page that answers its cursor.
 //! 14. `sweep`: Rows that a snapshot does not confirm leave at its end.
 //! 15. `pace`: The reader waits for [`Query::every`] between rounds.
+//! 16. `tombstone`: A deleted key keeps its rank, so that an older event cannot bring it back.
+//! 17. `age`: Silence and expiry count from an event's publication, not from its arrival.
+//! 18. `compaction`: A stored block is dropped only after its current rows have been stored again.
 //!
 //! `tests/it/schedules.rs` checks the guarantee under random faults, and `crates/tools/mutations` shows that it fails
 //! without any one of the rules.
 
 #![warn(missing_debug_implementations)]
 
+mod blocks;
 mod change;
 mod key;
 mod key_map;
+mod latest;
 mod message;
 mod options;
 mod reader;
+mod retained;
 mod rows;
 mod table;
 mod view;
 
+#[doc(hidden)]
+pub use blocks::Block;
 pub use change::{Change, Counters, LeaveReason, Row, Warning};
 pub use key::Key;
 pub use message::{Ask, Entry, Page, PageId, ReaderId, Reply, Request};

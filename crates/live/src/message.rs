@@ -6,10 +6,15 @@
 //! | message | payload |
 //! | --- | --- |
 //! | ask | version, reader (8), 0, cursor, pinned (1), page bytes (4), timeout and silence in ms (8 each), number of selected names (2), the names, the filter |
+//! | extended ask | version, reader (8), 2, length (4), label, and the rest of an ask |
 //! | close | version, reader (8), 1 |
 //! | page | version, 0, cursor, id, flags (1), lost, evicted and ignored (8 each), key name, entries: kind (1), length (4), event or key |
+//! | extended page | as a page, with a flag, and outranked (8) after ignored. Without a key name, each row is followed by a length (4) and its key. |
 //! | started | version, 1 |
 //! | refused | version, 2, text |
+//!
+//! A table of release 0.1.2 refuses an extended ask, and the reader then sends plain ones. Only an extended ask gets an
+//! extended page.
 //!
 //! Every version must keep the reader's position in a request and the layout of a refusal, so that a table can refuse
 //! a version that it does not know.
@@ -18,6 +23,8 @@ use crate::options::millis;
 use crate::{Counters, Key, LeaveReason, Query};
 use bytes::{Buf, BufMut, Bytes};
 use enroute_filter::{Conjunction, Constraint, Event, EventError, Filter, Limits, Test, ValueRef};
+use enroute_protocol::attribute::WHERE;
+use enroute_protocol::rights::guard_read;
 use enroute_protocol::{ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, is_table_event};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +33,7 @@ const VERSION: u8 = 1;
 
 const ASK: u8 = 0;
 const CLOSE: u8 = 1;
+const EXTENDED_ASK: u8 = 2;
 
 const PAGE: u8 = 0;
 const STARTED: u8 = 1;
@@ -35,10 +43,20 @@ const ROW: u8 = 0;
 const SILENT_ROW: u8 = 1;
 const UNMATCHED: u8 = 2;
 const EVICTED: u8 = 3;
+const DELETED: u8 = 4;
+const EXPIRED: u8 = 5;
 
 const IS_FIRST: u8 = 1;
 const IS_LAST: u8 = 2;
 const IS_UNORDERED: u8 = 4;
+const IS_EXTENDED: u8 = 8;
+const IS_PARTIAL: u8 = 16;
+const WAS_INTERRUPTED: u8 = 32;
+
+/// The refusal of a request that a table does not know, in every release.
+pub(crate) const UNREADABLE: &str = "the table cannot read this query: it may run an older release";
+/// A label has to fit into the attributes of a page.
+const MAX_LABEL_BYTES: usize = 60 << 10;
 
 /// The largest page size that a reader can ask for. A page ends with the entry that reaches its size.
 pub(crate) const MAX_PAGE_BYTES: u32 = 256 << 10;
@@ -86,7 +104,26 @@ pub struct Ask {
     pub(crate) is_pinned: bool,
     /// The size at which the page ends.
     pub page_bytes: u32,
+    pub(crate) is_extended: bool,
+    pub(crate) label: Option<Label>,
 }
+
+/// The rows to which a right confines a reader. Its replies repeat the text, by which brokers let them pass.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Label {
+    pub(crate) text: Arc<str>,
+    pub(crate) rows: Filter,
+}
+
+impl Label {
+    pub(crate) fn parse(text: &str) -> Option<Label> {
+        let rows = Filter::parse(text).ok().filter(|_| text.len() <= MAX_LABEL_BYTES)?;
+        Some(Label { text: text.into(), rows: guard_read(&rows) })
+    }
+}
+
+/// A reply, with its reader and that reader's label.
+pub(crate) type Addressed = (ReaderId, Option<Arc<str>>, Reply);
 
 /// A message from a table to a reader.
 #[derive(Clone, Debug, PartialEq)]
@@ -110,7 +147,9 @@ pub struct Page {
     /// Whether it ends a round.
     pub is_last: bool,
     pub(crate) counters: Counters,
+    /// Empty if the key consists of expressions.
     pub(crate) key_attribute: Arc<str>,
+    pub(crate) is_extended: bool,
     /// The changed rows.
     pub entries: Vec<Entry>,
 }
@@ -138,12 +177,23 @@ impl Entry {
                 (if *is_silent { SILENT_ROW } else { ROW }, attributes.as_bytes())
             }
             Entry::Removal(key, LeaveReason::Evicted) => (EVICTED, key.as_bytes()),
+            Entry::Removal(key, LeaveReason::Deleted) => (DELETED, key.as_bytes()),
+            Entry::Removal(key, LeaveReason::Expired) => (EXPIRED, key.as_bytes()),
             Entry::Removal(key, _) => (UNMATCHED, key.as_bytes()),
         }
     }
 
-    pub(crate) fn encoded_len(&self) -> usize {
-        1 + size_of::<u32>() + self.parts().1.len()
+    pub(crate) fn encoded_len(&self, key_attribute: &str) -> usize {
+        let key = self.separate_key(key_attribute).map_or(0, |key| size_of::<u32>() + key.len());
+        1 + size_of::<u32>() + self.parts().1.len() + key
+    }
+
+    /// The key of a row that does not have it as an attribute.
+    fn separate_key(&self, key_attribute: &str) -> Option<&[u8]> {
+        match self {
+            Entry::Row { key, .. } if key_attribute.is_empty() => Some(key.as_bytes()),
+            _ => None,
+        }
     }
 }
 
@@ -161,8 +211,11 @@ impl Request {
         let mut out = vec![VERSION];
         out.put_i64(reader.0);
         match self {
-            Request::Ask(Ask { query, cursor, is_pinned, page_bytes }) => {
-                out.put_u8(ASK);
+            Request::Ask(Ask { query, cursor, is_pinned, page_bytes, is_extended, label }) => {
+                out.put_u8(if *is_extended { EXTENDED_ASK } else { ASK });
+                if *is_extended {
+                    put_slice(&mut out, label.as_ref().map_or(&[], |label| label.text.as_bytes()));
+                }
                 put_page_id(&mut out, *cursor);
                 out.put_u8((*is_pinned).into());
                 out.put_u32(*page_bytes);
@@ -180,6 +233,12 @@ impl Request {
         Event::builder().attribute(ASK_ATTRIBUTE, table).payload(out).build()
     }
 
+    /// The label that the replies to this request need.
+    #[doc(hidden)]
+    pub fn label(&self) -> Option<Arc<str>> {
+        if let Request::Ask(ask) = self { Some(ask.label.as_ref()?.text.clone()) } else { None }
+    }
+
     /// Decodes a request and its sender. Returns `None` if the event is not from a reader.
     pub fn from_event(event: &Event) -> Option<(ReaderId, Request)> {
         event.get(ASK_ATTRIBUTE).filter(|_| is_table_event(event))?;
@@ -187,12 +246,19 @@ impl Request {
         let (version, reader) = (bytes.try_get_u8().ok()?, ReaderId(bytes.try_get_i64().ok()?));
         let request = match (version, bytes.split_first()) {
             (VERSION, Some((&ASK, rest))) => read_ask(rest).map_or(Request::Unreadable, Request::Ask),
+            (VERSION, Some((&EXTENDED_ASK, rest))) => read_extended_ask(rest).map_or(Request::Unreadable, Request::Ask),
             (VERSION, Some((&CLOSE, _))) => Request::Close,
             _ => Request::Unreadable,
         };
         // A refusal to this id would end every reader.
         (reader != ReaderId::ALL).then_some((reader, request))
     }
+}
+
+fn read_extended_ask(mut bytes: &[u8]) -> Option<Ask> {
+    let text = std::str::from_utf8(read_slice(&mut bytes)?).ok()?;
+    let label = if text.is_empty() { None } else { Some(Label::parse(text)?) };
+    Some(Ask { is_extended: true, label, ..read_ask(bytes)? })
 }
 
 fn read_ask(mut bytes: &[u8]) -> Option<Ask> {
@@ -204,7 +270,7 @@ fn read_ask(mut bytes: &[u8]) -> Option<Ask> {
     let select = (0..count).map(|_| read_name(&mut bytes).map(str::to_owned)).collect::<Option<_>>()?;
     let query = Query { select, silent, timeout, ..Query::new(Filter::from_bytes(bytes).ok()?) };
     query.check().ok()?;
-    Some(Ask { query: query.into(), cursor, is_pinned, page_bytes })
+    Some(Ask { query: query.into(), cursor, is_pinned, page_bytes, is_extended: false, label: None })
 }
 
 impl Reply {
@@ -213,6 +279,12 @@ impl Reply {
     /// # Errors
     /// The event exceeds a limit.
     pub fn to_event(&self, table: &str, reader: ReaderId) -> Result<Event, EventError> {
+        self.to_labelled_event(table, reader, None)
+    }
+
+    /// As [`Reply::to_event`], for a reader that may have a label.
+    #[doc(hidden)]
+    pub fn to_labelled_event(&self, table: &str, reader: ReaderId, label: Option<&str>) -> Result<Event, EventError> {
         let mut out = vec![VERSION];
         match self {
             Reply::Page(page) => put_page(&mut out, page),
@@ -222,7 +294,8 @@ impl Reply {
                 out.put_slice(reason.as_bytes());
             }
         }
-        Event::builder().attribute(TABLE_ATTRIBUTE, table).attribute(READER_ATTRIBUTE, reader.0).payload(out).build()
+        let event = label.into_iter().fold(Event::builder(), |event, label| event.attribute(WHERE, label));
+        event.attribute(TABLE_ATTRIBUTE, table).attribute(READER_ATTRIBUTE, reader.0).payload(out).build()
     }
 
     /// Decodes a reply. Returns `None` if the event is not one.
@@ -238,20 +311,26 @@ impl Reply {
 }
 
 fn put_page(out: &mut Vec<u8>, page: &Page) {
-    let Counters { lost, evicted, ignored, is_unordered } = page.counters;
+    let Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted } = page.counters;
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
     out.put_u8(PAGE);
     put_page_id(out, page.after);
     put_page_id(out, Some(page.id));
-    out.put_u8(flag(page.is_first, IS_FIRST) | flag(page.is_last, IS_LAST) | flag(is_unordered, IS_UNORDERED));
-    for count in [lost, evicted, ignored] {
+    let layout = flag(page.is_first, IS_FIRST) | flag(page.is_last, IS_LAST) | flag(page.is_extended, IS_EXTENDED);
+    let warnings =
+        flag(is_unordered, IS_UNORDERED) | flag(is_partial, IS_PARTIAL) | flag(was_interrupted, WAS_INTERRUPTED);
+    out.put_u8(layout | warnings);
+    for count in [lost, evicted, ignored].into_iter().chain(page.is_extended.then_some(outranked)) {
         out.put_u64(count);
     }
     put_name(out, &page.key_attribute);
-    for (kind, bytes) in page.entries.iter().map(Entry::parts) {
-        out.put_u8(kind);
-        out.put_u32(bytes.len() as u32);
-        out.put_slice(bytes);
+    for entry in &page.entries {
+        let (kind, bytes) = entry.parts();
+        out.put_u8(if kind > EVICTED && !page.is_extended { UNMATCHED } else { kind });
+        put_slice(out, bytes);
+        if let Some(key) = entry.separate_key(&page.key_attribute) {
+            put_slice(out, key);
+        }
     }
 }
 
@@ -259,25 +338,42 @@ fn read_page(mut bytes: &[u8]) -> Option<Page> {
     let (after, id, flags) = (read_page_id(&mut bytes)?, read_page_id(&mut bytes)??, bytes.try_get_u8().ok()?);
     let mut count = || bytes.try_get_u64().ok();
     let (lost, evicted, ignored) = (count()?, count()?, count()?);
+    let [is_first, is_last, is_extended, is_unordered, is_partial, was_interrupted] =
+        [IS_FIRST, IS_LAST, IS_EXTENDED, IS_UNORDERED, IS_PARTIAL, WAS_INTERRUPTED].map(|bit| flags & bit != 0);
+    let outranked = if is_extended { count()? } else { 0 };
     let key_attribute = read_name(&mut bytes)?;
     let mut entries = Vec::new();
     while let Ok(kind) = bytes.try_get_u8() {
-        let length = bytes.try_get_u32().ok()? as usize;
-        let content = bytes.split_off(..length)?;
+        let content = read_slice(&mut bytes)?;
         entries.push(match kind {
             ROW | SILENT_ROW => {
                 // A copy, so that a row that the application keeps does not keep its whole page.
                 let attributes = Event::from_bytes(Bytes::copy_from_slice(content), &Limits::default()).ok()?;
-                Entry::Row { key: Key::new(attributes.get(key_attribute)?)?, attributes, is_silent: kind == SILENT_ROW }
+                let key = match key_attribute {
+                    "" => Key::from_bytes(read_slice(&mut bytes)?)?,
+                    name => Key::new(attributes.get(name)?)?,
+                };
+                Entry::Row { key, attributes, is_silent: kind == SILENT_ROW }
             }
             UNMATCHED => Entry::Removal(Key::from_bytes(content)?, LeaveReason::Unmatched),
             EVICTED => Entry::Removal(Key::from_bytes(content)?, LeaveReason::Evicted),
+            DELETED => Entry::Removal(Key::from_bytes(content)?, LeaveReason::Deleted),
+            EXPIRED => Entry::Removal(Key::from_bytes(content)?, LeaveReason::Expired),
             _ => return None,
         });
     }
-    let counters = Counters { lost, evicted, ignored, is_unordered: flags & IS_UNORDERED != 0 };
-    let (is_first, is_last) = (flags & IS_FIRST != 0, flags & IS_LAST != 0);
-    Some(Page { after, id, is_first, is_last, counters, key_attribute: key_attribute.into(), entries })
+    let counters = Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted };
+    Some(Page { after, id, is_first, is_last, counters, key_attribute: key_attribute.into(), is_extended, entries })
+}
+
+pub(crate) fn put_slice(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+pub(crate) fn read_slice<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = bytes.try_get_u32().ok()? as usize;
+    bytes.split_off(..length)
 }
 
 fn put_page_id(out: &mut Vec<u8>, id: Option<PageId>) {

@@ -1,12 +1,13 @@
 //! The definitions of tables and queries.
 
-use enroute_filter::{Event, Filter, Limit};
+use enroute_filter::{Event, Filter, Formula, Limit};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 const MAX_SELECTED: usize = 256;
+const MAX_KEY_PARTS: usize = 16;
 /// Rows are numbered with 32 bits.
 const ROW_LIMITS: RangeInclusive<usize> = 1..=1_000_000_000;
 const TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3_600);
@@ -19,7 +20,7 @@ type Predicate = Arc<dyn Fn(&Event) -> bool + Send + Sync>;
 pub struct TableOptions {
     /// The events that the table subscribes to.
     pub scope: Filter,
-    /// The attribute that identifies a row.
+    /// The attribute that identifies a row, or the expressions of [`TableOptions::key_by`].
     pub key: String,
     /// See [`TableOptions::order()`].
     pub order: Option<String>,
@@ -32,6 +33,10 @@ pub struct TableOptions {
     /// See [`TableOptions::max_readers()`].
     pub max_readers: usize,
     pub(crate) admit: Option<Predicate>,
+    /// Empty if the key is an attribute.
+    pub(crate) key_expressions: Vec<Formula>,
+    pub(crate) delete_when: Option<Filter>,
+    pub(crate) expire_after: Option<Duration>,
 }
 
 impl TableOptions {
@@ -39,7 +44,52 @@ impl TableOptions {
     /// value when later events for its key fall outside the scope.
     pub fn new(scope: Filter, key: impl Into<String>) -> TableOptions {
         let (max_rows, max_bytes, max_readers) = (1_000_000, 1 << 30, 256);
-        TableOptions { scope, key: key.into(), order: None, since: None, max_rows, max_bytes, max_readers, admit: None }
+        TableOptions {
+            scope,
+            key: key.into(),
+            order: None,
+            since: None,
+            max_rows,
+            max_bytes,
+            max_readers,
+            admit: None,
+            key_expressions: Vec::new(),
+            delete_when: None,
+            expire_after: None,
+        }
+    }
+
+    /// Defines a table whose key consists of expressions of the filter language, such as `site, device` or
+    /// `COALESCE(after.id, before.id)`. A key of several values is a string that has them as a JSON array.
+    ///
+    /// # Errors
+    /// A message that says what is wrong with the expressions.
+    pub fn key_by(scope: Filter, expressions: &str) -> Result<TableOptions, String> {
+        let key_expressions = Formula::parse_list(expressions).map_err(|error| format!("invalid key: {error}"))?;
+        if key_expressions.len() > MAX_KEY_PARTS {
+            return Err(format!("a key can have at most {MAX_KEY_PARTS} parts"));
+        }
+        if key_expressions.iter().any(|expression| expression.attributes().next().is_none()) {
+            return Err("a part of the key is a constant: write an unusual attribute name in [brackets]".into());
+        }
+        Ok(TableOptions { key_expressions, ..TableOptions::new(scope, expressions) })
+    }
+
+    /// Makes the events that match this filter delete their key's row. They must be within the scope. One without the
+    /// order attribute ranks by its time of publication.
+    #[must_use]
+    pub fn delete_when(self, condition: Filter) -> TableOptions {
+        TableOptions { delete_when: Some(condition), ..self }
+    }
+
+    /// Removes a row when its key has had no event for this long.
+    #[must_use]
+    pub fn expire_after(self, duration: Duration) -> TableOptions {
+        TableOptions { expire_after: Some(duration), ..self }
+    }
+
+    pub(crate) fn deletes(&self, event: &Event) -> bool {
+        self.delete_when.as_ref().is_some_and(|condition| condition.matches(event))
     }
 
     /// Keeps the event with the greatest value of this attribute, such as a version or a timestamp. Without it, the
@@ -84,7 +134,16 @@ impl TableOptions {
     /// # Errors
     /// A message that names the invalid option.
     pub fn check(&self) -> Result<(), String> {
-        check_name("the key attribute", &self.key)?;
+        if self.key_expressions.is_empty() {
+            check_name("the key attribute", &self.key)?;
+        }
+        if self.expire_after.is_some_and(|duration| duration < Duration::from_millis(1)) {
+            return Err("the time after which a row expires must be at least 1ms".into());
+        }
+        let is_in_scope = |part| self.scope.conjunctions().iter().any(|scope| scope.overlaps(part));
+        if self.delete_when.as_ref().is_some_and(|condition| !condition.conjunctions().iter().any(is_in_scope)) {
+            return Err("no event in the scope can match the deletion condition: widen the scope".into());
+        }
         if let Some(order) = &self.order {
             check_name("the order attribute", order)?;
         }
@@ -211,4 +270,9 @@ fn check_name(owner: &str, name: &str) -> Result<(), String> {
 /// Converts a duration to whole milliseconds, saturating.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Converts a duration to milliseconds that can be added to a table's times without an overflow.
+pub(crate) fn span(duration: Duration) -> i64 {
+    millis(duration).min(1 << 60) as i64
 }

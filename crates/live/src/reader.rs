@@ -1,7 +1,7 @@
 //! A reader, which asks a table for pages and turns them into changes.
 
 use crate::key_map::KeyMap;
-use crate::message::{MAX_PAGE_BYTES, digest};
+use crate::message::{Label, MAX_PAGE_BYTES, UNREADABLE, digest};
 use crate::{Ask, Change, Counters, Entry, LeaveReason, Page, PageId, Query, Row, Warning};
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +36,10 @@ pub struct Reader {
     is_between_rounds: bool,
     is_ready: bool,
     is_stale: bool,
+    label: Option<Label>,
+    /// Whether the table is assumed to read extended asks, and the number of those that it may still refuse.
+    is_extended: bool,
+    unanswered_extended: u64,
 }
 
 impl Reader {
@@ -56,6 +60,9 @@ impl Reader {
             is_between_rounds: false,
             is_ready: false,
             is_stale: false,
+            label: None,
+            is_extended: true,
+            unanswered_extended: 0,
         }
     }
 
@@ -83,7 +90,35 @@ impl Reader {
             now + if self.is_between_rounds && !is_retry { self.query.timeout } else { self.query.retry_delay() };
         // Two tables would answer each other's cursors with snapshots for ever. A retry lets the other one take over.
         let is_pinned = self.has_seen_two_tables && !is_retry;
-        Some(Ask { query: self.query.clone(), cursor: self.cursor, is_pinned, page_bytes: self.page_bytes })
+        let (query, label) = (self.query.clone(), self.label.clone());
+        let is_extended = self.is_extended || label.is_some();
+        self.unanswered_extended += u64::from(is_extended);
+        Some(Ask { query, cursor: self.cursor, is_pinned, page_bytes: self.page_bytes, is_extended, label })
+    }
+
+    /// Returns whether the reader continues after a refusal, with the asks of an older table.
+    #[doc(hidden)]
+    pub fn falls_back(&mut self, refusal: &str) -> bool {
+        let falls_back = refusal == UNREADABLE && self.unanswered_extended > 0 && self.label.is_none();
+        if falls_back {
+            (self.is_extended, self.due) = (false, Duration::ZERO);
+            self.unanswered_extended -= 1;
+        }
+        falls_back
+    }
+
+    /// Sets the label that access rules require of this reader's pages. The table answers a new one with a snapshot.
+    ///
+    /// # Errors
+    /// A message, if the label is invalid.
+    #[doc(hidden)]
+    pub fn set_label(&mut self, text: Option<&str>) -> Result<(), &'static str> {
+        if self.label.as_ref().map(|label| &*label.text) != text {
+            let invalid = "the access rule's condition on the table's rows is too long or invalid";
+            self.label = text.map(|text| Label::parse(text).ok_or(invalid)).transpose()?;
+            self.due = Duration::ZERO;
+        }
+        Ok(())
     }
 
     /// Makes an unanswered ask due again, because the table has just started or either side has reconnected.
@@ -108,6 +143,11 @@ impl Reader {
                 self.on_second_table(changes);
             }
             (self.previous_incarnation, self.counters) = (incarnation, Counters::default());
+            // The table may have been upgraded.
+            self.is_extended = true;
+        }
+        if page.is_extended {
+            self.unanswered_extended = 0;
         }
         if let Some(asked) = self.asked.take().filter(|_| !self.is_between_rounds) {
             let is_fast = now < asked + TARGET_PAGE_TIME;

@@ -1,42 +1,38 @@
-//! The rows of a table, indexed by key and by the time of their last update.
+//! The rows of a table, indexed by key, by the order of their updates, by the time of their last event, and by topic.
 
 use crate::Key;
 use crate::key_map::KeyMap;
+use crate::retained::{self, retained_topic};
 use enroute_filter::Event;
 use enroute_protocol::EventId;
-use enroute_tables::{prefetch, prefetch_all};
-use std::collections::VecDeque;
-use std::ops::Range;
+use enroute_tables::{Directory, prefetch, prefetch_all};
+use std::collections::{BTreeSet, VecDeque};
 
 /// The memory of a row besides its event and key: the slot, the index, the log, and the allocator's rounding.
 const ROW_OVERHEAD: usize = 160;
-/// A stamp has this many low bits to order the updates within one millisecond.
-const SEQUENCE_BITS: u32 = 20;
 
-/// The position of an update. Stamps are unique and ascending, and their high bits are the table's connected time in
-/// milliseconds. So both "changed since" and "silent since" are ranges of one log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Stamp(u64);
-
-impl Stamp {
-    /// The least stamp of a millisecond.
-    pub(crate) fn at(clock: u64) -> Stamp {
-        Stamp(clock << SEQUENCE_BITS)
-    }
-
-    pub(crate) fn clock(self) -> u64 {
-        self.0 >> SEQUENCE_BITS
-    }
-}
+/// The position of an update. Stamps are unique and ascending.
+pub(crate) type Stamp = u64;
 
 /// The latest event of a key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct StoredRow {
     pub(crate) event: Event,
     pub(crate) id: EventId,
     /// The estimated time of publication, in milliseconds since the table's start.
     pub(crate) published: i64,
+    /// The table's connected time at the publication of the key's last event, even if that was outranked.
+    pub(crate) heard: i64,
     pub(crate) stamp: Stamp,
+    /// The number of the stored block that has this state of the row, or 0.
+    pub(crate) block: u64,
+}
+
+impl StoredRow {
+    /// This is exact for the events of one broker, and otherwise an estimate.
+    pub(crate) fn is_published_after(&self, other: &StoredRow) -> bool {
+        if self.id.origin == other.id.origin { self.id > other.id } else { self.published >= other.published }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +41,10 @@ pub(crate) struct Rows {
     /// The stamp and the slot of each update, in order. An entry is outdated if its row has another stamp. Leaving it
     /// in place makes an update several times cheaper than in a tree.
     log: VecDeque<(Stamp, u32)>,
+    /// Each row's `heard` and slot. It exists only once silence or expiry needs it.
+    by_time: Option<BTreeSet<(i64, u32)>>,
+    /// The slot of each topic's latest row. A retained message takes precedence over those of other keys.
+    by_topic: Directory,
     /// Greater than the stamps of all rows.
     next_stamp: Stamp,
     bytes: usize,
@@ -62,6 +62,11 @@ impl Rows {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The size of the keys and events alone.
+    pub(crate) fn content_bytes(&self) -> usize {
+        self.bytes - self.len() * ROW_OVERHEAD
     }
 
     pub(crate) fn next_stamp(&self) -> Stamp {
@@ -92,33 +97,55 @@ impl Rows {
         }
     }
 
-    /// Returns the keys that were last updated in a range of stamps, in that order.
-    pub(crate) fn keys(&self, stamps: Range<Stamp>) -> impl Iterator<Item = &Key> {
-        let entries = self.log.range(self.position(stamps.start)..).take_while(move |(stamp, _)| *stamp < stamps.end);
+    /// Returns the keys that were updated from a stamp on, in that order.
+    pub(crate) fn updated_from(&self, stamp: Stamp) -> impl Iterator<Item = &Key> {
+        let entries = self.log.range(self.log.partition_point(|(other, _)| *other < stamp)..);
         entries.filter_map(|entry| Some(&current(&self.by_key, *entry)?.0))
     }
 
-    /// Returns a lower bound for the stamps of the rows from a stamp on, or `None` if there are no such rows.
-    pub(crate) fn first_from(&self, stamp: Stamp) -> Option<Stamp> {
-        Some(self.log.get(self.position(stamp))?.0)
+    pub(crate) fn index_times(&mut self) {
+        self.by_time.get_or_insert_with(|| self.by_key.slots().map(|(slot, row)| (row.heard, slot)).collect());
     }
 
-    fn position(&self, stamp: Stamp) -> usize {
-        self.log.partition_point(|(other, _)| *other < stamp)
+    /// Returns the rows that were last heard after a time, oldest first. It needs [`Rows::index_times`].
+    pub(crate) fn heard_after(&self, time: i64) -> impl Iterator<Item = &(Key, StoredRow)> {
+        let entries = self.by_time.iter().flat_map(move |times| times.range((time, u32::MAX)..));
+        entries.filter_map(|(_, slot)| self.by_key.at(*slot).as_ref())
+    }
+
+    /// Returns the slot, the key and the row that a topic's clearing would delete.
+    pub(crate) fn find_topic(&self, topic: &str) -> Option<(u32, &(Key, StoredRow))> {
+        let has_topic =
+            |slot| self.by_key.at(slot).as_ref().is_some_and(|it| retained::topic(&it.1.event) == Some(topic));
+        let slot = self.by_topic.find(self.by_topic.hash(topic), has_topic)?;
+        Some((slot, self.by_key.at(slot).as_ref()?))
+    }
+
+    /// The caller may change only [`StoredRow::block`].
+    pub(crate) fn get_mut(&mut self, key: &Key) -> Option<&mut StoredRow> {
+        self.by_key.get_mut(key.as_bytes())
+    }
+
+    /// Orders the updates by the times of their events. No view may have listed any.
+    pub(crate) fn order_by_time(&mut self) {
+        let mut slots: Vec<_> = self.by_key.slots().map(|(slot, row)| (row.heard, slot)).collect();
+        slots.sort_unstable();
+        self.log.clear();
+        for (_, slot) in slots {
+            self.stamp(slot);
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(Key, StoredRow)> {
         self.by_key.iter()
     }
 
-    /// Stores a row in the slot that its encoded key has, or in a new one. Its stamp is raised above all earlier ones.
-    pub(crate) fn put(&mut self, key: &[u8], slot: Option<u32>, mut row: StoredRow) {
-        let stamp = row.stamp.max(self.next_stamp);
-        (row.stamp, self.next_stamp) = (stamp, Stamp(stamp.0 + 1));
-        self.bytes += row.event.as_bytes().len();
+    /// Stores a row in the slot that its encoded key has, or in a new one, and returns the key.
+    pub(crate) fn put(&mut self, key: &[u8], slot: Option<u32>, row: StoredRow) -> Option<&Key> {
         let slot = match slot {
             Some(slot) => {
-                self.bytes -= self.by_key.replace(slot, row).map_or(0, |old| old.event.as_bytes().len());
+                let old = self.by_key.replace(slot, row)?;
+                self.unindex(slot, &old);
                 slot
             }
             None => {
@@ -126,10 +153,48 @@ impl Rows {
                 self.by_key.add(Key::encoded(key), row)
             }
         };
+        self.stamp(slot);
+        let (key, row) = self.by_key.at(slot).as_ref()?;
+        self.bytes += row.event.as_bytes().len();
+        if let Some(times) = &mut self.by_time {
+            times.insert((row.heard, slot));
+        }
+        if let Some(topic) = retained::topic(&row.event) {
+            let hash = self.by_topic.hash(topic);
+            let is_retained = |row: &StoredRow| retained_topic(&row.event).is_some();
+            match self.find_topic(topic) {
+                Some((_, (_, other)))
+                    if (is_retained(row), row.is_published_after(other)) <= (is_retained(other), false) =>
+                {
+                    return Some(key);
+                }
+                Some((other, _)) => _ = self.by_topic.remove(hash, other),
+                None => {}
+            }
+            self.by_topic.insert(hash, slot);
+        }
+        Some(key)
+    }
+
+    fn stamp(&mut self, slot: u32) {
+        if let Some(row) = self.by_key.at_mut(slot) {
+            row.stamp = self.next_stamp;
+        }
         if self.log.len() >= 2 * self.by_key.len() {
             self.log.retain(|entry| current(&self.by_key, *entry).is_some());
         }
-        self.log.push_back((stamp, slot));
+        self.log.push_back((self.next_stamp, slot));
+        self.next_stamp += 1;
+    }
+
+    fn unindex(&mut self, slot: u32, row: &StoredRow) {
+        self.bytes -= row.event.as_bytes().len();
+        if let Some(times) = &mut self.by_time {
+            times.remove(&(row.heard, slot));
+        }
+        if let Some(topic) = retained::topic(&row.event) {
+            self.by_topic.remove(self.by_topic.hash(topic), slot);
+        }
     }
 
     /// Returns the least recently updated key.
@@ -138,9 +203,12 @@ impl Rows {
         Some(current(&self.by_key, *self.log.front()?)?.0.clone())
     }
 
-    pub(crate) fn remove(&mut self, key: &Key) {
-        if let Some(row) = self.by_key.remove(key) {
-            self.bytes -= key.as_bytes().len() + row.event.as_bytes().len() + ROW_OVERHEAD;
-        }
+    /// Removes the row of an encoded key, and returns the key if it had one.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Key> {
+        let slot = self.by_key.find(key)?.0;
+        let (key, row) = self.by_key.take(slot)?;
+        self.bytes -= key.as_bytes().len() + ROW_OVERHEAD;
+        self.unindex(slot, &row);
+        Some(key)
     }
 }

@@ -1,12 +1,15 @@
 //! A table: the latest event of each key, and a view for each reader.
 
-use crate::key::{self, Key};
-use crate::options::millis;
-use crate::rows::{Rows, Stamp, StoredRow};
+use crate::blocks::{Block, Blocks, Epochs};
+use crate::key;
+use crate::latest::Latest;
+use crate::message::{Addressed, UNREADABLE};
+use crate::options::{millis, span};
+use crate::rows::StoredRow;
 use crate::view::{Contents, View};
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
-use enroute_filter::{Event, Filter, Limits, ValueRef};
-use enroute_protocol::{EventId, is_table_event};
+use enroute_filter::{Event, Filter};
+use enroute_protocol::{BrokerId, EventId, is_table_event};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +18,6 @@ use std::time::Duration;
 const MIN_VIEW_BYTES: usize = 256 << 20;
 /// A full table forgets a reader that has not asked for this long. That costs the reader a snapshot.
 const MIN_IDLE_TIME: Duration = Duration::from_secs(60);
-
-/// The longest key that is read from a payload. Readers receive the key as an attribute.
-const MAX_PAYLOAD_KEY_BYTES: usize = 32 << 10;
 
 /// The number of events whose rows are loaded together.
 const PREFETCHED_EVENTS: usize = 32;
@@ -28,7 +28,7 @@ const PREFETCHED_EVENTS: usize = 32;
 pub struct TableStats {
     /// The number of rows.
     pub rows: usize,
-    /// Their estimated memory.
+    /// Their estimated memory, including that of deleted keys.
     pub bytes: usize,
     /// The number of readers.
     pub readers: usize,
@@ -40,6 +40,8 @@ pub struct TableStats {
     pub evicted: u64,
     /// The known losses; see [`Change::Lost`](crate::Change::Lost).
     pub lost: u64,
+    /// The events that were discarded because an earlier event has a greater order value.
+    pub outranked: u64,
 }
 
 /// The latest event of each key. The cost of an event does not depend on the number of readers.
@@ -57,6 +59,8 @@ pub struct Table {
     events: u64,
     /// The key of the current event. Reusing the buffer saves an allocation per event.
     key_buffer: Vec<u8>,
+    /// The blocks of a stored table, and its broker's age at the table's start.
+    stored: Option<(Blocks, i64)>,
 }
 
 impl Table {
@@ -64,9 +68,8 @@ impl Table {
     pub fn new(options: TableOptions, incarnation: u64) -> Table {
         Table {
             contents: Contents {
-                rows: Rows::default(),
-                key_attribute: options.key.as_str().into(),
-                counters: Counters::default(),
+                latest: Latest::default(),
+                key_attribute: if options.key_expressions.is_empty() { options.key.as_str() } else { "" }.into(),
                 now: Duration::ZERO,
                 connected: Duration::ZERO,
             },
@@ -77,6 +80,7 @@ impl Table {
             has_rival: false,
             events: 0,
             key_buffer: Vec::new(),
+            stored: None,
             options,
         }
     }
@@ -97,7 +101,7 @@ impl Table {
 
     /// Sets the total of known losses.
     pub fn set_lost(&mut self, total: u64) {
-        self.contents.counters.lost = total;
+        self.contents.latest.counters.lost = total;
     }
 
     /// Takes in an event that was published `age` ago. It replaces its key's row unless that is later.
@@ -106,45 +110,11 @@ impl Table {
             return;
         }
         self.events += 1;
-        let has_key = self.read_key(event);
-        let Contents { rows, counters, now, connected, .. } = &mut self.contents;
-        let seen = event.expanded();
-        let order_of = |name| seen.get(name).and_then(key::normalise);
-        let order = self.options.order.as_deref().map(|name| (name, order_of(name)));
-        if !has_key || matches!(order, Some((_, None))) {
-            counters.ignored += 1;
-            return;
-        }
-        let published = (millis(*now) as i64).saturating_sub_unsigned(millis(age));
-        let found = rows.find(&self.key_buffer);
-        let is_later = found.is_none_or(|(_, old)| match order {
-            Some((name, Some(order))) => old
-                .event
-                .expanded()
-                .get(name)
-                .is_none_or(|old_order| key::compare(order, old_order).then(id.cmp(&old.id)).is_gt()),
-            _ if id.origin == old.id.origin => id > old.id,
-            _ => {
-                counters.is_unordered = true;
-                published >= old.published
-            }
-        });
-        if !is_later {
-            return;
-        }
-        // The copy also releases the read buffer that the event is a part of. It keeps the payload only if
-        // filters read it. An empty payload exceeds no limit.
-        let copy =
-            if event.is_expandable() { Ok(event.unshared()) } else { event.with_payload(&[], &Limits::default()) };
-        let Ok(event) = copy else { return };
-        let slot = found.map(|(slot, _)| slot);
-        rows.put(&self.key_buffer, slot, StoredRow { event, id, published, stamp: Stamp::at(millis(*connected)) });
-        while self.is_overfull()
-            && let Some(oldest) = self.contents.rows.oldest()
-        {
-            self.contents.counters.evicted += 1;
-            self.evict(&oldest);
-        }
+        let key = self.read_key(event).then_some(&self.key_buffer[..]);
+        let (published, heard) = (span(self.contents.now) - span(age), self.contents.clock() - span(age));
+        let row = StoredRow { event: event.clone(), id, published, heard, stamp: 0, block: 0 };
+        self.contents.latest.put(key, row, &self.options);
+        self.make_room();
     }
 
     /// Like [`Table::put`] for each event. A large table is much faster this way, because its cache misses overlap.
@@ -152,12 +122,12 @@ impl Table {
         for events in events.chunks(PREFETCHED_EVENTS) {
             let mut hashes = [0; PREFETCHED_EVENTS];
             for ((_, event, _), hash) in events.iter().zip(&mut hashes) {
-                // A large document would be parsed twice.
-                if !event.is_expandable() && self.read_key(event) {
-                    *hash = self.contents.rows.prefetch_key(&self.key_buffer);
+                // A large document would be parsed twice, and an expression evaluated twice.
+                if !event.is_expandable() && self.options.key_expressions.is_empty() && self.read_key(event) {
+                    *hash = self.contents.latest.rows.prefetch_key(&self.key_buffer);
                 }
             }
-            self.contents.rows.prefetch_rows(&hashes[..events.len()]);
+            self.contents.latest.rows.prefetch_rows(&hashes[..events.len()]);
             for (id, event, age) in events {
                 self.put(*id, event, *age);
             }
@@ -166,29 +136,36 @@ impl Table {
 
     /// Encodes the event's key into the buffer. Returns false if it has none.
     fn read_key(&mut self, event: &Event) -> bool {
-        let (name, seen) = (&self.options.key, event.expanded());
-        let is_short = |key: &ValueRef<'_>| key.as_str().is_none_or(|text| text.len() <= MAX_PAYLOAD_KEY_BYTES);
-        let key = event.get(name).or_else(|| seen.get(name).filter(is_short));
-        key.and_then(|key| key::encode(key, &mut self.key_buffer)).is_some()
+        key::read(event, &self.options.key, &self.options.key_expressions, &mut self.key_buffer).is_some()
     }
 
-    fn is_overfull(&self) -> bool {
-        self.contents.rows.len() > self.options.max_rows || self.contents.rows.bytes() > self.options.max_bytes
+    fn make_room(&mut self) {
+        if self.contents.latest.is_overfull(&self.options) {
+            self.expire();
+            self.contents.latest.evict(&self.options);
+        }
+        self.report_ended();
     }
 
-    fn evict(&mut self, key: &Key) {
-        self.contents.rows.remove(key);
-        for view in self.views.values_mut() {
-            view.on_evicted(key);
+    fn expire(&mut self) {
+        if let Some(duration) = self.options.expire_after {
+            self.contents.latest.expire(self.contents.clock() - span(duration));
+            self.report_ended();
+        }
+    }
+
+    fn report_ended(&mut self) {
+        for (key, why) in self.contents.latest.ended.drain(..) {
+            for view in self.views.values_mut() {
+                view.on_ended(&key, why);
+            }
         }
     }
 
     /// Evicts the rows outside a scope that access rules have narrowed.
     pub fn narrow(&mut self, scope: &Filter) {
-        let outside = self.contents.rows.iter().filter(|(_, row)| !scope.matches(&row.event));
-        for key in outside.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.evict(&key);
-        }
+        self.contents.latest.remove_where(|event| !scope.matches(event));
+        self.report_ended();
     }
 
     /// Accepts a request, and returns the reply if it is a refusal or a repeated page. New pages come from
@@ -197,10 +174,13 @@ impl Table {
         let ask = match request {
             Request::Ask(ask) => ask,
             Request::Close => return self.views.remove(&reader).and(None),
-            Request::Unreadable => {
-                return Some(Reply::Refused("the table cannot read this query: it may run an older release".into()));
-            }
+            Request::Unreadable => return Some(Reply::Refused(UNREADABLE.into())),
         };
+        if !ask.is_extended && !self.options.key_expressions.is_empty() {
+            return Some(Reply::Refused(
+                "the table's key has expressions, which need a client of release 0.1.3".into(),
+            ));
+        }
         if ask.cursor.is_some_and(|cursor| cursor.incarnation != self.next_page.incarnation) {
             self.has_rival |= self.views.get(&reader).is_some_and(|view| view.has_answered_other(ask.cursor));
             if ask.is_pinned {
@@ -211,20 +191,30 @@ impl Table {
         if !self.views.contains_key(&reader) && self.views.len() >= limit && !self.forget_idle_reader() {
             return Some(Reply::Refused(format!("the table has reached its limit of {limit} readers")));
         }
+        if ask.query.silent.is_some() {
+            self.contents.latest.rows.index_times();
+        }
         let view = self.views.entry(reader).or_insert_with(|| View::new(ask.query.clone()));
         view.ask(ask, self.contents.now).map(Reply::Page)
     }
 
     /// Works on the pending asks, and returns the replies that are due.
     pub fn serve(&mut self) -> Vec<(ReaderId, Reply)> {
+        self.serve_labelled().into_iter().map(|(reader, _, reply)| (reader, reply)).collect()
+    }
+
+    /// As [`Table::serve`], with the label of each reader.
+    #[doc(hidden)]
+    pub fn serve_labelled(&mut self) -> Vec<Addressed> {
         let mut replies = Vec::new();
         if !self.can_serve() {
             return replies;
         }
+        self.expire();
         for (reader, view) in &mut self.views {
             if let Some(page) = view.serve(&self.contents, self.next_page) {
                 self.next_page.number += 1;
-                replies.push((*reader, Reply::Page(page)));
+                replies.push((*reader, view.label(), Reply::Page(page)));
             }
         }
         // One view is always smaller than the rows, which have their own limit.
@@ -233,10 +223,10 @@ impl Table {
             if !self.forget_idle_reader()
                 && let Some((&largest, _)) = self.views.iter().max_by_key(|(_, view)| view.bytes())
             {
-                self.views.remove(&largest);
+                let label = self.views.remove(&largest).and_then(|view| view.label());
                 let reason =
                     format!("the table's readers have reached their limit of {} MiB: ask for fewer rows", limit >> 20);
-                replies.push((largest, Reply::Refused(reason)));
+                replies.push((largest, label, Reply::Refused(reason)));
             }
         }
         replies
@@ -254,7 +244,12 @@ impl Table {
 
     /// The time from the last [`Table::serve`] until it must be called again, even if nothing arrives.
     pub fn next_wake(&self) -> Option<Duration> {
-        self.views.values().filter(|_| self.can_serve()).filter_map(|view| view.next_wake(&self.contents)).min()
+        let expiry = self.options.expire_after.and_then(|duration| {
+            let (_, oldest) = self.contents.latest.rows.heard_after(i64::MIN).next()?;
+            Some(self.contents.until(oldest.heard + span(duration)))
+        });
+        let views = self.views.values().filter_map(|view| view.next_wake(&self.contents));
+        views.chain(expiry).min().filter(|_| self.can_serve())
     }
 
     /// Whether a reader has accepted another table's page instead of this one's, so that two tables have one name.
@@ -264,21 +259,109 @@ impl Table {
 
     /// The totals that pages report to readers.
     pub fn counters(&self) -> Counters {
-        self.contents.counters
+        self.contents.latest.counters
     }
 
     /// The table's size and totals.
     pub fn stats(&self) -> TableStats {
-        let Contents { rows, counters: Counters { lost, evicted, ignored, .. }, .. } = &self.contents;
+        let (rows, Counters { lost, evicted, ignored, outranked, .. }) = (&self.contents.latest.rows, self.counters());
         let (readers, events) = (self.views.len(), self.events);
         TableStats {
             rows: rows.len(),
-            bytes: rows.bytes(),
+            bytes: self.contents.latest.bytes(),
             readers,
             events,
-            ignored: *ignored,
-            evicted: *evicted,
-            lost: *lost,
+            ignored,
+            evicted,
+            lost,
+            outranked,
         }
+    }
+}
+
+/// These methods are for the driver in `enroute-session`, and may change.
+#[doc(hidden)]
+impl Table {
+    /// Records that the table lacks the events of this age and older, which matters unless their rows have expired.
+    pub fn set_horizon(&mut self, age: Duration) {
+        self.contents.latest.counters.is_partial = self.options.expire_after.is_none_or(|expiry| age < expiry);
+    }
+
+    /// See [`Warning::Interrupted`](crate::Warning::Interrupted).
+    pub fn set_interrupted(&mut self) {
+        self.contents.latest.counters.was_interrupted = true;
+    }
+
+    /// Returns a new filter for the table's subscription, if it needs one to see retained topics being cleared.
+    pub fn take_wider_scope(&mut self) -> Option<Filter> {
+        self.contents.latest.watched.take_wider(&self.options.scope)
+    }
+
+    /// Resets the counts of events, because the same events are about to be replayed again.
+    pub fn reset_counts(&mut self) {
+        let counters = &mut self.contents.latest.counters;
+        (self.events, counters.ignored, counters.outranked) = (0, 0, 0);
+    }
+
+    /// Creates a stored table at a broker of this age. Load its blocks, and then call [`Table::finish_loading`].
+    pub fn stored(options: TableOptions, incarnation: u64, broker_age: Duration) -> Table {
+        let stored = Some((Blocks::new(&options), span(broker_age)));
+        let mut table = Table { stored, is_caught_up: false, ..Table::new(options, incarnation) };
+        table.contents.latest.unsaved = Some(Vec::new());
+        table
+    }
+
+    /// Applies the next stored block.
+    ///
+    /// # Errors
+    /// The block is unreadable, or its table had another key.
+    pub fn load(&mut self, number: u64, block: &[u8]) -> Result<(), String> {
+        let (blocks, epoch) = self.stored.as_mut().ok_or("the table is not stored")?;
+        blocks.load(number, block, *epoch, &mut self.contents.latest)
+    }
+
+    /// Applies the options, which may have changed, to the loaded rows. Losses up to a time are no longer reported.
+    pub fn finish_loading(&mut self, accepted_until: Option<Duration>) {
+        let (latest, options) = (&mut self.contents.latest, &self.options);
+        let Some((blocks, _)) = &mut self.stored else { return };
+        latest.counters.is_partial = blocks.accept_losses(accepted_until.map(millis));
+        latest.remove_where(|event| !options.scope.matches(event));
+        for (key, row) in latest.rows.iter().filter(|(_, row)| options.deletes(&row.event)).cloned().collect::<Vec<_>>()
+        {
+            latest.rows.remove(key.as_bytes());
+            latest.store(key.as_bytes(), None, StoredRow { block: 0, ..row }, true);
+        }
+        latest.rows.order_by_time();
+        latest.tombstones.order_by_time();
+        self.make_room();
+    }
+
+    /// Sets the number of gaps of a stored table's subscription. `now` is the time since 1970.
+    pub fn set_gaps(&mut self, gaps: u64, now: Duration) {
+        if let Some((blocks, _)) = &mut self.stored {
+            self.contents.latest.counters.lost = blocks.count_losses(gaps, self.contents.latest.counters, millis(now));
+        }
+    }
+
+    /// Whether some row has come from another broker than this one.
+    pub fn has_rows_of_others(&self, broker: BrokerId) -> bool {
+        self.contents.latest.rows.iter().any(|(_, row)| row.id.origin != broker)
+    }
+
+    /// Whether [`Table::take_blocks`] has anything to return.
+    pub fn has_blocks(&self) -> bool {
+        self.stored.as_ref().is_some_and(|(blocks, _)| blocks.has_work(&self.contents.latest))
+    }
+
+    /// Returns the blocks that the driver has to store, in order, before it acknowledges the events so far.
+    pub fn take_blocks(&mut self) -> Vec<Block> {
+        let Some((blocks, epoch)) = &mut self.stored else { return Vec::new() };
+        let epochs = Epochs { published: *epoch, heard: *epoch + span(self.contents.now) - self.contents.clock() };
+        blocks.take(&mut self.contents.latest, epochs)
+    }
+
+    /// Changes the limit on memory.
+    pub fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.options.max_bytes = max_bytes;
     }
 }

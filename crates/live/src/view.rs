@@ -1,13 +1,14 @@
 //! The state that a table keeps for one reader.
 
 use crate::key_map::KeyMap;
-use crate::message::{MAX_PAGE_BYTES, digest};
-use crate::options::millis;
-use crate::rows::{Rows, Stamp};
-use crate::{Ask, Counters, Entry, Key, LeaveReason, Page, PageId, Query};
+use crate::latest::Latest;
+use crate::message::{Label, MAX_PAGE_BYTES, digest};
+use crate::options::span;
+use crate::rows::Stamp;
+use crate::{Ask, Entry, Key, LeaveReason, Page, PageId, Query};
 use enroute_filter::Event;
 use enroute_tables::Order;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,9 +20,9 @@ const BYTES_PER_ROW: usize = 48;
 /// The parts of a table that its views read.
 #[derive(Debug)]
 pub(crate) struct Contents {
-    pub(crate) rows: Rows,
+    pub(crate) latest: Latest,
+    /// Empty if the key consists of expressions.
     pub(crate) key_attribute: Arc<str>,
-    pub(crate) counters: Counters,
     /// The time since the table's start.
     pub(crate) now: Duration,
     /// The part of that time for which it was connected.
@@ -30,8 +31,13 @@ pub(crate) struct Contents {
 
 impl Contents {
     /// The connected time in milliseconds, by which silence is measured.
-    pub(crate) fn clock(&self) -> u64 {
-        millis(self.connected)
+    pub(crate) fn clock(&self) -> i64 {
+        span(self.connected)
+    }
+
+    /// The time until the clock reaches a value.
+    pub(crate) fn until(&self, clock: i64) -> Duration {
+        Duration::from_millis(clock.max(0) as u64).saturating_sub(self.connected)
     }
 }
 
@@ -40,6 +46,7 @@ impl Contents {
 struct PendingAsk {
     cursor: Option<PageId>,
     page_bytes: usize,
+    is_extended: bool,
     /// The time at which even an empty page is due.
     deadline: Duration,
 }
@@ -49,11 +56,12 @@ pub(crate) struct View {
     query: Arc<Query>,
     /// The digest of each row that the reader has.
     sent: KeyMap<u64>,
-    /// The keys among them that were evicted since the last round began.
-    evicted: BTreeSet<Key>,
+    /// The keys among them whose rows have ended since their last visit.
+    ended: BTreeMap<Key, LeaveReason>,
+    label: Option<Label>,
     /// The table's next stamp and its clock when the last round began.
     round_stamp: Stamp,
-    round_clock: u64,
+    round_clock: i64,
     is_in_round: bool,
     /// The keys that the round has yet to visit.
     unvisited: VecDeque<Key>,
@@ -74,7 +82,8 @@ impl View {
         View {
             query,
             sent: KeyMap::default(),
-            evicted: BTreeSet::new(),
+            ended: BTreeMap::new(),
+            label: None,
             round_stamp: Stamp::default(),
             round_clock: 0,
             is_in_round: false,
@@ -91,6 +100,9 @@ impl View {
 
     /// Accepts an ask, and returns the last page if the reader has missed it. Any other ask waits for [`View::serve`].
     pub(crate) fn ask(&mut self, ask: Ask, now: Duration) -> Option<Arc<Page>> {
+        if self.label != ask.label {
+            *self = View { label: ask.label.clone(), ..View::new(ask.query.clone()) };
+        }
         self.last_asked = now;
         if self.pending.is_some_and(|pending| pending.cursor == ask.cursor) {
             return None;
@@ -105,10 +117,11 @@ impl View {
                 self.repeat_delay = (self.repeat_delay * 2).min(self.query.timeout);
                 return Some(page.clone());
             }
-            _ => *self = View { last_asked: now, ..View::new(ask.query) },
+            _ => *self = View { last_asked: now, label: ask.label, ..View::new(ask.query) },
         }
         let page_bytes = ask.page_bytes.clamp(1, MAX_PAGE_BYTES) as usize;
-        self.pending = Some(PendingAsk { cursor: ask.cursor, page_bytes, deadline: now + self.query.hold_time() });
+        let deadline = now + self.query.hold_time();
+        self.pending = Some(PendingAsk { cursor: ask.cursor, page_bytes, is_extended: ask.is_extended, deadline });
         None
     }
 
@@ -121,7 +134,7 @@ impl View {
         for _ in 0..VISITS_PER_TURN {
             let Some(key) = self.unvisited.pop_front_if(|_| self.entry_bytes < pending.page_bytes) else { break };
             if let Some(entry) = self.visit(table, key) {
-                self.entry_bytes += entry.encoded_len();
+                self.entry_bytes += entry.encoded_len(&table.key_attribute);
                 self.entries.push(entry);
             }
         }
@@ -133,7 +146,7 @@ impl View {
             self.unvisited.shrink_to_fit();
         }
         let has_no_news =
-            |last: &Arc<Page>| last.is_last && table.counters.changes_since(last.counters).next().is_none();
+            |last: &Arc<Page>| last.is_last && table.latest.counters.changes_since(last.counters).next().is_none();
         if self.entries.is_empty() && table.now < pending.deadline && self.last_page.as_ref().is_some_and(has_no_news) {
             return None;
         }
@@ -142,7 +155,8 @@ impl View {
             id,
             is_first: self.last_page.is_none(),
             is_last: !self.is_in_round,
-            counters: table.counters,
+            counters: table.latest.counters,
+            is_extended: pending.is_extended,
             key_attribute: table.key_attribute.clone(),
             entries: std::mem::take(&mut self.entries),
         });
@@ -152,34 +166,43 @@ impl View {
         Some(page)
     }
 
-    /// Lists each key that has changed, fallen silent or been evicted since the last round began, once.
+    /// Lists each key that has changed, fallen silent or ended since the last round began, once.
     fn begin_round(&mut self, table: &Contents) {
-        // An evicted key that has come back is among the changed ones.
-        let evicted = std::mem::take(&mut self.evicted);
-        self.unvisited.extend(evicted.into_iter().filter(|key| table.rows.find(key.as_bytes()).is_none()));
-        if let Some(from) = self.first_not_silent(self.round_clock)
-            && let Some(until) = self.first_not_silent(table.clock())
+        let rows = &table.latest.rows;
+        // A key that has come back is among the changed ones.
+        self.unvisited.extend(self.ended.keys().filter(|key| rows.find(key.as_bytes()).is_none()).cloned());
+        if let Some(after) = self.last_silent(self.round_clock)
+            && let Some(until) = self.last_silent(table.clock())
         {
-            self.unvisited.extend(table.rows.keys(from..until.min(self.round_stamp)).cloned());
+            let silent = rows.heard_after(after).take_while(|(_, row)| row.heard <= until);
+            self.unvisited.extend(silent.filter(|(_, row)| row.stamp < self.round_stamp).map(|(key, _)| key.clone()));
         }
-        self.unvisited.extend(table.rows.keys(self.round_stamp..table.rows.next_stamp()).cloned());
-        (self.round_stamp, self.round_clock) = (table.rows.next_stamp(), table.clock());
+        self.unvisited.extend(rows.updated_from(self.round_stamp).cloned());
+        (self.round_stamp, self.round_clock) = (rows.next_stamp(), table.clock());
     }
 
-    /// The least stamp of a row that is not silent at a time, if the query reports silence.
-    fn first_not_silent(&self, clock: u64) -> Option<Stamp> {
-        Some(Stamp::at((clock + 1).saturating_sub(millis(self.query.silent?))))
+    /// The latest `heard` of a row that is silent at a time, if the query reports silence.
+    fn last_silent(&self, clock: i64) -> Option<i64> {
+        Some(clock - span(self.query.silent?))
+    }
+
+    fn matches(&self, row: &Event) -> bool {
+        self.query.filter.matches(row) && self.label.as_ref().is_none_or(|label| label.rows.matches(row))
+    }
+
+    pub(crate) fn label(&self) -> Option<Arc<str>> {
+        Some(self.label.as_ref()?.text.clone())
     }
 
     /// Returns the entry that brings the reader up to date on a key, if it needs one.
     fn visit(&mut self, table: &Contents, key: Key) -> Option<Entry> {
-        let stored = table.rows.find(key.as_bytes()).map(|(_, row)| row);
-        let Some(row) = stored.filter(|row| self.query.filter.matches(&row.event)) else {
+        let stored = table.latest.rows.find(key.as_bytes()).map(|(_, row)| row);
+        let ended = self.ended.remove(&key).filter(|_| stored.is_none());
+        let Some(row) = stored.filter(|row| self.matches(&row.event)) else {
             self.sent.remove(&key)?;
-            let why = if stored.is_some() { LeaveReason::Unmatched } else { LeaveReason::Evicted };
-            return Some(Entry::Removal(key, why));
+            return Some(Entry::Removal(key, ended.unwrap_or(LeaveReason::Unmatched)));
         };
-        let is_silent = self.first_not_silent(table.clock()).is_some_and(|first| row.stamp < first);
+        let is_silent = self.last_silent(table.clock()).is_some_and(|last| row.heard <= last);
         let attributes = project(&row.event, &table.key_attribute, &self.query.select);
         let digest = digest(&attributes, is_silent);
         if self.sent.insert(&key, digest) == Some(digest) {
@@ -193,9 +216,9 @@ impl View {
         self.last_page.as_ref().is_some_and(|page| page.after != cursor)
     }
 
-    pub(crate) fn on_evicted(&mut self, key: &Key) {
+    pub(crate) fn on_ended(&mut self, key: &Key, why: LeaveReason) {
         if self.sent.find(key.as_bytes()).is_some() {
-            self.evicted.insert(key.clone());
+            self.ended.insert(key.clone(), why);
         }
     }
 
@@ -203,9 +226,8 @@ impl View {
     pub(crate) fn next_wake(&self, table: &Contents) -> Option<Duration> {
         let until_deadline = self.pending?.deadline.saturating_sub(table.now);
         let until_silence = || {
-            let next = table.rows.first_from(self.first_not_silent(self.round_clock)?)?;
-            let silent_at = Duration::from_millis(next.clock().saturating_add(millis(self.query.silent?)));
-            Some(silent_at.saturating_sub(table.connected))
+            let (_, next) = table.latest.rows.heard_after(self.last_silent(self.round_clock)?).next()?;
+            Some(table.until(next.heard + span(self.query.silent?)))
         };
         Some(if self.is_in_round {
             Duration::ZERO
@@ -221,7 +243,7 @@ impl View {
 
     /// An estimate of the memory that grows with the table.
     pub(crate) fn bytes(&self) -> usize {
-        (self.sent.len() + self.evicted.len()) * BYTES_PER_ROW + self.unvisited.capacity() * size_of::<Key>()
+        (self.sent.len() + self.ended.len()) * BYTES_PER_ROW + self.unvisited.capacity() * size_of::<Key>()
     }
 }
 

@@ -25,6 +25,10 @@ pub const ASK: &str = "enroute.ask";
 pub const TABLE: &str = "enroute.table";
 /// The attribute of a page whose value is the reader's id.
 pub const READER: &str = "enroute.reader";
+/// The attribute of a page whose value is a filter, as text, that all its rows match.
+pub const WHERE: &str = "enroute.where";
+/// In a permission, names a table whose rows are granted if they pass the other conditions.
+pub const ROWS: &str = "enroute.rows";
 
 /// Carries a revocation.
 pub const REVOCATION: &str = "enroute.revocation";

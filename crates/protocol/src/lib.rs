@@ -47,6 +47,8 @@ pub use extension::{
     SessionState, session_delivery,
 };
 pub use extension::{RetainedPage, RetainedQuery, RetainedStatus};
+#[doc(hidden)]
+pub use extension::{StateBytes, StateCommand};
 pub use handles::{Handles, MatchedSubscriptions};
 pub use leaf_message::{Attach, Detach, LeafMessage, MAX_PATH};
 pub use live::{

@@ -2,7 +2,8 @@
 //!
 //! A reader publishes an ask with the one attribute `enroute.ask`. The table answers with a page, which has the two
 //! attributes `enroute.table` and `enroute.reader`. Both sides ignore events with further attributes, so a permission
-//! that requires any other attribute grants no table.
+//! that requires any other attribute grants no table. The exception is `enroute.where`, which labels the pages of a
+//! reader who may read only some rows; see `rights::rows`.
 //!
 //! A page holds its rows in the payload, where no filter sees them. A permission that only excludes events, such as
 //! `secret IS NULL`, would therefore match pages with secret rows. [`guard_tables`] closes that hole.
@@ -36,6 +37,7 @@ pub fn is_table_event(event: &Event) -> bool {
     match event.attribute_count() {
         1 => event.get(ASK_ATTRIBUTE).is_some(),
         2 => event.get(TABLE_ATTRIBUTE).is_some() && event.get(READER_ATTRIBUTE).is_some(),
+        3 => [TABLE_ATTRIBUTE, READER_ATTRIBUTE, attribute::WHERE].iter().all(|name| event.get(name).is_some()),
         _ => false,
     }
 }
@@ -51,7 +53,9 @@ pub fn names_table(conjunction: &Conjunction) -> bool {
 /// one.
 pub fn guard_tables(permission: &Filter) -> Filter {
     let all = permission.conjunctions();
-    let is_exposed = |conjunction: &Conjunction| required(conjunction).all(|name| name == READER_ATTRIBUTE);
+    let is_exposed = |conjunction: &Conjunction| {
+        required(conjunction).all(|name| name == READER_ATTRIBUTE || name == attribute::WHERE)
+    };
     if *permission == Filter::always() || !all.iter().any(is_exposed) {
         return permission.clone();
     }

@@ -386,6 +386,9 @@ class Client(BaseClient):
         key: str | None = None,
         order: str | None = None,
         since: Position | None = None,
+        key_by: str | None = None,
+        delete_when: str | Filter | None = None,
+        expire_after: Duration | None = None,
         table: str | None = None,
         where: str | Filter = "TRUE",
         params: Params | None = None,
@@ -401,7 +404,10 @@ class Client(BaseClient):
             key: The attribute that identifies a row of that table.
             order: The attribute whose greatest value marks a key's latest event.
             since: First reads the durable events since `"start"`, a duration before now or a datetime.
-            table: The name of a table that is served elsewhere, instead of the four arguments above.
+            key_by: Expressions that identify a row instead of `key`, such as `"site, device"`.
+            delete_when: The filter for the events that delete their key's row.
+            expire_after: Removes a row after this time without an event.
+            table: The name of a table that is served elsewhere, instead of the arguments above.
             where: The condition that a row must meet to be in the result.
             params: The values of the parameters in `filter` and `where`.
             select: Keeps only these attributes and the key. Other attributes cause no update.
@@ -409,7 +415,7 @@ class Client(BaseClient):
             silent: Updates a row with `silent=True` after this time without an event.
             stale_after: The time without an answer after which the result is stale. The default is 30 seconds.
         """
-        source = table_of(table, filter, params, key, order, since)
+        source = table_of(table, filter, params, key, order, since, key_by, delete_when, expire_after)
         query = query_of(where, params, select, every, silent, stale_after)
         return LiveQuery(self, block(self._native.live(source, query)))
 

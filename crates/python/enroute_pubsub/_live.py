@@ -18,7 +18,9 @@ from ._values import decode
 Key: TypeAlias = str | int | float | bool | datetime
 ChangeKind: TypeAlias = Literal["enter", "update", "leave", "ready", "stale", "lost"]
 ChangeFields: TypeAlias = tuple[ChangeKind | Literal["warning"], str, list[tuple[str, int]]]
-Table: TypeAlias = "str | tuple[_native.Filter, str, str | None, float | None]"
+Table: TypeAlias = (
+    "str | tuple[_native.Filter, str, bool, str | None, float | None, _native.Filter | None, float | None]"
+)
 Query: TypeAlias = "tuple[_native.Filter, list[str], float | None, float | None, float | None]"
 
 
@@ -40,7 +42,7 @@ class Change:
     key: Key | None = None
     data: dict[str, Any] = field(default_factory=dict)
     silent: bool = False
-    why: Literal["unmatched", "evicted", "reset"] | None = None
+    why: Literal["unmatched", "evicted", "reset", "deleted", "expired"] | None = None
     lost: int = 0
 
 
@@ -56,17 +58,28 @@ def table_of(
     key: str | None,
     order: str | None,
     since: Position | None,
+    key_by: str | None,
+    delete_when: str | Filter | None,
+    expire_after: Duration | None,
 ) -> Table:
     if table is not None:
         if (filter, key, order, since) != (None, None, None, None):
             raise error("invalid_argument", "table excludes filter, key, order and since; choose its rows with where")
+        if (key_by, delete_when, expire_after) != (None, None, None):
+            raise error("invalid_argument", "table excludes key_by, delete_when and expire_after")
         return table
+    if key_by is not None:
+        if key is not None:
+            raise error("invalid_argument", "key excludes key_by")
+        key = key_by
     if filter is None or key is None:
         raise error("invalid_argument", "a live query needs a table, or a filter and a key")
     period = None if since is None else time() if since == "start" else position("since", since)
     if isinstance(period, str):
         raise error("invalid_argument", f'since is {since!r}, and not "start", a duration or a datetime')
-    return _parse(filter, params), key, order, period
+    deletion = None if delete_when is None else _parse(delete_when, params)
+    expiry = optional_seconds("expire_after", expire_after)
+    return _parse(filter, params), key, key_by is not None, order, period, deletion, expiry
 
 
 def query_of(

@@ -348,6 +348,9 @@ class Client(BaseClient):
         key: str | None = None,
         order: str | None = None,
         since: Position | None = None,
+        key_by: str | None = None,
+        delete_when: str | Filter | None = None,
+        expire_after: Duration | None = None,
         table: str | None = None,
         where: str | Filter = "TRUE",
         params: Params | None = None,
@@ -357,7 +360,7 @@ class Client(BaseClient):
         stale_after: Duration | None = None,
     ) -> LiveQuery:
         """Starts a live query, which reports the matching rows of a table and then their changes."""
-        source = table_of(table, filter, params, key, order, since)
+        source = table_of(table, filter, params, key, order, since, key_by, delete_when, expire_after)
         query = query_of(where, params, select, every, silent, stale_after)
         return LiveQuery(self, await suspend(self._native.live(source, query)))
 

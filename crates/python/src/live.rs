@@ -14,11 +14,12 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// `Table` in `_live.py`: a name, or a scope with its key, its order attribute and the seconds to replay.
+/// `Table` in `_live.py`: a name, or a scope with its key, whether that has expressions, its order attribute, the
+/// seconds to replay, the deletion condition and the seconds until a row expires.
 #[derive(FromPyObject)]
 pub(crate) enum TableFields<'py> {
     Named(String),
-    Private(Bound<'py, Filter>, String, Option<String>, Option<f64>),
+    Private(Bound<'py, Filter>, String, bool, Option<String>, Option<f64>, Option<Bound<'py, Filter>>, Option<f64>),
 }
 
 /// `Query` in `_live.py`: the condition, the selection, and the seconds of `every`, `silent` and `stale_after`.
@@ -27,11 +28,22 @@ pub(crate) struct QueryFields<'py>(Bound<'py, Filter>, Vec<String>, Option<f64>,
 
 impl TableFields<'_> {
     pub(crate) fn into_source(self) -> Result<Source, Failure> {
-        let (scope, key, order, since) = match self {
+        let (scope, key, has_expressions, order, since, deletion, expiry) = match self {
             TableFields::Named(name) => return Ok(Source::named(name)),
-            TableFields::Private(scope, key, order, since) => (scope, key, order, since),
+            TableFields::Private(scope, key, has_expressions, order, since, deletion, expiry) => {
+                (scope.get().parsed(), key, has_expressions, order, since, deletion, expiry)
+            }
         };
-        let mut table = TableOptions::new(scope.get().parsed(), key);
+        let mut table = match has_expressions {
+            true => TableOptions::key_by(scope, &key).map_err(Failure::invalid)?,
+            false => TableOptions::new(scope, key),
+        };
+        if let Some(condition) = deletion {
+            table = table.delete_when(condition.get().parsed());
+        }
+        if let Some(seconds) = expiry {
+            table = table.expire_after(duration(seconds)?);
+        }
         if let Some(attribute) = order {
             table = table.order(attribute);
         }

@@ -132,3 +132,12 @@ def test_cancelled_reads_lose_nothing_and_closing_the_client_ends_the_loop():
         await asyncio.wait_for(reader, WAIT)
 
     asyncio.run(main())
+
+
+def test_compound_keys_deletions_and_expiry(client: enroute.Client) -> None:
+    with client.live("a = 1", key_by="a, b", delete_when="gone", expire_after=timedelta(hours=1)) as live:
+        assert live.next(WAIT) == Change("ready")
+        client.publish({"a": 1, "b": 2})
+        assert live.next(WAIT) == Change("enter", "[1,2]", {"a": 1, "b": 2})
+        client.publish({"a": 1, "b": 2, "gone": True})
+        assert live.next(WAIT) == Change("leave", "[1,2]", why="deleted")

@@ -22,16 +22,13 @@ const NO_ANSWER_HINT: &str = "check the table's name, and that it is running and
 #[command(group(ArgGroup::new("source").required(true).args(["scope", "table"])))]
 pub(crate) struct Options {
     /// The filter for a private table. It must match all events about the keys, whatever their state
-    #[arg(value_name = "SCOPE", requires = "key")]
+    #[arg(value_name = "SCOPE", requires = "keys")]
     scope: Option<String>,
-    /// The attribute that identifies a row of the private table
-    #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute)]
-    key: Option<String>,
     #[command(flatten)]
     private: TableArguments,
     /// Query this named table instead, which `enroute table` or a broker serves
     #[arg(long, value_name = "NAME", value_parser = values::name)]
-    #[arg(conflicts_with_all = ["key", "order", "since", "max_rows", "max_size"])]
+    #[arg(conflicts_with_all = ["key", "key_by", "delete_when", "expire_after", "order", "since", "max_rows", "max_size"])]
     table: Option<String>,
     /// Print only the rows that match this filter. A row leaves when it stops matching
     #[arg(long = "where", value_name = "FILTER")]
@@ -67,8 +64,8 @@ fn selected(text: &str) -> Result<String, String> {
 
 impl Options {
     fn source(&self) -> Result<Source, Failure> {
-        match self.scope.as_ref().zip(self.key.as_ref()) {
-            Some((scope, key)) => Ok(self.private.options(scope, key, &self.parameters)?.into()),
+        match &self.scope {
+            Some(scope) => Ok(self.private.options(scope, None, &self.parameters)?.into()),
             None => Ok(Source::named(self.table.clone().unwrap_or_default())),
         }
     }

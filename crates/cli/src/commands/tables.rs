@@ -7,25 +7,45 @@ use crate::output::tell;
 use crate::runtime::{Interrupts, current_thread};
 use crate::table::counted;
 use crate::values::{self, Position};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use enroute_broker::software::Software;
 use enroute_client::Client;
-use enroute_client::live::{ServedTable, TableOptions, check_table_name, page_filter};
+use enroute_client::live::{ServedTable, Storage, TableOptions, check_table_name, page_filter};
 use enroute_filter::Filter;
 use enroute_node::Node;
 use enroute_session::units;
+use flate2::Compression;
+use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
+use std::io::{self, Read};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// The longest time for which a starting broker waits until its tables' subscriptions have propagated.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest time for which a new stored table waits for the network, whose history it reads only once.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time from the first link until a broker knows the others.
+const DISCOVERY_TIME: Duration = Duration::from_millis(500);
 
 /// The options that private and named tables share.
 #[derive(Args)]
 pub(crate) struct TableArguments {
+    /// The attribute that identifies a row
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute, group = "keys")]
+    key: Option<String>,
+    /// Identify a row by expressions instead, such as "site, device" or "COALESCE(after.id, before.id)"
+    #[arg(long, value_name = "EXPRESSION,…", group = "keys")]
+    key_by: Option<String>,
+    /// Delete a key's row at an event that matches this filter
+    #[arg(long, value_name = "FILTER")]
+    delete_when: Option<String>,
+    /// Remove a row when its key has had no event for this long
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    expire_after: Option<Duration>,
     /// Keep the event with the greatest value of this attribute, such as a version [default: the last published]
     #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute)]
     order: Option<String>,
@@ -57,12 +77,33 @@ fn size(text: &str) -> Result<usize, String> {
 }
 
 impl TableArguments {
-    pub(crate) fn options(&self, scope: &str, key: &str, parameters: &Parameters) -> Result<TableOptions, Failure> {
+    pub(crate) fn options(
+        &self,
+        scope: &str,
+        max_readers: Option<usize>,
+        parameters: &Parameters,
+    ) -> Result<TableOptions, Failure> {
         let scope = parameters.parse_all(&[scope.to_owned()])?.swap_remove(0);
-        self.apply(TableOptions::new(scope, key), None).map_err(Failure::usage)
+        let delete_when = parameters.parse_all(self.delete_when.as_slice())?.pop();
+        if self.key.as_ref().is_some_and(|key| key.contains([',', '(', '['])) {
+            tell("warning: --key is the literal name of one attribute; use --key-by for several, or for an expression");
+        }
+        self.define(scope, delete_when, max_readers).map_err(Failure::usage)
     }
 
-    fn apply(&self, mut options: TableOptions, max_readers: Option<usize>) -> Result<TableOptions, String> {
+    fn define(
+        &self,
+        scope: Filter,
+        delete_when: Option<Filter>,
+        max_readers: Option<usize>,
+    ) -> Result<TableOptions, String> {
+        let mut options = match (&self.key, &self.key_by) {
+            (Some(attribute), None) => TableOptions::new(scope, attribute),
+            (None, Some(expressions)) => TableOptions::key_by(scope, expressions)?,
+            _ => return Err("set either `key` or `key_by`".into()),
+        };
+        options = delete_when.into_iter().fold(options, TableOptions::delete_when);
+        options = self.expire_after.into_iter().fold(options, TableOptions::expire_after);
         (options.order, options.since) = (self.order.clone(), self.since);
         options.max_rows = self.max_rows.unwrap_or(options.max_rows);
         options.max_bytes = self.max_size.unwrap_or(options.max_bytes);
@@ -72,6 +113,7 @@ impl TableArguments {
 }
 
 #[derive(Args)]
+#[command(group(ArgGroup::new("keys").required(true)))]
 pub(crate) struct Options {
     /// The name by which `enroute live --table` finds the table. It must be unique in the network
     #[arg(value_name = "NAME", value_parser = values::name)]
@@ -79,9 +121,6 @@ pub(crate) struct Options {
     /// The filter for the table's events. It must match all events about the keys, whatever their state
     #[arg(value_name = "SCOPE")]
     scope: String,
-    /// The attribute that identifies a row
-    #[arg(long, value_name = "ATTRIBUTE", value_parser = values::attribute)]
-    key: String,
     #[command(flatten)]
     table: TableArguments,
     /// Refuse further queries while this many are active [default: 256]
@@ -94,12 +133,11 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: Options) -> Result<(), Failure> {
-    let table = options.table.options(&options.scope, &options.key, &options.parameters)?;
-    let table = options.table.apply(table, options.max_readers).map_err(Failure::usage)?;
+    let table = options.table.options(&options.scope, options.max_readers, &options.parameters)?;
     current_thread(async {
         let mut interrupts = Interrupts::new()?;
         let client = interrupts.interruptible(options.broker.connect_persistent()).await?;
-        let table = interrupts.interruptible(serve(&client, &options.name, table)).await?;
+        let table = interrupts.interruptible(serve(&client, &options.name, table, None)).await?;
         tell(format_args!("serving the table '{}'", options.name));
         let result = tokio::select! {
             () = interrupts.next() => Ok(()),
@@ -107,12 +145,13 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         };
         let stats = table.stats();
         tell(format_args!(
-            "{} from {}; {} ignored, {} evicted, {} lost",
+            "{} from {}; {} ignored, {} evicted, {} lost, {} outranked",
             counted(stats.rows as u64, "row", "rows"),
             counted(stats.events, "event", "events"),
             stats.ignored,
             stats.evicted,
-            stats.lost
+            stats.lost,
+            stats.outranked
         ));
         drop(table);
         close_session(&client).await;
@@ -121,10 +160,19 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
 }
 
 /// Serves a table on a session that publishes nothing else.
-async fn serve(client: &Client, name: &str, options: TableOptions) -> Result<ServedTable, Failure> {
+async fn serve(
+    client: &Client,
+    name: &str,
+    options: TableOptions,
+    storage: Option<Storage>,
+) -> Result<ServedTable, Failure> {
     // Without an advertisement, the network would tell this broker of every subscription.
     client.advertise_nowait("pages", page_filter(name)).await.context("cannot advertise")?;
-    client.serve_table(name, options).await.context(format!("cannot serve the table '{name}'"))
+    let table = match storage {
+        Some(storage) => client.serve_stored_table(name, options, storage).await,
+        None => client.serve_table(name, options).await,
+    };
+    table.context(format!("cannot serve the table '{name}'"))
 }
 
 /// The tables of a broker's configuration.
@@ -132,6 +180,9 @@ async fn serve(client: &Client, name: &str, options: TableOptions) -> Result<Ser
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Config {
     table: Vec<TableSection>,
+    /// Whether the broker has peers or parents to connect to.
+    #[serde(skip)]
+    pub(crate) joins_network: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -139,7 +190,13 @@ pub(crate) struct Config {
 struct TableSection {
     name: String,
     scope: Filter,
-    key: String,
+    key: Option<String>,
+    key_by: Option<String>,
+    delete_when: Option<Filter>,
+    expire_after: Option<String>,
+    #[serde(default)]
+    store: bool,
+    accept_losses_until: Option<String>,
     order: Option<String>,
     since: Option<String>,
     max_rows: Option<usize>,
@@ -150,16 +207,48 @@ struct TableSection {
 
 impl TableSection {
     fn options(&self) -> Result<TableOptions, String> {
-        let TableSection { name, scope, key, order, since, max_rows, max_size, max_readers } = self.clone();
-        let since = since.map(|text| match text.trim().parse::<f64>() {
-            Ok(_) => Err("a duration needs a unit, such as 7d".to_owned()),
-            Err(_) => period(&text),
-        });
-        let since = since.transpose().map_err(|error| format!("in `since` of the table {name:?}: {error}"))?;
-        let table = TableArguments { order, since, max_rows, max_size };
-        let options = check_table_name(&name).and_then(|()| table.apply(TableOptions::new(scope, key), max_readers));
+        let TableSection { name, scope, key, key_by, delete_when, order, max_rows, max_size, .. } = self.clone();
+        let duration = |setting: &str, text: &Option<String>, parse: fn(&str) -> Result<Duration, String>| {
+            let parsed = text.as_ref().map(|text| match text.trim().parse::<f64>() {
+                Ok(_) => Err("a duration needs a unit, such as 7d".to_owned()),
+                Err(_) => parse(text),
+            });
+            parsed.transpose().map_err(|error| format!("in `{setting}` of the table {name:?}: {error}"))
+        };
+        let since = duration("since", &self.since, period)?;
+        let expire_after = duration("expire_after", &self.expire_after, values::duration)?;
+        let table = TableArguments { key, key_by, delete_when: None, expire_after, order, since, max_rows, max_size };
+        let options = match self.accepted_until()? {
+            Some(_) if !self.store => Err("`accept_losses_until` needs `store = true`".to_owned()),
+            _ => check_table_name(&name).and_then(|()| table.define(scope, delete_when, self.max_readers)),
+        };
         options.map_err(|error| format!("in the table {name:?}: {error}"))
     }
+
+    fn accepted_until(&self) -> Result<Option<Duration>, String> {
+        match self.accept_losses_until.as_deref().map(values::position) {
+            Some(Ok(Position::Time(time))) => Ok(time.duration_since(UNIX_EPOCH).ok()),
+            Some(_) => {
+                Err(format!("in `accept_losses_until` of the table {:?}: expected a past date or time", self.name))
+            }
+            None => Ok(None),
+        }
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        self.store.then_some(Storage {
+            accepted_until: self.accepted_until().ok().flatten(),
+            is_isolated: false,
+            compress: |block| read_all(DeflateEncoder::new(block, Compression::new(2))),
+            decompress: |block| read_all(DeflateDecoder::new(block)),
+        })
+    }
+}
+
+fn read_all(mut reader: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    reader.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 impl Config {
@@ -175,9 +264,23 @@ impl Config {
         Ok(config)
     }
 
+    /// Checks that the tables can run at a broker without a data directory.
+    pub(crate) fn check_without_log(&self) -> Result<(), Failure> {
+        let Some(table) = self.table.iter().find(|table| table.store) else { return Ok(()) };
+        Err(Failure::new(format!("the table '{}' has `store = true`, which needs a data directory", table.name))
+            .hint("set `data_dir`, or pass --data-dir"))
+    }
+
     /// Starts the tables, which no access rule restricts. Each task returns only if its table fails.
-    pub(crate) async fn start(&self, node: &Node) -> Result<JoinSet<Failure>, Failure> {
+    pub(crate) async fn start(&self, node: &Arc<Node>) -> Result<JoinSet<Failure>, Failure> {
         let (mut tasks, (starting, mut all_started)) = (JoinSet::new(), mpsc::channel::<()>(1));
+        let subscriptions = node.status_ext().await.map(|status| status.durable).unwrap_or_default();
+        let stored: Vec<&str> = subscriptions.iter().filter_map(|it| it.name.strip_prefix(Storage::PREFIX)).collect();
+        // Stored rows are never deleted automatically, because the broker may have been started with the wrong file.
+        for name in stored.iter().filter(|name| !self.table.iter().any(|it| it.store && it.name == **name)) {
+            let remedy = format!("run `enroute durable delete {}{name}`", Storage::PREFIX);
+            tracing::warn!("the stored table '{name}' is no longer configured, and its backlog grows: {remedy}");
+        }
         for table in &self.table {
             let (name, options, starting) =
                 (table.name.clone(), table.options().map_err(Failure::new)?, starting.clone());
@@ -186,8 +289,17 @@ impl Config {
             // The broker's policy for slow subscribers may disconnect a table during a burst.
             let session = enroute_node::Options { software, reconnect: true, ..Default::default() };
             let client = node.client_with(session).await.context("cannot connect a table to the broker")?;
+            let (mut storage, node) = (table.storage(), Arc::clone(node));
+            let needs_network = self.joins_network && options.since.is_some() && !stored.contains(&&*name);
             tasks.spawn(async move {
-                let table = serve(&client, &name, options).await;
+                if let Some(storage) = storage.as_mut().filter(|_| needs_network) {
+                    storage.is_isolated = tokio::time::timeout(JOIN_TIMEOUT, node.joined(1)).await.is_err();
+                    tokio::time::sleep(DISCOVERY_TIME).await; // sleep: nothing signals that all brokers are known
+                    // Every reachable broker answers a lookup, after it has announced its streams.
+                    let _ = client.durable_handle(&format!("{}{name}", Storage::PREFIX)).await;
+                }
+                drop(node);
+                let table = serve(&client, &name, options, storage).await;
                 drop(starting);
                 match table {
                     Ok(table) => Failure::new(format!("the table '{name}' has stopped")).because(&table.ended().await),

@@ -34,4 +34,5 @@ mod requests;
 #[cfg(target_os = "linux")]
 mod reserves;
 mod restarts;
+mod stored_tables;
 mod support;

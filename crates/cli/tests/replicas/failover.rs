@@ -96,3 +96,23 @@ fn without_a_majority_publishers_are_refused_and_never_acknowledged() {
     set.run_until_success(&["pub", "--durable", "--producer-id", "import"], &lines(1..=2));
     assert_eq!(set.run_until_success(&["durable", "peek", "orders", "--count", "9"], "").stdout, lines(1..=2));
 }
+
+#[test]
+fn a_stored_table_keeps_its_rows_through_a_failover() {
+    let mut set = Set::prepare("replicas-table");
+    set.create(&[]);
+    let config = set.scratch.write("broker.toml", "[[table]]\nname = 't'\nscope = 'k > 0'\nkey = 'k'\nstore = true");
+    set.options = vec!["--config".into(), config];
+    set.start_all();
+    let snapshot = ["live", "--table", "t", "--exit-when-ready", "--stale-after", "3s"];
+    set.run_until_success(&snapshot, "");
+    set.run_until_success(&["pub", "--durable"], r#"{"k":1}"#);
+    crate::set::eventually("the acknowledgement", || {
+        let info = set.run_until_success(&["durable", "show", "enroute.table.t", "--json"], "").json();
+        if info["waiting"] == 0 { Ok(()) } else { Err(info) }
+    });
+    set.run_until_success(&["pub", "--durable"], r#"{"k":2}"#);
+    set.kill_leader();
+    let rows = set.run_until_success(&snapshot, "").stdout;
+    assert!(rows.contains(r#""key":1"#) && rows.contains(r#""key":2"#), "{rows}");
+}

@@ -89,6 +89,14 @@ impl Filter {
     }
 }
 
+impl crate::Formula {
+    /// Parses a list such as `site, LOWER(device)`. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, ParseError> {
+        parser::parse_values(text)
+    }
+}
+
 /// Parses a text into a syntax tree, substituting parameters. Errors include a suggested correction if there is one.
 fn parse_condition(text: &str, parameters: &Bindings, limits: &Limits) -> Result<Condition, ParseError> {
     parser::parse(text, parameters, limits).map_err(|error| suggest::add(error, text, parameters, limits))

@@ -16,7 +16,7 @@ use axum::extract::{Request, State};
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use enroute_filter::Filter;
+use enroute_filter::{Filter, Limits};
 use enroute_protocol::StartPosition;
 use enroute_session::Client;
 use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions};
@@ -27,7 +27,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
 /// The parameters that define a private table.
-const TABLE_PARAMETERS: [&str; 5] = ["filter", "topic", "key", "order", "since"];
+const TABLE_PARAMETERS: [&str; 8] =
+    ["filter", "topic", "key", "key_by", "order", "since", "delete_when", "expire_after"];
 const QUERY_PARAMETERS: [&str; 8] = ["table", "where", ":NAME", "select", "every", "silent", "stale_after", "once"];
 /// The size of a private table, which each request keeps in the broker's process.
 const MAX_TABLE_BYTES: usize = 16 << 20;
@@ -44,6 +45,7 @@ struct LiveBody {
     filters: Vec<FilterJson>,
     #[serde(rename = "where")]
     condition: Option<FilterJson>,
+    delete_when: Option<FilterJson>,
 }
 
 pub(crate) async fn live(
@@ -57,12 +59,20 @@ pub(crate) async fn live(
     let body: LiveBody = read_body(request).await?;
     let filters = BoundFilter::all(&parameters, "filter", body.filters)?;
     let conditions = BoundFilter::all(&parameters, "where", body.condition)?;
-    let (query, is_once) = (query(&parameters, &conditions)?, parameters.flag("once")?);
-    let mut warnings: Vec<String> = filters.iter().chain(&conditions).flat_map(BoundFilter::warnings).collect();
+    let deletions = BoundFilter::all(&parameters, "delete_when", body.delete_when)?;
+    let (mut rows, is_once) =
+        (single_filter(&conditions, "where")?.unwrap_or_else(Filter::always), parameters.flag("once")?);
+    let deletion = single_filter(&deletions, "delete_when")?;
+    let mut warnings: Vec<String> =
+        filters.iter().chain(&conditions).chain(&deletions).flat_map(BoundFilter::warnings).collect();
     let source = match parameters.single("table")? {
-        Some(name) => named_table(name, &parameters, &filters, &caller)?,
-        None => private_table(&parameters, &filters, &caller, &mut warnings)?,
+        Some(_) if deletion.is_some() => {
+            return Err(Problem::bad("invalid_argument", "delete_when cannot be combined with table"));
+        }
+        Some(name) => named_table(name, &parameters, &filters, &caller, &mut rows)?,
+        None => private_table(&parameters, &filters, deletion, &caller, &mut warnings)?,
     };
+    let query = query(&parameters, rows)?;
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::LiveQuery).await?;
     let format = StreamFormat::of(&headers);
     let mut changes = Changes {
@@ -98,14 +108,16 @@ fn optional_duration(parameters: &Parameters, name: &str) -> Result<Option<Durat
     duration(name, parameters.single(name)?, Duration::ZERO..=MAX_DURATION)
 }
 
-fn query(parameters: &Parameters, conditions: &[BoundFilter]) -> Result<Query, Problem> {
-    if conditions.len() > 1 {
-        return Err(Problem::bad("parameter_value", "where must not be repeated"));
+fn single_filter(filters: &[BoundFilter], name: &str) -> Result<Option<Filter>, Problem> {
+    if filters.len() > 1 {
+        return Err(Problem::bad("parameter_value", format!("{name} must not be repeated")));
     }
-    let filter = conditions.first().map(BoundFilter::parse).transpose();
-    let filter = filter.map_err(|problem| problem.with("parameter", "where"))?;
+    filters.first().map(BoundFilter::parse).transpose().map_err(|problem| problem.with("parameter", name))
+}
+
+fn query(parameters: &Parameters, rows: Filter) -> Result<Query, Problem> {
     let selected = parameters.all("select").flat_map(|names| names.split(',')).map(str::trim);
-    let mut query = Query::new(filter.unwrap_or_else(Filter::always)).select(selected);
+    let mut query = Query::new(rows).select(selected);
     if let Some(interval) = optional_duration(parameters, "every")? {
         query = query.every(interval);
     }
@@ -118,28 +130,37 @@ fn query(parameters: &Parameters, conditions: &[BoundFilter]) -> Result<Query, P
     Ok(query)
 }
 
+/// Narrows `rows` to those that the caller may read.
 fn named_table(
     name: &str,
     parameters: &Parameters,
     filters: &[BoundFilter],
     caller: &Caller,
+    rows: &mut Filter,
 ) -> Result<Source, Problem> {
     let in_query = TABLE_PARAMETERS.into_iter().find(|other| parameters.all(other).next().is_some());
     if let Some(other) = in_query.or(filters.first().map(|_| "filters")) {
         return Err(Problem::bad("invalid_argument", format!("{other} cannot be combined with table"))
             .hint("a named table has its own scope and key; choose its rows with where"));
     }
-    caller.authorize_table(name)?;
+    *rows = rows.and(&caller.authorize_table(name)?, &Limits::default()).map_err(|error| {
+        Problem::bad("invalid_argument", format!("where, combined with this user's right: {error}"))
+    })?;
     Ok(Source::named(name))
 }
 
 fn private_table(
     parameters: &Parameters,
     filters: &[BoundFilter],
+    deletion: Option<Filter>,
     caller: &Caller,
     warnings: &mut Vec<String>,
 ) -> Result<Source, Problem> {
-    let key = parameters.single("key")?.ok_or_else(|| {
+    let (attribute, expressions) = (parameters.single("key")?, parameters.single("key_by")?);
+    if attribute.and(expressions).is_some() {
+        return Err(Problem::bad("invalid_argument", "key cannot be combined with key_by"));
+    }
+    let key = attribute.or(expressions).ok_or_else(|| {
         Problem::bad("invalid_argument", "a query without a table needs a key")
             .hint("name a table, as in ?table=north, or define one, as in ?filter=kind='order'&key=order")
     })?;
@@ -149,11 +170,22 @@ fn private_table(
     }
     // The check precedes the table, so that a forbidden event cannot replace, evict or remove a row either.
     let (reader, checks_topics) = (caller.clone(), parameters.all("topic").next().is_some());
-    let mut table = TableOptions::new(caller.authorize_subscription(scope)?, key)
+    let scope = caller.authorize_subscription(scope)?;
+    let table = match expressions {
+        Some(_) => TableOptions::key_by(scope, key).map_err(|error| Problem::bad("invalid_argument", error))?,
+        None => TableOptions::new(scope, key),
+    };
+    let mut table = table
         .max_bytes(caller.grant().map_or(MAX_TABLE_BYTES, |grant| grant.issuer.max_table_size))
         .admit(move |event| reader.may_read(event) && !(checks_topics && topics::is_contradictory(event)));
     if let Some(attribute) = parameters.single("order")? {
         table = table.order(attribute);
+    }
+    if let Some(condition) = deletion {
+        table = table.delete_when(condition);
+    }
+    if let Some(duration) = optional_duration(parameters, "expire_after")? {
+        table = table.expire_after(duration);
     }
     if let Some(text) = parameters.single("since")? {
         table = table.since(match position(text)? {

@@ -57,7 +57,8 @@ async fn rows_enter_change_and_leave() {
     let stored = json!([{ "id": 1, "v": 2, "n": 7, "a": { "b": [1] } }, { "id": 1, "v": 1, "n": 0 }]);
     post(&site, "events?durable", stored).await;
     let query = "filter=v%3E0&key=id&order=v&since=start&where=n%3E:least&:least:=5&select=a,n";
-    let (mut stream, rows) = open(&site, query).await;
+    let (mut stream, mut rows) = open(&site, query).await;
+    assert!(rows.pop().unwrap()["warning"].to_string().contains("outranks"));
     assert_eq!(rows, [enter(1, json!({ "id": 1, "n": 7, "a": { "b": [1] } }))]);
     post(&site, "events", json!({ "id": 1, "v": 3, "n": 8 })).await;
     assert_eq!(object(&mut stream).await, json!({ "change": "update", "key": 1, "attributes": { "id": 1, "n": 8 } }));
@@ -191,4 +192,31 @@ async fn the_brokers_rules_refuse_and_end_queries() {
     site.node.reload_access().unwrap();
     let ended = object(&mut stream).await;
     assert!(ended["ended"].as_str().is_some_and(|reason| reason.contains("n > 3")), "{ended}");
+}
+
+#[tokio::test]
+async fn a_users_right_narrows_the_rows_of_a_named_table() {
+    let rights = "subscribe = \"enroute.rows = 'north' AND n = 1 AND secret IS NULL\"\npublish = 'FALSE'\n";
+    let site = Site::with(&(user("root", "root") + &user("ann", "ann") + rights)).await;
+    let _table = north(&site).await;
+    let (mut stream, _) = open(&site, "table=north&token=ann").await;
+    let visible = json!({ "id": "c", "n": 1 });
+    for row in [json!({ "id": "a", "n": 2 }), json!({ "id": "b", "n": 1, "secret": [1] }), visible.clone()] {
+        post(&site, "events?token=root", row).await;
+    }
+    assert_eq!(object(&mut stream).await, enter("c", visible));
+    assert_eq!(error(&site, "table=south&token=ann").await, "403 not_allowed");
+}
+
+#[tokio::test]
+async fn a_private_table_has_compound_keys_and_deletes_rows() {
+    let site = Site::with("").await;
+    let (mut stream, _) = open(&site, "filter=a=1&key_by=a,b&delete_when=gone&expire_after=1h").await;
+    post(&site, "events", json!({ "a": 1, "b": 2 })).await;
+    assert_eq!(object(&mut stream).await, enter("[1,2]", json!({ "a": 1, "b": 2 })));
+    post(&site, "events", json!({ "a": 1, "b": 2, "gone": true })).await;
+    assert_eq!(object(&mut stream).await, json!({ "change": "leave", "key": "[1,2]", "why": "deleted" }));
+    for options in ["key=a&key_by=a", "key_by=a,", "key=a&delete_when=a=2", "key=a&expire_after=0s"] {
+        assert!(error(&site, &format!("filter=a=1&{options}")).await.starts_with("400"), "{options}");
+    }
 }

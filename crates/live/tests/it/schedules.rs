@@ -2,11 +2,13 @@
 //!
 //! A schedule has 120 seconds with faults and events, and then 100 without. Messages pass through their encoding, and
 //! are lost, repeated and reordered. Tables and readers restart, links are cut, and keys move between brokers.
+//! Rows are deleted and expire. A stored table restarts from its blocks, after retention has deleted what it acknowledged.
 
 use enroute_filter::{Event, Filter, Value};
 use enroute_live::{Change, Entry, LeaveReason, Page, Query, Reader, ReaderId, Reply, Request, Table, TableOptions};
 use enroute_protocol::{BrokerId, EventId};
 use enroute_testkit::{Random, seed};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const SCHEDULES: u64 = 5_000;
@@ -30,8 +32,10 @@ fn require(holds: bool, violation: &'static str) -> Verdict {
     if holds { Ok(()) } else { Err(violation) }
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 struct Update {
+    published: u64,
+    is_deletion: bool,
     key: usize,
     version: u32,
     broker: u64,
@@ -52,17 +56,58 @@ fn index(key: &Value) -> usize {
     key.as_ref().as_i64().unwrap() as usize
 }
 
-/// The reference for a table: the latest update of each key and the connected time of its arrival, oldest first.
+/// The options that vary between schedules.
+#[derive(Clone, Copy)]
+struct Definition {
+    max_rows: usize,
+    expiry: Option<u64>,
+    is_stored: bool,
+}
+
+impl Definition {
+    fn start(self, now: u64, blocks: &BTreeMap<u64, Vec<u8>>, incarnation: u64) -> Table {
+        let options = TableOptions::new(Filter::always(), "key").order("version").since(Duration::MAX);
+        let options = options.max_rows(self.max_rows).delete_when(Filter::builder().eq("gone", true).build().unwrap());
+        let options = self.expiry.map(Duration::from_secs).into_iter().fold(options, TableOptions::expire_after);
+        if !self.is_stored {
+            return Table::new(options, incarnation);
+        }
+        let mut table = Table::stored(options, incarnation, Duration::from_secs(now));
+        for (number, block) in blocks {
+            table.load(*number, block).unwrap();
+        }
+        table.finish_loading(None);
+        table
+    }
+}
+
+/// The reference for a table: the latest update of each key and the connected time of its last one, least recently
+/// changed first.
 #[derive(Default)]
-struct Reference(Vec<(Update, u64)>);
+struct Reference(Vec<(Update, i64)>);
 
 impl Reference {
-    fn put(&mut self, update: Update, clock: u64, max_rows: usize) {
-        if !self.0.iter().any(|(old, _)| old.key == update.key && old.version >= update.version) {
-            self.0.retain(|(old, _)| old.key != update.key);
-            self.0.push((update, clock));
-            self.0.drain(..self.0.len().saturating_sub(max_rows));
+    fn put(&mut self, update: Update, age: u64, clock: u64, definition: Definition) {
+        let mut new = (update, clock as i64 - age as i64);
+        if let Some(index) = self.0.iter().position(|(old, _)| old.key == update.key) {
+            let (old, heard) = self.0[index];
+            new = (if old.version < update.version { update } else { old }, heard.max(new.1));
+            if new == (old, heard) {
+                return;
+            }
+            self.0.remove(index);
         }
+        self.0.push(new);
+        if self.0.len() > definition.max_rows {
+            self.expire(clock, definition);
+        }
+        if self.0.len() > definition.max_rows {
+            self.0.remove(self.0.iter().position(|(update, _)| update.is_deletion).unwrap_or(0));
+        }
+    }
+
+    fn expire(&mut self, clock: u64, definition: Definition) {
+        self.0.retain(|(_, heard)| definition.expiry.is_none_or(|expiry| clock as i64 - heard < expiry as i64));
     }
 }
 
@@ -108,9 +153,9 @@ impl Client {
 
     fn recompute(&self, reference: &Reference, clock: u64) -> Answer {
         let mut answer = Answer::default();
-        for (update, heard) in reference.0.iter().filter(|(update, _)| update.x >= self.min_x) {
+        for (update, heard) in reference.0.iter().filter(|(update, _)| !update.is_deletion && update.x >= self.min_x) {
             let (x, y) = ((self.selected > 0).then_some(update.x), (self.selected > 1).then_some(update.y));
-            answer[update.key] = Some((x, y, self.silent.is_some_and(|silent| clock - heard >= silent)));
+            answer[update.key] = Some((x, y, self.silent.is_some_and(|silent| clock as i64 - heard >= silent as i64)));
         }
         answer
     }
@@ -169,7 +214,7 @@ struct Schedule {
     random: Random,
     is_durable: bool,
     keys: u64,
-    max_rows: usize,
+    definition: Definition,
     /// The percentages of lost messages and of seconds with a fault, and the longest delay.
     loss: u64,
     trouble: u64,
@@ -191,11 +236,10 @@ struct Schedule {
     log: Vec<Update>,
     replay: Vec<Update>,
     versions: [u32; MAX_KEYS],
-}
-
-fn new_table(max_rows: usize, incarnation: u64) -> Table {
-    let options = TableOptions::new(Filter::always(), "key").order("version").since(Duration::MAX);
-    Table::new(options.max_rows(max_rows), incarnation)
+    /// The blocks of a stored table, the updates that it has received, and how many of those it has acknowledged.
+    blocks: BTreeMap<u64, Vec<u8>>,
+    received: Vec<Update>,
+    acked: usize,
 }
 
 impl Schedule {
@@ -203,17 +247,19 @@ impl Schedule {
         let mut random = Random(seed);
         let (is_durable, keys) = (random.below(10) < 4, 2 + random.below(MAX_KEYS as u64 - 1));
         let max_rows = if is_durable || random.below(2) == 0 { keys } else { 1 + random.below(keys) } as usize;
+        let (expiry, is_stored) = (*random.pick(&[None, None, Some(12), Some(40)]), is_durable && random.below(2) == 0);
+        let definition = Definition { max_rows, expiry, is_stored };
         Schedule {
             is_durable,
             keys,
-            max_rows,
+            definition,
             loss: *random.pick(&[0, 10, 30]),
             trouble: *random.pick(&[0, 5, 20]),
             delay: *random.pick(&[1, 3, 14]),
             now: 0,
             cut_until: 0,
             disconnected_until: 0,
-            table: new_table(max_rows, random.next_u64()),
+            table: definition.start(0, &BTreeMap::new(), random.next_u64()),
             table_started: 0,
             clock: 0,
             was_connected: false,
@@ -224,6 +270,9 @@ impl Schedule {
             log: Vec::new(),
             replay: Vec::new(),
             versions: [0; MAX_KEYS],
+            blocks: BTreeMap::new(),
+            received: Vec::new(),
+            acked: 0,
             random,
         }
     }
@@ -233,19 +282,24 @@ impl Schedule {
             if self.now < CALM_FROM && self.happens(self.trouble) {
                 self.inject_fault();
             }
-            let is_connected = self.now >= self.disconnected_until;
+            // A stored table runs inside its broker.
+            let is_connected = self.definition.is_stored || self.now >= self.disconnected_until;
             self.clock += u64::from(std::mem::replace(&mut self.was_connected, is_connected) && is_connected);
             self.table.advance(Duration::from_secs(self.now - self.table_started), is_connected);
             self.publish(is_connected);
             self.take_in(is_connected);
             self.exchange_messages(is_connected)?;
-            require(self.table.stats().rows <= self.max_rows, "the table has too many rows")?;
+            if self.definition.is_stored && self.happens(70) {
+                self.save();
+            }
+            require(self.table.stats().rows <= self.definition.max_rows, "the table has too many rows")?;
             self.now += 1;
         }
         let mut published = Reference::default();
         for update in &self.log {
-            published.put(*update, 0, MAX_KEYS);
+            published.put(*update, 0, 0, self.definition);
         }
+        published.expire(END, self.definition);
         for client in &self.clients {
             require(
                 client.is_ready && client.result == client.recompute(&self.reference, self.clock),
@@ -257,6 +311,16 @@ impl Schedule {
         Ok(())
     }
 
+    fn save(&mut self) {
+        for block in self.table.take_blocks() {
+            self.blocks.insert(block.number, block.bytes);
+            self.blocks.retain(|number, _| *number >= block.keep_from);
+        }
+        if self.happens(50) {
+            self.acked = self.received.len();
+        }
+    }
+
     fn happens(&mut self, percent: u64) -> bool {
         self.random.below(100) < percent
     }
@@ -265,9 +329,13 @@ impl Schedule {
         let client = self.random.below(2) as usize;
         match self.random.below(5) {
             0 => {
-                self.table = new_table(self.max_rows, self.random.next_u64());
+                self.table = self.definition.start(self.now, &self.blocks, self.random.next_u64());
                 (self.table_started, self.clock, self.was_connected) = (self.now, 0, false);
                 (self.reference, self.updates, self.replay) = (Reference::default(), Vec::new(), self.log.clone());
+                self.received.truncate(self.acked);
+                for update in self.replay.extract_if(.., |update| self.received.contains(update)) {
+                    self.reference.put(update, self.now - update.published, 0, self.definition);
+                }
                 self.replay.sort_by_cached_key(|_| self.random.next_u64());
                 self.send(Reply::Started.to_event("table", ReaderId::ALL).unwrap());
             }
@@ -285,7 +353,8 @@ impl Schedule {
             let key = self.random.below(self.keys).min(self.random.below(self.keys)) as usize;
             self.versions[key] += 1;
             let (broker, x, y) = (self.random.below(3), self.random.below(4) as i64, self.random.below(2) as i64);
-            let update = Update { key, version: self.versions[key], broker, x, y };
+            let (published, is_deletion) = (self.now, self.happens(15));
+            let update = Update { published, is_deletion, key, version: self.versions[key], broker, x, y };
             self.log.extend(self.is_durable.then_some(update));
             if self.is_durable || is_connected && !self.happens(self.loss) {
                 self.updates.push((self.now + self.random.below(self.delay), update));
@@ -298,16 +367,22 @@ impl Schedule {
         let due: Vec<Update> = self.updates.extract_if(.., is_due).map(|(_, update)| update).collect();
         if is_connected {
             for update in self.replay.drain(..self.replay.len().min(12)).chain(due) {
-                let Update { key, version, broker, x, y } = update;
+                let Update { published, is_deletion, key, version, broker, x, y } = update;
+                let age = if self.is_durable { self.now - published } else { 0 };
                 let event = Event::builder().attribute("key", key as i64).attribute("version", version);
                 let id = EventId { origin: BrokerId(broker), incarnation: 1, sequence: version.into() };
-                self.table.put_all(&[(id, event.attribute("x", x).attribute("y", y).build().unwrap(), Duration::ZERO)]);
-                self.reference.put(update, self.clock, self.max_rows);
+                let event = event.attribute("x", x).attribute("y", y).attribute("gone", is_deletion).build().unwrap();
+                self.table.put_all(&[(id, event, Duration::from_secs(age))]);
+                self.reference.put(update, age, self.clock, self.definition);
+                self.received.push(update);
             }
         }
         // A table that has not caught up has no answer that counts.
         if self.replay.is_empty() {
             self.table.set_caught_up();
+            if is_connected {
+                self.reference.expire(self.clock, self.definition);
+            }
             for client in &mut self.clients {
                 client.answers.push(client.recompute(&self.reference, self.clock));
             }

@@ -4,6 +4,7 @@ use enroute_filter::{Event, Filter, Limits};
 use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, Table, TableOptions, Warning};
 use enroute_protocol::{BrokerId, EventId};
 use enroute_testkit::Random;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const READER: ReaderId = ReaderId(1);
@@ -94,7 +95,8 @@ fn keys_and_orders_compare_as_in_filters() {
     pair.put(r#"{"v":1,"n":7}"#);
     let number = r#"{"change":"enter","key":7,"attributes":{"k":7.0,"n":2}}"#;
     let string = r#"{"change":"enter","key":"7","attributes":{"k":"7","n":5}}"#;
-    assert_eq!(pair.lines(), [number, string, &Change::Warning(Warning::Ignored(2)).to_json(), READY]);
+    let [ignored, outranked] = [Warning::Ignored(2), Warning::Outranked(1)].map(|it| Change::Warning(it).to_json());
+    assert_eq!(pair.lines(), [number, string, &ignored, &outranked, READY]);
 }
 
 #[test]
@@ -256,7 +258,9 @@ fn rows_of_large_documents_use_the_fields_of_the_payload() {
         pair.put(&document("d1", 1));
         pair.table.narrow(&north);
         let changes = pair.changes_after(0);
-        let [Change::Enter(row), Change::Ready] = &changes[..] else { panic!("{changes:?}") };
+        let [Change::Enter(row), Change::Warning(Warning::Outranked(1)), Change::Ready] = &changes[..] else {
+            panic!("{changes:?}")
+        };
         assert_eq!(row.key.as_ref().as_str(), Some("d1"));
         assert_eq!(row.attributes.get("version"), version.map(enroute_filter::ValueRef::Int));
         assert!(row.attributes.payload().is_empty());
@@ -265,4 +269,125 @@ fn rows_of_large_documents_use_the_fields_of_the_payload() {
         pair.put(&document(&"x".repeat(70_000), 1));
         assert_eq!((pair.table.stats().rows, pair.table.stats().ignored), (0, 1));
     }
+}
+
+#[test]
+fn times_compare_as_times() {
+    for (earlier, later) in [
+        ("T10:00:00Z", "T10:00:00.25Z"),
+        ("T11:00:00+02:00", "T10:00:00Z"),
+        ("T10:00:00", " 10:00:01"),
+        ("", "T00:00:01Z"),
+    ] {
+        let mut pair = Pair::new(options().order("at"), Query::default());
+        for time in [earlier, later, earlier] {
+            pair.put(&format!(r#"{{"k":1,"at":"2026-01-01{time}"}}"#));
+        }
+        assert!(pair.lines()[0].contains(later) && pair.table.stats().outranked == 1, "{later}");
+    }
+}
+
+#[test]
+fn keys_can_be_expressions() {
+    for (expressions, key) in [("site, n", r#""[\"N\",7]""#), ("[a-b]", "1"), ("COALESCE(x, LOWER(site))", r#""n""#)] {
+        let options = TableOptions::key_by(Filter::always(), expressions).unwrap();
+        let mut pair = Pair::new(options, Query::default().select(["v"]));
+        pair.put(r#"{"site":"N","n":7,"a-b":1,"v":1}"#);
+        pair.put(r#"{"site":"N","n":7.0,"a-b":1,"v":2}"#);
+        assert_eq!(pair.lines(), [&format!(r#"{{"change":"enter","key":{key},"attributes":{{"v":2}}}}"#), READY]);
+    }
+    for invalid in ["", "a,", "a b", "a = 1", "a, 'b'"] {
+        assert!(TableOptions::key_by(Filter::always(), invalid).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn rows_are_deleted_or_expire_and_older_readers_see_them_leave() {
+    for (is_old, reasons) in [(false, ["deleted", "expired"]), (true, ["unmatched"; 2])] {
+        let options = options().order("v").delete_when("gone".parse().unwrap()).expire_after(Duration::from_secs(9));
+        let mut pair = Pair::new(options, Query::default());
+        if is_old {
+            pair.reader.poll(Duration::ZERO, &mut Vec::new());
+            let Some(Reply::Refused(reason)) = pair.table.request(READER, Request::Unreadable) else { panic!() };
+            assert!(pair.reader.falls_back(&reason) && !pair.reader.falls_back(&reason));
+        }
+        pair.put(r#"{"k":0,"v":1}"#);
+        pair.put_from(1, 4, r#"{"k":1,"v":1}"#);
+        pair.lines();
+        pair.put(r#"{"k":0,"gone":true}"#);
+        pair.put_from(2, 1, r#"{"k":0,"v":2}"#);
+        let leave = |key: usize| format!(r#"{{"change":"leave","key":{key},"why":"{}"}}"#, reasons[key]);
+        assert_eq!((pair.lines(), pair.table.next_wake()), (vec![leave(0)], Some(Duration::from_secs(5))));
+        assert_eq!(pair.changes_after(5)[0].to_json(), leave(1));
+    }
+}
+
+#[test]
+fn a_cleared_topic_leaves_in_any_order_of_arrival() {
+    let message = |topic: &str| {
+        Event::builder().attribute("mqtt.retain", true).attribute("topic", topic).attribute("topic.l1", topic)
+    };
+    let state = |topic| message(topic).attribute("k", topic).attribute("v", 1).payload("on").build().unwrap();
+    let events = [state("a"), state("b"), message("a").build().unwrap()];
+    for (key, arrivals) in [("k", [0, 1, 2]), ("k", [2, 1, 0]), ("topic", [0, 1, 2]), ("topic", [2, 1, 0])] {
+        let mut pair = Pair::new(TableOptions::new("v > 0".parse().unwrap(), key).order("v"), Query::default());
+        for index in arrivals {
+            let id = EventId { origin: BrokerId(index), incarnation: 1, sequence: 1 };
+            pair.table.put(id, &events[index as usize], Duration::from_secs(9 - index));
+        }
+        assert!(matches!(&pair.changes_after(0)[..], [Change::Enter(row), Change::Ready] if row.key == "b".into()));
+        let scope = pair.table.take_wider_scope().unwrap();
+        assert!(scope.matches(&events[2]) && !scope.matches(&message("c").build().unwrap()));
+    }
+}
+
+#[test]
+fn stored_blocks_stay_small_and_survive_a_crash_after_any_of_them() {
+    let start = |options, blocks: &BTreeMap<u64, Vec<u8>>| {
+        let mut table = Table::stored(options, 1, Duration::ZERO);
+        blocks.iter().try_for_each(|(number, block)| table.load(*number, block))?;
+        table.finish_loading(None);
+        table.set_gaps(0, Duration::ZERO);
+        Ok::<_, String>((table.stats().lost, table))
+    };
+    let (mut blocks, mut random, padding) = (BTreeMap::new(), Random(1), "x".repeat(10_000));
+    let (_, mut table) = start(options(), &blocks).unwrap();
+    let versions = |table: Table| {
+        let mut pair = Pair { table, ..Pair::new(options(), Query::default().select(["v"])) };
+        pair.table.set_caught_up();
+        let rows = pair
+            .changes_after(0)
+            .into_iter()
+            .filter_map(|it| if let Change::Enter(row) = it { Some(row) } else { None });
+        BTreeMap::from_iter(
+            rows.map(|row| ["k", "v"].map(|name| row.attributes.get(name).unwrap().as_i64().unwrap() as u64).into()),
+        )
+    };
+    let (mut saved, mut latest) = (BTreeMap::new(), BTreeMap::new());
+    for sequence in 0..1_500 {
+        let key = if sequence < 100 { sequence } else { random.below(40) };
+        let event = Event::builder()
+            .attribute("k", key as i64)
+            .attribute("v", sequence as i64)
+            .attribute("padding", &*padding)
+            .build()
+            .unwrap();
+        table.put(EventId { origin: BrokerId(1), incarnation: 1, sequence }, &event, Duration::ZERO);
+        latest.insert(key, sequence);
+        for block in if sequence % 50 == 49 { table.take_blocks() } else { Vec::new() } {
+            blocks.insert(block.number, block.bytes);
+            blocks.retain(|number, _| *number >= block.keep_from);
+            let loaded: BTreeMap<u64, u64> = versions(start(options(), &blocks).unwrap().1);
+            assert!(latest.keys().all(|key| [saved.get(key), latest.get(key)].contains(&loaded.get(key))));
+            saved = loaded;
+            assert!(blocks.values().map(Vec::len).sum::<usize>() < 2_500_000);
+        }
+        assert!(sequence % 50 != 49 || saved == latest);
+    }
+    assert!(start(TableOptions::new(Filter::always(), "other"), &blocks).unwrap_err().contains("another key"));
+    let (losses, narrower) = start(TableOptions::new("k < 7".parse().unwrap(), "k"), &blocks).unwrap();
+    assert_eq!((losses, narrower.stats().rows), (1, 7));
+    let (_, mut smaller) = start(options().max_rows(90), &blocks).unwrap();
+    blocks.extend(smaller.take_blocks().into_iter().map(|block| (block.number, block.bytes)));
+    assert_eq!(start(options(), &blocks).map(|(losses, table)| (losses, table.stats().rows)), Ok((10, 90)));
 }

@@ -255,3 +255,24 @@ async fn a_private_table_shows_nothing_beyond_the_rights_of_its_reader() {
     while within("the end", plain.next()).await.is_some() {}
     assert!(is_denied::<()>(Err(plain.ended().unwrap())));
 }
+
+#[tokio::test]
+async fn a_right_narrows_the_rows_of_a_named_table() {
+    let rights = READS_NORTH.replace("enroute.table = 'north'", "enroute.rows = 'north' AND secret IS NULL");
+    let node = Rules::new(&rule("user:ann", &rights)).node("live-rows").await;
+    let (own, ann) = (client(&node).await, user(&node, "ann").await);
+    let _table = serve_secret(&own).await;
+    let mut pages = within("subscribe", ann.subscription("pages", filter("enroute.table = 'north'"))).await.unwrap();
+    read_secret(&own).await;
+    let mut live = query(&ann, Source::named("north")).await.unwrap();
+    assert_eq!(next(&mut live).await, Change::Ready);
+    let first = within("a page", pages.next()).await.unwrap().event;
+    assert_eq!(first.get("enroute.where"), Some("secret IS NULL".into()), "the pages of others are withheld");
+
+    publish(&own, Mode::BestEffort, Event::from_document(r#"{"k":2,"secret":{"pin":1}}"#).unwrap()).await;
+    publish(&own, Mode::BestEffort, row(3, false)).await;
+    assert_eq!(changes_until(&mut live, 3).await.len(), 1);
+    publish(&own, Mode::BestEffort, row(3, true)).await;
+    assert_eq!(next(&mut live).await, Change::Leave { key: 3.into(), why: LeaveReason::Unmatched });
+    assert!(is_denied(query(&ann, Source::named("south")).await));
+}

@@ -26,6 +26,7 @@ mod rejection;
 mod retained;
 mod revocation;
 mod session;
+mod state;
 mod status;
 
 pub use durable::{
@@ -44,6 +45,7 @@ pub use session::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,
     SessionState, session_delivery,
 };
+pub use state::{StateBytes, StateCommand};
 pub use status::{CountersExt, Problem, StatusExt};
 
 use serde::{Deserialize, Serialize};
@@ -118,6 +120,13 @@ pub enum CommandExt {
         /// The subscription.
         name: Arc<str>,
     },
+    /// Operates on the state of the durable subscription with this name.
+    #[doc(hidden)]
+    #[cfg_attr(enroute_bare_leaf, serde(skip))]
+    State(Arc<str>, StateCommand),
+    /// Asks how long this broker has existed. The reply is `ReplyExt::Age`.
+    #[doc(hidden)]
+    Age,
     /// Publishes a durable event with an idempotency key. The reply is `Published`, or [`ReplyExt::Duplicate`].
     PublishOnce(KeyedEvent),
     /// Like [`Command::FindDurable`](crate::Command::FindDurable), for a client that will not create the subscription.
@@ -182,6 +191,8 @@ impl CommandExt {
                 _ => "",
             },
             CommandExt::RetireBroker { broker } => broker,
+            CommandExt::State(name, _) => name,
+            CommandExt::Age => "",
             CommandExt::ListSessions { after } | CommandExt::ListFleet { after } => {
                 after.as_deref().unwrap_or_default()
             }
@@ -219,6 +230,13 @@ pub enum ReplyExt {
     Producer(Option<ProducerInfo>),
     /// The id of the event that is already stored under an idempotency key.
     Duplicate(crate::EventId),
+    /// Blocks of a subscription's state, with their numbers.
+    #[doc(hidden)]
+    #[cfg_attr(enroute_bare_leaf, serde(skip))]
+    State(Vec<(u64, StateBytes)>),
+    /// The broker's running time plus downtime in milliseconds, and whether its log has entries of earlier runs.
+    #[doc(hidden)]
+    Age(u64, bool),
     /// One page of retained messages.
     Retained(RetainedPage),
     /// One page of revocations. The page after the last one is empty.

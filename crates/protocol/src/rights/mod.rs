@@ -4,10 +4,12 @@
 //! a subscription, but a permission with this filter must not pass such an event.
 
 mod payload;
+mod rows;
 #[cfg(test)]
 mod tests;
 
 pub use payload::may_publish;
+pub use rows::{grant_labelled_pages, granted_rows, required_label};
 
 use crate::arrays::{attributes, may_be_absent, objects};
 use crate::attribute::{ENROUTE_PREFIX, MQTT_PREFIX, ORIGINAL_PREFIX};

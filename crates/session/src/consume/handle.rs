@@ -259,7 +259,7 @@ impl DurableHandle {
     }
 }
 
-fn covers(wider: &Filter, narrower: &Filter) -> bool {
+pub(crate) fn covers(wider: &Filter, narrower: &Filter) -> bool {
     narrower.conjunctions().iter().all(|part| wider.conjunctions().iter().any(|wide| wide.covers(part)))
 }
 

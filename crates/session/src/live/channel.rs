@@ -39,6 +39,11 @@ impl Channel {
         Ok(Channel { incoming, sender, interruptions, unconfirmed: FuturesUnordered::new() })
     }
 
+    /// The filter for the incoming events, if access rules have narrowed it.
+    pub(super) fn narrowed(&self) -> Option<Filter> {
+        self.sender.client.narrowed(&self.sender.name)
+    }
+
     /// Sends a message, and waits until the broker has accepted or refused it.
     pub(super) async fn send_confirmed(&mut self, message: Result<Event, EventError>) -> Result<(), ClientError> {
         self.sender.clone().send(message).await

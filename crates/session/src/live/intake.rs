@@ -1,113 +1,133 @@
-//! A table together with the subscription or replay that feeds it.
+//! A table together with the source of its events.
 
-use super::unique_name;
-use crate::connection::request_queue::session_ended;
-use crate::consumer::{Consumer, Message};
-use crate::{Client, ClientError, ConnectionStatus, Delivery, WhenFull};
-use enroute_filter::Filter;
+use super::stored::{Storage, StoredFeed};
+use super::subscription::SubscriptionFeed;
+use crate::consume::handle::mismatch;
+use crate::{Client, ClientError, ConnectionStatus, Response};
+use enroute_filter::{Event, Filter};
 use enroute_live::{Table, TableOptions};
+use enroute_protocol::{CommandExt, EventId, ReplyExt};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// The most events that a table takes in before it serves its readers.
-const EVENTS_PER_TURN: usize = 4_096;
+pub(super) const EVENTS_PER_TURN: usize = 4_096;
+/// A replay that reaches further back is one from the start.
+const ALL_HISTORY: Duration = Duration::from_secs(50 * 365 * 86_400);
+/// The inaccuracy of a replayed event's age.
+const AGE_TOLERANCE: Duration = Duration::from_secs(5);
+
+/// An event with its id and its age.
+pub(super) type Arrival = (EventId, Event, Duration);
 
 pub(super) struct Intake {
     pub(super) table: Table,
-    client: Client,
-    name: String,
-    events: Events,
-    /// The event that ended the last wait.
-    first: Option<(Delivery, Duration)>,
+    feed: Feed,
     started: Instant,
     connection: watch::Receiver<ConnectionStatus>,
-    /// The session's losses before the table started.
-    earlier_losses: u64,
-    /// The scope, as access rules have last narrowed it.
-    narrowed: Option<Filter>,
+    /// For a named table whose replay covers its broker's age: that period and that age. An older event shows that the
+    /// network has a longer past.
+    covered: Option<(Duration, Duration)>,
 }
 
-struct Events {
-    consumer: Consumer,
-    is_replay: bool,
-    /// Whether a replay has returned its whole history.
-    is_caught_up: bool,
+enum Feed {
+    Subscription(Box<SubscriptionFeed>),
+    Stored(Box<StoredFeed>),
+}
+
+/// Returns the broker's age, and whether its log has entries of earlier runs.
+async fn broker_age(client: &Client) -> Result<(Duration, bool), ClientError> {
+    match client.command_ext(CommandExt::Age).await? {
+        Response::Data(ReplyExt::Age(millis, has_earlier_runs)) => {
+            Ok((Duration::from_millis(millis), has_earlier_runs))
+        }
+        response => Err(mismatch(response)),
+    }
 }
 
 impl Intake {
-    pub(super) async fn start(client: &Client, options: TableOptions) -> Result<Intake, ClientError> {
+    pub(super) async fn private(client: &Client, options: TableOptions) -> Result<Intake, ClientError> {
         options.check().map_err(ClientError::invalid)?;
-        let (name, scope, connection) = (unique_name(), options.scope.clone(), client.connection());
-        let earlier_losses = losses(&connection.borrow(), options.since.is_some());
-        let builder = client.consumer(scope).name(&name).ignore_losses();
-        let builder = match options.since {
-            None => builder.when_full(WhenFull::HoldUp),
-            Some(since) => builder.since(since),
-        };
-        let events = Events { consumer: builder.await?, is_replay: options.since.is_some(), is_caught_up: false };
-        let (table, client, started) = (Table::new(options, rand::random()), client.clone(), Instant::now());
-        Ok(Intake { table, client, name, events, first: None, started, connection, earlier_losses, narrowed: None })
+        let feed = Feed::Subscription(Box::new(SubscriptionFeed::start(client, &options).await?));
+        let table = Table::new(options, rand::random());
+        Ok(Intake { table, feed, started: Instant::now(), connection: client.connection(), covered: None })
+    }
+
+    /// The readers of a named table do not know how far back it reaches, so it warns them if its broker is older.
+    pub(super) async fn named(client: &Client, options: TableOptions) -> Result<Intake, ClientError> {
+        let since = options.since;
+        let mut intake = Intake::private(client, options).await?;
+        // Earlier releases do not report their age.
+        match (since, broker_age(client).await) {
+            (None, Ok((_, true))) => intake.table.set_horizon(Duration::ZERO),
+            (Some(since), Ok((age, _))) if since < age => intake.table.set_horizon(since),
+            (Some(since), Ok((age, _))) if since < ALL_HISTORY => intake.covered = Some((since, age)),
+            _ => {}
+        }
+        Ok(intake)
+    }
+
+    pub(super) async fn stored(
+        client: &Client,
+        name: &str,
+        options: TableOptions,
+        storage: Storage,
+    ) -> Result<Intake, ClientError> {
+        let ((age, has_earlier_runs), started) = (broker_age(client).await?, Instant::now());
+        let mut table = Table::stored(options.clone(), rand::random(), age);
+        let (feed, is_new) = StoredFeed::open(client, name, &options, storage, &mut table).await?;
+        let since = options.since.unwrap_or_default();
+        if is_new && storage.is_isolated {
+            table.set_horizon(Duration::ZERO);
+        } else if is_new && has_earlier_runs && since < age {
+            table.set_horizon(since);
+        }
+        let covered = (is_new && !since.is_zero() && since < ALL_HISTORY).then_some((since, age));
+        if table.has_rows_of_others(client.broker()) {
+            table.set_interrupted();
+        }
+        let feed = Feed::Stored(Box::new(feed));
+        Ok(Intake { table, feed, started, connection: client.connection(), covered })
     }
 
     /// Waits until [`Intake::update`] has something to do, and fails when the events have ended. Cancel safe.
     pub(super) async fn changed(&mut self) -> Result<(), ClientError> {
+        let feed = async {
+            match &mut self.feed {
+                Feed::Subscription(feed) => feed.changed(&mut self.table).await,
+                Feed::Stored(feed) => feed.changed(&mut self.table).await,
+            }
+        };
         tokio::select! {
-            next = self.events.next() => self.first = next?,
-            Ok(()) = self.connection.changed() => {}
+            result = feed => result,
+            Ok(()) = self.connection.changed() => Ok(()),
         }
-        Ok(())
     }
 
     /// Gives the table the time, the events that have arrived, and the losses. Returns the new scope if access rules
     /// have narrowed it.
     pub(super) fn update(&mut self) -> Option<Filter> {
-        let (is_connected, losses) = {
-            let status = self.connection.borrow_and_update();
-            (status.is_connected(), losses(&status, self.events.is_replay))
+        let is_connected = self.connection.borrow_and_update().is_connected();
+        let (events, is_working) = match &mut self.feed {
+            Feed::Subscription(feed) => (feed.take_events(), true),
+            Feed::Stored(feed) => (feed.take_events(), !feed.is_stuck()),
         };
-        self.table.advance(self.started.elapsed(), is_connected);
-        self.table.set_lost(losses.saturating_sub(self.earlier_losses));
-        if self.events.is_caught_up {
-            self.table.set_caught_up();
+        let now = self.started.elapsed();
+        self.table.advance(now, is_connected && is_working);
+        self.table.put_all(&events);
+        if let Some((since, _)) =
+            self.covered.take_if(|(_, age)| events.iter().any(|it| it.2 > *age + now + AGE_TOLERANCE))
+        {
+            self.table.set_horizon(since);
         }
-        let arrived = self.first.take().into_iter().chain(std::iter::from_fn(|| self.events.try_next()));
-        let events = arrived.take(EVENTS_PER_TURN).map(|(delivery, age)| (delivery.id, delivery.event, age));
-        self.table.put_all(&events.collect::<Vec<_>>());
-        let scope = self.client.narrowed(&self.name).filter(|scope| self.narrowed.as_ref() != Some(scope))?;
-        self.table.narrow(&scope);
-        self.narrowed = Some(scope.clone());
-        Some(scope)
-    }
-}
-
-/// The losses that may concern a table. Brokers report them per session. A replay resumes after a lost connection.
-fn losses(status: &ConnectionStatus, is_replay: bool) -> u64 {
-    status.lost() + status.gaps() + if is_replay { 0 } else { status.interruptions() }
-}
-
-impl Events {
-    /// Waits for the next event and its age. Returns `None` once, when a replay has delivered its whole history.
-    async fn next(&mut self) -> Result<Option<(Delivery, Duration)>, ClientError> {
-        let only_past = self.is_replay && !self.is_caught_up;
-        let next = if only_past { self.consumer.next_past().await } else { self.consumer.next().await };
-        match next {
-            Some(Ok(message)) => Ok(Some(self.with_age(message))),
-            None if only_past && self.consumer.is_caught_up() => {
-                self.is_caught_up = true;
-                Ok(None)
+        match &mut self.feed {
+            Feed::Subscription(feed) => feed.update(&mut self.table, &self.connection),
+            Feed::Stored(feed) => {
+                let gaps = self.connection.borrow().gaps();
+                feed.update(&mut self.table, gaps);
+                None
             }
-            _ => Err(self.consumer.ended().unwrap_or_else(session_ended)),
         }
-    }
-
-    fn try_next(&mut self) -> Option<(Delivery, Duration)> {
-        let message = self.consumer.try_next()?.ok()?;
-        Some(self.with_age(message))
-    }
-
-    fn with_age(&self, message: Message) -> (Delivery, Duration) {
-        let age = if self.is_replay { message.age() } else { Duration::ZERO };
-        (message.split().0, age)
     }
 }

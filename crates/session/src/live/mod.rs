@@ -26,11 +26,15 @@ mod channel;
 mod intake;
 mod query;
 mod served;
+mod stored;
+mod subscription;
 
 pub use enroute_live::{Change, LeaveReason, Query, Row, TableOptions, TableStats, Warning, check_table_name};
 pub use enroute_protocol::{ask_filter, page_filter};
 pub use query::{LiveQuery, Source};
 pub use served::ServedTable;
+#[doc(hidden)]
+pub use stored::Storage;
 
 #[cfg(doc)]
 use crate::Client;

@@ -6,6 +6,7 @@ use super::wake_after;
 use crate::{Client, ClientError};
 use enroute_filter::Filter;
 use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, TableOptions, Warning, check_table_name};
+use enroute_protocol::rights::required_label;
 use enroute_protocol::{RejectionKind, ask_filter};
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
@@ -78,7 +79,7 @@ fn start(client: Client, source: Source, query: Query) -> BoxFuture<'static, Res
         query.check().map_err(ClientError::invalid)?;
         let id = ReaderId(rand::random_range(1..=i64::MAX));
         let table = match source {
-            Source::Private(options) => TableLink::Private(Box::new(Intake::start(&client, options).await?)),
+            Source::Private(options) => TableLink::Private(Box::new(Intake::private(&client, options).await?)),
             Source::Named(name) => {
                 check_table_name(&name).map_err(ClientError::invalid)?;
                 let mut channel = Channel::open(&client, id.filter(&name), ask_filter(&name)).await?;
@@ -203,6 +204,11 @@ impl QueryTask {
     /// Sends the ask that is due, and lets a private table do its work.
     fn turn(&mut self) -> Result<(), ClientError> {
         let now = self.started.elapsed();
+        if let TableLink::Named(_, channel) = &self.table {
+            self.reader
+                .set_label(channel.narrowed().as_ref().and_then(required_label))
+                .map_err(ClientError::invalid)?;
+        }
         let ask = if self.changes.is_empty() { self.reader.poll(now, &mut self.changes) } else { None };
         match &mut self.table {
             TableLink::Named(name, channel) => {
@@ -224,6 +230,7 @@ impl QueryTask {
         match reply {
             Some(Reply::Page(page)) => _ = self.reader.on_page(&page, self.started.elapsed(), &mut self.changes),
             Some(Reply::Started) => self.reader.ask_again(),
+            Some(Reply::Refused(reason)) if self.reader.falls_back(&reason) => {}
             Some(Reply::Refused(reason)) => return Err(RejectionKind::InUse.refusal(reason).into()),
             None => {}
         }

@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::intake::Intake;
-use super::wake_after;
+use super::{Storage, wake_after};
 use crate::connection::request_queue::session_ended;
 use crate::{Client, ClientError};
 use enroute_filter::Event;
@@ -37,20 +37,42 @@ impl Client {
     /// # Errors
     /// As [`Client::live`].
     pub async fn serve_table(&self, name: &str, options: TableOptions) -> Result<ServedTable, ClientError> {
-        start(self.clone(), name.to_owned(), options).await
+        start(self.clone(), name.to_owned(), options, None).await
+    }
+
+    /// As [`Client::serve_table`], and keeps the rows in the log of the broker, which must run in this process.
+    #[doc(hidden)]
+    pub async fn serve_stored_table(
+        &self,
+        name: &str,
+        options: TableOptions,
+        storage: Storage,
+    ) -> Result<ServedTable, ClientError> {
+        start(self.clone(), name.to_owned(), options, Some(storage)).await
     }
 }
 
 /// The future is boxed, so that it is compiled once instead of in every program that serves a table.
-fn start(client: Client, name: String, options: TableOptions) -> BoxFuture<'static, Result<ServedTable, ClientError>> {
+fn start(
+    client: Client,
+    name: String,
+    options: TableOptions,
+    storage: Option<Storage>,
+) -> BoxFuture<'static, Result<ServedTable, ClientError>> {
     Box::pin(async move {
         check_table_name(&name).and_then(|()| options.check()).map_err(ClientError::invalid)?;
         let channel = async {
             let mut channel = Channel::open(&client, ask_filter(&name), page_filter(&name)).await?;
             channel.send_confirmed(Reply::Started.to_event(&name, ReaderId::ALL)).await.map(|()| channel)
         };
+        let intake = async {
+            match storage {
+                Some(storage) => Intake::stored(&client, &name, options, storage).await,
+                None => Intake::named(&client, options).await,
+            }
+        };
         // Either may wait for an unreachable broker, and local events must not be missed meanwhile.
-        let (intake, channel) = futures::future::try_join(Intake::start(&client, options), channel).await?;
+        let (intake, channel) = futures::future::try_join(intake, channel).await?;
         let (sender, state) = watch::channel((TableStats::default(), None));
         let (logged, announcement) = (Counters::default(), Some((Instant::now(), FIRST_ANNOUNCEMENT_DELAY)));
         let mut task = TableTask { name, intake, channel, announcement, logged, next_logged_loss: 1 };
@@ -105,8 +127,8 @@ impl TableTask {
     /// Takes in events, and sends the pages that are due.
     fn turn(&mut self) {
         self.update();
-        for (reader, reply) in self.intake.table.serve() {
-            self.channel.send(reply.to_event(&self.name, reader));
+        for (reader, label, reply) in self.intake.table.serve_labelled() {
+            self.channel.send(reply.to_labelled_event(&self.name, reader, label.as_deref()));
         }
     }
 
@@ -152,9 +174,9 @@ impl TableTask {
         let Some((reader, request)) = Request::from_event(event) else { return };
         // The table needs the current time for the ask's deadline.
         self.update();
-        let had_rival = self.intake.table.has_rival();
+        let (had_rival, label) = (self.intake.table.has_rival(), request.label());
         if let Some(reply) = self.intake.table.request(reader, request) {
-            self.channel.send(reply.to_event(&self.name, reader));
+            self.channel.send(reply.to_labelled_event(&self.name, reader, label.as_deref()));
         }
         if self.intake.table.has_rival() && !had_rival {
             tracing::warn!(table = self.name, "{}", Warning::DuplicateName);

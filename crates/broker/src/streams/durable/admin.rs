@@ -80,6 +80,14 @@ impl Durables {
             CommandExt::LocateDurable { name } => {
                 self.lookups.on_find_durable(client, request, name, false, lower.journal, net)
             }
+            CommandExt::State(name, command) => {
+                self.on_state_command(Caller { client, request, name }, command, lower.journal, &mut net.cx)?
+            }
+            CommandExt::Age => {
+                let age = lower.journal.session_clock(&net.cx).as_millis() as u64;
+                let has_earlier_runs = lower.journal.recovered_upto() != crate::Position::default();
+                net.cx.reply_ext(client, request, ReplyExt::Age(age, has_earlier_runs));
+            }
             CommandExt::AllowSequenceGaps => {
                 self.clients.entry(client).or_default().allows_sequence_gaps = true;
                 net.cx.reply(client, request, Reply::Stored);
@@ -98,6 +106,9 @@ impl Durables {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         let Caller { client, request, name } = caller.clone();
+        if matches!(command, DurableCommand::Update { .. } | DurableCommand::Seek { .. } | DurableCommand::Purge) {
+            self.check_state_owner(client, &name, lower.journal)?;
+        }
         if let Some(subscription) = lower.journal.ledger().subscriptions.get(&name) {
             check_readable(&name, &subscription.filter, readable)?;
         }

@@ -24,6 +24,7 @@ mod retention;
 mod scan;
 mod sessions;
 mod sets;
+mod state;
 mod status;
 mod subscriptions;
 #[cfg(test)]
@@ -117,6 +118,8 @@ pub(crate) struct Lower<'a> {
 struct ClientState {
     producer_id: Option<Arc<str>>,
     allows_sequence_gaps: bool,
+    /// If it is a stored table: its subscription, and the parts of its next block.
+    state: Option<(Arc<str>, Vec<u8>)>,
     /// The durable subscriptions that it consumes, or consumed until another client took over.
     consumes: BTreeSet<Arc<str>>,
 }

@@ -244,6 +244,7 @@ impl Durables {
         let is_shared = shared.is_some();
         let limits = shared.unwrap_or(Portion { at_once: max_in_flight.unwrap_or(u16::MAX), within: None });
         lower.journal.check_log()?;
+        self.check_state_owner(client, name, lower.journal)?;
         if key.is_some() && !is_shared {
             let message = "an ordering key needs a shared subscription: a single consumer gets all events in order";
             return Err(RejectionKind::InvalidArgument.refusal(message));
@@ -364,6 +365,11 @@ impl Durables {
         lower: &mut Lower,
         net: &mut Network,
     ) {
+        if self.has_state_owner(name, lower.journal)
+            && let Err(refusal) = self.check_state_owner(client, name, lower.journal)
+        {
+            return net.cx.refuse(client, request, refusal);
+        }
         match lower.journal.check_durable(name).map(|subscription| subscription.waiting) {
             // Its deletion may not be stored yet: a crash would bring it back.
             Err(refusal @ Refusal::UnknownName { .. }) => {

@@ -119,6 +119,8 @@ pub(crate) enum LogRecord {
     SetEdited { name: Arc<str>, edits: Vec<(Arc<str>, Option<Bytes>)> },
     /// A message of a set was queued, or became a dead letter.
     SetMessage(super::sets::SetMessage),
+    /// The state of a subscription's consumer has changed.
+    State(super::states::StateRecord),
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

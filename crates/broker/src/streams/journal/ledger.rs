@@ -15,6 +15,7 @@ use super::roster::RosterRecord;
 use super::scope::{StoredScope, is_publication};
 use super::sets::{SetMessage, Stage};
 use super::span::Span;
+use super::states::States;
 use crate::common::IS_BARE_LEAF;
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
@@ -41,6 +42,7 @@ const EXPIRY_SECTION: u8 = 10;
 const SPANS_SECTION: u8 = 11;
 /// There is one such section for each filter set.
 const SET_SECTION: u8 = 12;
+const STATES_SECTION: u8 = 20;
 
 /// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
 pub(crate) const MAX_PENDING_GAPS: usize = 64;
@@ -290,6 +292,8 @@ pub(crate) struct Ledger {
     #[serde(skip)]
     pub(crate) retained: RetainedMap,
     #[serde(skip)]
+    pub(crate) states: States,
+    #[serde(skip)]
     pub(super) keys: KeyTable,
     #[serde(skip)]
     pub(super) scope: StoredScope,
@@ -328,6 +332,7 @@ impl Ledger {
                     (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
                 }
                 EXPIRY_SECTION => (ledger.last_expiry, rest) = decode(section)?,
+                STATES_SECTION if !IS_BARE_LEAF => (ledger.states, rest) = decode(section)?,
                 HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
                 LINEAGE_SECTION => (ledger.lineage, rest) = decode(section)?,
                 SCOPE_SECTION => {
@@ -405,6 +410,11 @@ impl Ledger {
         for (name, table) in sets() {
             encode(&(SET_SECTION, name, Some(table)), &mut bytes);
         }
+        if !IS_BARE_LEAF && self.states.bytes() > 0 {
+            // A buffer that grows in steps would need twice the memory.
+            bytes.reserve_exact(self.states.bytes() + self.states.bytes() / 8);
+            encode(&(STATES_SECTION, &self.states), &mut bytes);
+        }
         bytes.into()
     }
 
@@ -451,7 +461,11 @@ impl Ledger {
                     subscription.details.gaps = subscription.details.gaps.max(1);
                 }
             }
-            LogRecord::Deleted { name } => drop(self.subscriptions.remove(name)),
+            LogRecord::Deleted { name } => {
+                self.subscriptions.remove(name);
+                self.states.remove(name);
+            }
+            LogRecord::State(record) => self.states.apply(record),
             LogRecord::Acknowledged { name, upto, acked, events, next } => self.change(name, |subscription| {
                 subscription.acknowledge((Position::default(), *upto), *events, *next);
                 for &at in acked {

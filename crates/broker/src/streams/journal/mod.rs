@@ -31,6 +31,7 @@ mod sessions;
 mod sets;
 mod space;
 mod span;
+mod states;
 mod summary;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,7 @@ pub(crate) use retained::{
 pub(crate) use running_time::{IDLE_RECORD_INTERVAL, certain_absence};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub(crate) use sets::{Matched, SetMessage, Stage, size_of_names};
+pub(crate) use states::StateRecord;
 pub use summary::{BlockFilter, SummaryBuilder};
 
 use super::shared::FOREVER;
@@ -255,6 +257,11 @@ impl Journal {
     /// An estimate of the space in the log that this run has used.
     pub(super) fn appended_bytes(&self) -> u64 {
         self.appended_bytes
+    }
+
+    /// Whether the log takes the entries of the newest format. That of a replica set waits for its last old replica.
+    pub(super) fn has_newest_format(&self) -> bool {
+        self.log_format >= LOG_FORMAT
     }
 
     pub(super) fn has_log(&self) -> bool {

@@ -184,7 +184,7 @@ fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
 
 /// Lets the command line override the file and the variables.
 fn configuration(options: Options, mut loaded: Configuration) -> Result<Configuration, Failure> {
-    let Configuration { node: config, settings, .. } = &mut loaded;
+    let Configuration { node: config, settings, tables, .. } = &mut loaded;
     if !options.listen.is_empty() {
         config.listen = options.listen;
     }
@@ -207,6 +207,10 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
         config.allow = options.allow;
     }
     config.data_dir = options.data_dir.or(config.data_dir.take());
+    tables.joins_network = !config.peers.is_empty() || !config.leaf.is_empty();
+    if config.data_dir.is_none() {
+        tables.check_without_log()?;
+    }
     settings.ca_file = options.ca_file.or(settings.ca_file.take());
     settings.name = options.name.or(settings.name.take());
     settings.invitation = options.invitation.or(settings.invitation.take());

@@ -176,7 +176,8 @@ fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Config
     if let Some(Invitation { network, role, publish, subscribe, .. }) = replicas::invitation(settings) {
         fixed.insert("invitation".to_owned(), format!("{network} {role:?} {publish:?} {subscribe:?}"));
     }
-    fixed.insert("table".to_owned(), format!("{tables:?}"));
+    // Release 0.1.2 reports another form under the name `table`.
+    fixed.insert("tables".to_owned(), format!("{tables:?}"));
     let listeners: Vec<&str> = gateway.listen_addresses().map(|(name, _)| name).collect();
     fixed.insert("gateway.listeners".to_owned(), listeners.join(" "));
     fixed

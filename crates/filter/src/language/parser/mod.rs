@@ -21,15 +21,24 @@ const NO_INDEX: &str = "an attribute without an index (to test the length of an 
 
 /// Parses a whole text, substituting parameters.
 pub(super) fn parse(source: &str, parameters: &Bindings, limits: &Limits) -> Result<Condition, ParseError> {
-    let mut lexer = Lexer::new(source, limits)?;
-    let token = lexer.next_token()?;
-    let mut parser =
-        Parser { source, parameters, list_bytes: 0, lexer, token, nesting: 0, variables: Vec::new(), limits };
+    let mut parser = Parser::new(source, parameters, limits)?;
     let node = parser.or()?;
     match parser.token.kind {
         TokenKind::End => parser.condition(node),
         _ => Err(parser.unexpected("AND, OR or the end of the filter")),
     }
+}
+
+/// Parses values that are separated by commas.
+pub(super) fn parse_values(source: &str) -> Result<Vec<crate::Formula>, ParseError> {
+    let (parameters, limits) = Default::default();
+    let mut parser = Parser::new(source, &parameters, &limits)?;
+    let mut values = vec![parser.operand()?.into_formula()?];
+    while !matches!(parser.token.kind, TokenKind::End) {
+        parser.require(&TokenKind::Comma, "a comma or the end of the list")?;
+        values.push(parser.operand()?.into_formula()?);
+    }
+    Ok(values)
 }
 
 struct Parser<'a> {
@@ -55,6 +64,12 @@ enum Node {
 }
 
 impl<'a> Parser<'a> {
+    fn new(source: &'a str, parameters: &'a Bindings, limits: &'a Limits) -> Result<Parser<'a>, ParseError> {
+        let mut lexer = Lexer::new(source, limits)?;
+        let token = lexer.next_token()?;
+        Ok(Parser { source, parameters, list_bytes: 0, lexer, token, nesting: 0, variables: Vec::new(), limits })
+    }
+
     /// Consumes the next token.
     fn advance(&mut self) -> Result<Token<'a>, ParseError> {
         let next = self.lexer.next_token()?;

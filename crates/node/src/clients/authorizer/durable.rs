@@ -23,6 +23,11 @@ impl ClientAuthorizer {
         {
             return None;
         }
+        if matches!(command, CommandExt::State(..)) && self.principal != Principal::Own {
+            let message = "only the tables of a broker's configuration can be stored";
+            self.refuse(request, enroute_broker::RejectionKind::NotOwner.refusal(message));
+            return None;
+        }
         if let CommandExt::PublishOnce(keyed) = &mut command {
             if keyed.event.as_ref().is_some_and(|event| !self.may_publish(request, Purpose::default(), event)) {
                 return None;
@@ -109,7 +114,7 @@ impl ClientAuthorizer {
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
             CommandExt::PublishOnce(_) => {}
-            CommandExt::LocateDurable { .. } => self.require_or_admin(Right::Subscribe)?,
+            CommandExt::LocateDurable { .. } | CommandExt::Age => self.require_or_admin(Right::Subscribe)?,
             // Lists, and any command that is added later, need the admin right.
             _ => self.require(Right::Operate)?,
         }

@@ -2,7 +2,7 @@
 
 use super::rules::{AccessRules, ClientLimits, Rule};
 use bytes::Bytes;
-use enroute_broker::rights::may_publish;
+use enroute_broker::rights::{may_publish, required_label};
 use enroute_broker::{Bound, Denial, Right, is_dead_letter, is_revocation, may_match_dead_letter, names_table};
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
@@ -98,13 +98,25 @@ impl Permit {
     }
 
     /// The filter that the client is granted when it subscribes. It is narrower than `filter` only if the rule has
-    /// `narrow = true`.
+    /// `narrow = true`, or if it asks for the pages of a table of which the rule grants some rows.
     ///
     /// # Errors
     /// A denial with the permitted filter, and the part of `filter` that would be accepted.
     pub fn subscribe(&self, filter: &Filter) -> Result<Filter, Denial> {
         let narrows = self.rule.as_ref().is_some_and(|rule| rule.narrow);
+        if let Some(pages) = self.labelled_pages(filter) {
+            return Ok(pages);
+        }
         self.subscribe_exact(filter).or_else(|mut denial| denial.instead.take_if(|_| narrows).ok_or(denial))
+    }
+
+    /// Narrows a subscription to a table's pages, if the client may read only those with a label.
+    fn labelled_pages(&self, filter: &Filter) -> Option<Filter> {
+        let rule =
+            self.rule.as_ref().filter(|_| !self.is_unrestricted && filter.conjunctions().iter().all(names_table))?;
+        let of_tables: Vec<_> = rule.subscribe.conjunctions().iter().filter(|it| names_table(it)).cloned().collect();
+        let limits = Limits::default();
+        Filter::any_of(of_tables, &limits).ok()?.and(filter, &limits).ok().filter(|it| required_label(it).is_some())
     }
 
     /// As [`Permit::subscribe`], but never narrows.

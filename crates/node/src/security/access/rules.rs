@@ -4,7 +4,7 @@ use super::Permit;
 use super::names::NamePattern;
 use crate::NodeError;
 use crate::config::units;
-use enroute_broker::rights::{guard_publish, guard_read, guard_unseen};
+use enroute_broker::rights::{grant_labelled_pages, guard_publish, guard_read, guard_unseen};
 use enroute_broker::{Bound, guard_arrays, guard_tables, names_table};
 use enroute_filter::{Filter, LimitExceeded, Limits};
 use enroute_transport::parse_peer_id;
@@ -78,7 +78,7 @@ pub(crate) struct ClientLimits {
 impl Rule {
     /// The rule that applies when an invitation has filters and the broker has no rules.
     pub(super) fn of_invitation(bound: &Bound) -> Rule {
-        let Bound { publish, subscribe } = bound.clone();
+        let (publish, subscribe) = (bound.publish.clone(), grant_labelled_pages(&bound.subscribe));
         let (name, who) = (INVITATION_RULE.into(), vec![WILDCARD.to_owned()]);
         let (owns, limits) = Default::default();
         let (guarded_publish, without_arrays, guarded, admin, narrow) = (None, None, None, true, false);
@@ -89,7 +89,7 @@ impl Rule {
     /// The rule, restricted to the filters of an invitation.
     pub(super) fn within(&self, bound: &Bound) -> Result<Rule, LimitExceeded> {
         let publish = intersect(&self.publish, &bound.publish)?;
-        let subscribe = intersect(&self.subscribe, &bound.subscribe)?;
+        let subscribe = intersect(&self.subscribe, &grant_labelled_pages(&bound.subscribe))?;
         Ok(Rule { publish, subscribe, ..self.clone() }.with_guard())
     }
 
@@ -172,7 +172,8 @@ impl AccessRules {
             rule: Vec<Rule>,
         }
         let file: File = toml::from_str(text).map_err(|error| NodeError::Config(error.to_string()))?;
-        let rules: Vec<_> = file.access.rule.into_iter().map(|rule| Arc::new(rule.with_guard())).collect();
+        let complete = |rule: Rule| Rule { subscribe: grant_labelled_pages(&rule.subscribe), ..rule }.with_guard();
+        let rules: Vec<_> = file.access.rule.into_iter().map(complete).map(Arc::new).collect();
         check(&rules).map_err(NodeError::Config)?;
         Ok(AccessRules { rules: rules.into() })
     }

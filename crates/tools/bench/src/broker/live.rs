@@ -3,6 +3,8 @@
 //! For the intake, one broker process forwards the same events first to a subscriber that only counts them, and then to
 //! an `enroute table` process. The broker applies backpressure, so both get every event. Each key has two events.
 //!
+//! With `--store`, a broker keeps the table in its log. It gets three durable events for each key, and is then killed.
+//!
 //! For the uplink, two sites run side by side in this process, each with a leaf, a hub and a proxy between them. One
 //! hub subscribes to all readings, and the other queries a table at its leaf. Compression is off. The figures are the
 //! TCP payload of both directions, including encryption and heartbeats, during one interval of the query.
@@ -11,9 +13,10 @@ use crate::Failure;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use enroute_client::live::{Change, LiveQuery, Query, Source, TableOptions};
-use enroute_client::{Client, Event, Filter, Multiaddr, connect};
+use enroute_client::{Client, Event, Filter, Mode, Multiaddr, connect};
 use enroute_node::{Compression, Node, Settings};
 use enroute_real::{Proxy, Wire};
+use enroute_testkit::TempDir;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -36,6 +39,9 @@ pub struct Options {
     /// Instead, measure the uplink of 1,000 sensors for a query with this interval, such as 60
     #[arg(long, value_name = "SECONDS", value_parser = crate::driver::count(3..=3_600))]
     uplink: Option<usize>,
+    /// Instead, measure a stored table before and after `kill -9`
+    #[arg(long, conflicts_with = "uplink")]
+    store: bool,
 }
 
 /// Runs the benchmark and prints the table.
@@ -46,6 +52,7 @@ pub fn run(options: &Options) -> Result<(), String> {
     crate::allocation::stop_counting();
     let result = match options.uplink {
         Some(seconds) => block_on(measure_uplink(seconds)),
+        None if options.store => block_on(measure_stored(options)),
         None => block_on(measure_intake(options)),
     };
     result.map_err(|error| error.to_string())
@@ -133,6 +140,44 @@ async fn measure_intake(options: &Options) -> Result<(), Failure> {
         table.resident_bytes() / 1_000_000,
         snapshot.as_secs_f64()
     );
+    Ok(())
+}
+
+async fn measure_stored(options: &Options) -> Result<(), Failure> {
+    let program = options.enroute.clone().unwrap_or(std::env::current_exe()?.with_file_name("enroute"));
+    let (port, keys, directory) = (free_port()?, options.keys, TempDir::new_in(std::env::temp_dir(), "table")?);
+    let address = format!("/ip4/127.0.0.1/tcp/{port}");
+    let table =
+        format!("[[table]]\nname = 'north'\nscope = {SCOPE:?}\nkey = 'device'\nmax_rows = {keys}\nstore = true");
+    let mut command = Command::new(&program);
+    command.args(["run", "--listen", &address, "--data-dir", &directory.path("data")]);
+    command.args(["--config", &directory.write("enroute.toml", &table)]);
+    println!("| step | s | peak, MB | with a reader of all rows, MB |\n| --- | ---: | ---: | ---: |");
+    for (step, rounds) in [("intake", 3), ("restart after kill -9", 0)] {
+        let started = Instant::now();
+        let broker = Process::start_server("broker", &mut command, port, "node started")?;
+        let client = connect(address.parse()?).await?;
+        let query = |filter: Filter| client.live(Source::named("north"), Query::new(filter).timeout(TIMEOUT));
+        let mut last = query("round = 3".parse()?).await?;
+        count_until_ready(&mut last).await?;
+        if rounds > 0 {
+            for index in 0..rounds * keys {
+                let device = (index as u64 * 2_654_435_761 % keys as u64) as usize;
+                let receipt = client.publish_as_nowait(Mode::Durable, reading(device, index / keys)?).await?;
+                if index % 10_000 == 0 {
+                    receipt.await?;
+                }
+            }
+            client.publish_as(Mode::Durable, reading(0, 3)?).await?;
+            next_change(&mut last).await?;
+        }
+        let (seconds, alone) = (started.elapsed().as_secs_f64(), broker.peak_bytes());
+        let rows = count_until_ready(&mut query("round >= 2".parse()?).await?).await?;
+        if rows != keys {
+            return Err(format!("the snapshot has {rows} current rows instead of {keys}").into());
+        }
+        println!("| {step} | {seconds:.1} | {} | {} |", alone / 1_000_000, broker.peak_bytes() / 1_000_000);
+    }
     Ok(())
 }
 

@@ -1,0 +1,79 @@
+//! The commands with which a stored table keeps its rows beside the durable subscription that feeds it.
+
+use super::Durables;
+use super::inspect::Caller;
+use crate::context::Context;
+use crate::streams::journal::{Journal, LogRecord, OnCommit, StateRecord};
+use crate::{ClientId, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
+
+/// A reply ends with the block that reaches this size.
+const PAGE_BYTES: usize = 256 << 10;
+/// The most bytes of all states. They are part of each checkpoint, which is limited to 1 GiB.
+const MAX_BYTES: usize = 768 << 20;
+
+impl Durables {
+    pub(super) fn on_state_command(
+        &mut self,
+        Caller { client, request, name }: Caller,
+        command: StateCommand,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Result<(), Refusal> {
+        let (_, buffer) =
+            self.clients.entry(client).or_default().state.get_or_insert_with(|| (name.clone(), Vec::new()));
+        journal.check_durable(&name)?;
+        let states = &journal.ledger().states;
+        match command {
+            StateCommand::Read(from) => {
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                for (number, block) in states.of(&name).into_iter().flat_map(|blocks| blocks.range(from..)) {
+                    page.push((*number, StateBytes(block.clone())));
+                    bytes += block.len();
+                    if bytes >= PAGE_BYTES {
+                        break;
+                    }
+                }
+                journal.reply_ext_fenced(client, request, ReplyExt::State(page), cx);
+            }
+            StateCommand::Write(offset, part) if offset <= buffer.len() => {
+                buffer.truncate(offset);
+                buffer.extend_from_slice(&part.0);
+                cx.reply(client, request, Reply::Stored);
+            }
+            // Like an acknowledgement, a block may use the disk's reserve, because it lets retention make room.
+            StateCommand::Commit(number, keep_from) if !buffer.is_empty() => {
+                if !journal.has_newest_format() {
+                    let message = "the log has the format of an earlier release until all replicas are upgraded";
+                    return Err(RejectionKind::Unsupported.refusal(message));
+                }
+                let total = states.bytes() + buffer.len();
+                if total > MAX_BYTES {
+                    return Err(Refusal::Limit { what: "bytes of stored tables".into(), limit: MAX_BYTES as u64 });
+                }
+                let record = StateRecord { name, number, keep_from, block: std::mem::take(buffer).into() };
+                let reply = OnCommit::ReplyExt(client, request, ReplyExt::Count(total as u64));
+                journal.append(&LogRecord::State(record), None, reply, cx);
+            }
+            _ => return Err(RejectionKind::InvalidArgument.refusal("an earlier part of the block is missing")),
+        }
+        Ok(())
+    }
+
+    /// Whether the table of a subscription is running.
+    pub(super) fn has_state_owner(&self, name: &str, journal: &Journal) -> bool {
+        let mut owned = self.clients.values().filter_map(|it| it.state.as_ref());
+        journal.ledger().states.of(name).is_some() && owned.any(|(other, _)| **other == *name)
+    }
+
+    /// Refuses another client's change of a subscription that has a state, which would then miss events.
+    pub(super) fn check_state_owner(&self, client: ClientId, name: &str, journal: &Journal) -> Result<(), Refusal> {
+        let is_owner = self.clients.get(&client).is_some_and(|it| it.state.is_some());
+        if is_owner || journal.ledger().states.of(name).is_none() {
+            return Ok(());
+        }
+        Err(RejectionKind::NotOwner.refusal(format_args!(
+            "the durable subscription '{name}' belongs to a stored table; it can only be deleted, after the table is \
+             removed from the configuration"
+        )))
+    }
+}

@@ -1,0 +1,166 @@
+//! Tables with `store = true`, through crashes, retention and a restore.
+
+use crate::support::{Broker, TempDir, run, until};
+use enroute_testkit::Random;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const SNAPSHOT: [&str; 4] = ["live", "--table", "t", "--exit-when-ready"];
+const CUSTOMERS: &str = r#"
+    [[table]]
+    name = "t"
+    scope = "source.table = 'customers'"
+    key_by = "COALESCE(after.id, before.id)"
+    order = "source.lsn"
+    delete_when = "op = 'd'"
+    since = "start"
+    store = true
+"#;
+
+fn start(scratch: &TempDir, data: &str, config: &str) -> Broker {
+    Broker::start(&["--config", &scratch.write("enroute.toml", config), "--data-dir", &scratch.path(data)])
+}
+
+fn rows(output: &str) -> BTreeMap<u64, Value> {
+    let lines = output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    lines.filter_map(|line| Some((line["key"].as_u64()?, line["attributes"]["after"].clone()))).collect()
+}
+
+fn wait_until_saved(broker: &Broker) {
+    let show = || broker.run(&["durable", "show", "enroute.table.t", "--json"], "").succeeds().json();
+    until("the table's acknowledgements", show, |info| info["waiting"] == 0);
+}
+
+/// A database table that reports its changes as Debezium does.
+struct Database {
+    rows: BTreeMap<u64, Value>,
+    random: Random,
+    lsn: u64,
+}
+
+impl Database {
+    fn change(&mut self) -> String {
+        self.lsn += 1;
+        let id = self.random.below(200);
+        let before = self.rows.remove(&id);
+        let stays = before.is_none() || self.random.below(3) > 0;
+        let after = stays.then(|| json!({"id": id, "name": format!("n{}", self.lsn), "email": null, "tags": [id]}));
+        self.rows.extend(after.clone().map(|row| (id, row)));
+        let op = if before.is_none() {
+            "c"
+        } else if stays {
+            "u"
+        } else {
+            "d"
+        };
+        let source = json!({"table": "customers", "lsn": self.lsn});
+        format!("{}\n", json!({"before": before, "after": after, "source": source, "op": op}))
+    }
+
+    fn changes(&mut self) -> String {
+        (0..300).map(|_| self.change()).collect()
+    }
+}
+
+#[test]
+fn a_debezium_stream_gives_its_source_table_on_the_second_day() {
+    let scratch = TempDir::new("stored-debezium");
+    let mut source = Database { rows: BTreeMap::new(), random: Random(1), lsn: 0 };
+    let publish = |broker: &Broker, lines: &str| broker.run(&["pub", "--durable", "--document"], lines).succeeds();
+    let snapshot = |broker: &Broker| rows(&broker.run(&SNAPSHOT, "").succeeds().stdout);
+    let (broker, first) = (start(&scratch, "data", ""), source.changes());
+    publish(&broker, &first);
+    broker.running.kill();
+
+    let broker = start(&scratch, "data", CUSTOMERS);
+    assert_eq!(snapshot(&broker), source.rows);
+    publish(&broker, &source.changes());
+    wait_until_saved(&broker);
+    broker.running.kill();
+
+    let broker = start(&scratch, "data", &format!("retention_age = '1s'{CUSTOMERS}"));
+    until("retention", || std::fs::exists(scratch.path("data/log/00000001.log")).unwrap(), |exists| !exists);
+    broker.running.kill();
+
+    let broker = start(&scratch, "data", CUSTOMERS);
+    publish(&broker, &source.changes());
+    broker.running.kill();
+
+    let broker = start(&scratch, "data", CUSTOMERS);
+    assert_eq!(snapshot(&broker), source.rows);
+    // A connector that restarts repeats old changes, also of rows that were deleted since.
+    publish(&broker, &first);
+    wait_until_saved(&broker);
+    assert_eq!(snapshot(&broker), source.rows);
+    for name in ["backup", "second"] {
+        run(&["backup", "--data-dir", &scratch.path("data"), &scratch.path(name)], "").succeeds();
+    }
+    broker.running.kill();
+
+    for _ in 0..2 {
+        let broker = start(&scratch, "backup", CUSTOMERS);
+        assert_eq!(rows(&broker.run(&SNAPSHOT, "").fails("the result is incomplete").stdout), source.rows);
+        publish(&broker, &source.change());
+        wait_until_saved(&broker);
+        broker.running.kill();
+    }
+    let accepting = format!("{CUSTOMERS}accept_losses_until = '{}'", enroute_filter::Timestamp::now());
+    assert_eq!(snapshot(&start(&scratch, "backup", &accepting)), source.rows);
+    start(&scratch, "second", &accepting).run(&SNAPSHOT, "").fails("the result is incomplete");
+}
+
+#[test]
+fn only_a_stored_table_keeps_its_rows_and_others_cannot_take_its_events() {
+    let (scratch, plain) = (TempDir::new("stored-owner"), "[[table]]\nname = 't'\nscope = 'TRUE'\nkey = 'k'\n");
+    let stored = format!("{plain}store = true");
+    let broker = start(&scratch, "data", &stored);
+    broker.run(&SNAPSHOT, "").succeeds();
+    broker.run(&["pub"], r#"{"k":1}"#).succeeds();
+    wait_until_saved(&broker);
+    for command in [["sub", "--durable"], ["durable", "purge"], ["durable", "delete"]] {
+        broker.run(&[&command[..], &["enroute.table.t"]].concat(), "").fails("belongs to a stored table");
+    }
+    broker.running.kill();
+    for (config, count) in [(&*stored, 1), (plain, 0), (&stored, 0)] {
+        let broker = start(&scratch, "data", config);
+        let result = broker.run(&SNAPSHOT, "").succeeds();
+        assert_eq!((rows(&result.stdout).len(), result.stderr.contains("lacks the keys")), (count, count == 0));
+        if config == plain {
+            broker.run(&["durable", "delete", "enroute.table.t"], "").succeeds();
+        }
+        broker.running.kill();
+    }
+    run(&["run", "--listen", "127.0.0.1:0", "--config", &scratch.path("enroute.toml")], "")
+        .fails("needs a data directory");
+}
+
+#[cfg(feature = "gateway")]
+#[test]
+fn a_cleared_topic_leaves_although_the_scope_tests_the_payload() {
+    use crate::support::{DEADLINE, Running};
+    use enroute_testkit::mqtt::{Client, Connect, Kind, Message};
+
+    let scratch = TempDir::new("stored-retained");
+    let config = "[gateway]\nmqtt = '127.0.0.1:0'\n[[table]]\nname = 't'\nscope = 'k > 0'\nkey = 'k'\nstore = true";
+    let mut broker = start(&scratch, "data", config);
+    let mut device = Client::open(broker.running.line().split_once("://").unwrap().1, DEADLINE).unwrap();
+    device.connect(&Connect::new("a")).unwrap();
+    broker.run(&SNAPSHOT, "").succeeds();
+    for (topic, payload) in [("doors/1", r#"{"k":1}"#), ("doors/1", ""), ("doors/2", r#"{"k":2}"#)] {
+        device.send_message(&Message { qos: 1, id: 1, retain: true, ..Message::new(topic, payload) }).unwrap();
+        device.expect(Kind::PubAck).unwrap();
+    }
+    let mut private = Running::start(&["live", "k > 0", "--key", "k", "--since", "1h", "--broker", &broker.address]);
+    assert!(private.line().contains(r#""key":2"#) && private.line().contains("ready"));
+    until("the cleared row", || rows(&broker.run(&SNAPSHOT, "").stdout), |rows| rows.keys().eq(&[2]));
+    device.send_message(&Message { qos: 1, id: 1, retain: true, ..Message::new("doors/2", "") }).unwrap();
+    device.expect(Kind::PubAck).unwrap();
+    assert_eq!(private.line(), r#"{"change":"leave","key":2,"why":"deleted"}"#);
+
+    device.send_message(&Message { qos: 1, id: 1, retain: true, ..Message::new("doors/3", r#"{"k":3}"#) }).unwrap();
+    device.expect(Kind::PubAck).unwrap();
+    let table = "[[table]]\nname = 'far'\nscope = 'k > 0'\nkey = 'k'\nstore = true\nsince = 'start'";
+    let far = start(&scratch, "far", &format!("peers = ['{}']\n{table}", broker.address));
+    let snapshot = || rows(&far.run(&["live", "--table", "far", "--exit-when-ready"], "").stdout);
+    until("the history of another broker", snapshot, |rows| rows.keys().eq(&[3]));
+}

@@ -1,0 +1,154 @@
+//! Decides which event is the latest of its key, and when a row ends.
+
+use crate::retained::{self, WatchedTopics, retained_topic};
+use crate::rows::{Rows, StoredRow};
+use crate::{Counters, Key, LeaveReason, TableOptions, key};
+use enroute_filter::{Event, Limits};
+use enroute_protocol::attribute::MQTT_RETAIN;
+
+/// The rows and the tombstones of a table. A key has at most one of the two.
+#[derive(Debug, Default)]
+pub(crate) struct Latest {
+    pub(crate) rows: Rows,
+    /// The deleted keys and cleared topics. Their events have only the order attribute.
+    pub(crate) tombstones: Rows,
+    pub(crate) counters: Counters,
+    pub(crate) watched: WatchedTopics,
+    /// The rows that have ended, until the views are notified.
+    pub(crate) ended: Vec<(Key, LeaveReason)>,
+    /// If the table is stored, the keys that have changed since its last block, with repeats.
+    pub(crate) unsaved: Option<Vec<Key>>,
+}
+
+impl Latest {
+    /// Takes in an event, with its encoded key if it has one.
+    pub(crate) fn put(&mut self, key: Option<&[u8]>, new: StoredRow, options: &TableOptions) {
+        match retained_topic(&new.event) {
+            Some(topic) if new.event.payload().is_empty() => return self.clear(topic, key, &new),
+            // The subscription can be wider than the scope.
+            _ if new.event.get(MQTT_RETAIN).is_some() && !options.scope.matches(&new.event) => return,
+            Some(topic) => self.watched.add(topic),
+            None => {}
+        }
+        let is_deletion = options.deletes(&new.event);
+        let seen = new.event.expanded();
+        let order = options.order.as_deref().and_then(|name| Some((name, key::normalise(seen.get(name)?)?)));
+        let Some(key) = key.filter(|_| is_deletion || order.is_some() || options.order.is_none()) else {
+            self.counters.ignored += 1;
+            return;
+        };
+        if self.is_cleared_after(&new) {
+            return;
+        }
+        let row = self.rows.find(key);
+        let (found, was_deleted) = (row.or_else(|| self.tombstones.find(key)), row.is_none());
+        let (mut slot, mut heard) = (found.map(|(slot, _)| slot), new.heard);
+        if let Some((_, old)) = found {
+            heard = heard.max(old.heard);
+            let (is_newer, has_moved) = (new.is_published_after(old), new.id.origin != old.id.origin);
+            self.counters.is_unordered |= has_moved && options.order.is_none();
+            let rank = order.and_then(|(name, order)| Some(key::compare(order, old.event.expanded().get(name)?)));
+            // A deletion often repeats the order of its row, and the ids of two brokers do not say which came later.
+            let tie = (has_moved && is_deletion, new.id).cmp(&(has_moved && was_deleted, old.id));
+            let is_later = rank.map_or(is_newer, |rank| rank.then(tie).is_gt());
+            if !is_later {
+                self.counters.outranked += u64::from(is_newer);
+                if heard > old.heard {
+                    self.store(key, slot, StoredRow { heard, block: 0, ..old.clone() }, was_deleted);
+                }
+                return;
+            }
+        }
+        if slot.take_if(|_| is_deletion != was_deleted).is_some() {
+            self.remove(key, LeaveReason::Deleted);
+        }
+        // The copy also releases the read buffer that the event is a part of. It keeps the payload only if
+        // filters read it.
+        let event = match is_deletion {
+            true => Event::from_attributes(&mut Vec::from_iter(order), &[], &Limits::default()),
+            false if new.event.is_expandable() => Ok(new.event.unshared()),
+            false => new.event.with_payload(&[], &Limits::default()),
+        };
+        if let Ok(event) = event {
+            self.store(key, slot, StoredRow { event, heard, ..new }, is_deletion);
+        }
+    }
+
+    /// Whether the event's topic was cleared after its publication.
+    fn is_cleared_after(&self, new: &StoredRow) -> bool {
+        let cleared = || self.tombstones.find(&key::of_topic(retained::topic(&new.event)?));
+        self.tombstones.len() > 0 && cleared().is_some_and(|(_, cleared)| !new.is_published_after(cleared))
+    }
+
+    /// Deletes the row that has come from a topic. The clearing message may have neither a key nor an order.
+    fn clear(&mut self, topic: &str, key: Option<&[u8]>, clearing: &StoredRow) {
+        let found = self.rows.find_topic(topic).filter(|_| self.watched.has(topic));
+        let key = found.map(|(_, (key, _))| key.as_bytes()).or(key).map(<[u8]>::to_vec);
+        if let Some(key) = key
+            && let Some((_, row)) = self.rows.find(&key)
+            && retained::topic(&row.event) == Some(topic)
+            && clearing.is_published_after(row)
+        {
+            self.remove(&key, LeaveReason::Deleted);
+        }
+        if !self.is_cleared_after(clearing)
+            && let Ok(event) = Event::builder().build()
+        {
+            let key = key::of_topic(topic);
+            self.store(&key, self.tombstones.find(&key).map(|(slot, _)| slot), StoredRow { event, ..*clearing }, true);
+        }
+    }
+
+    pub(crate) fn store(&mut self, key: &[u8], slot: Option<u32>, row: StoredRow, is_tombstone: bool) {
+        let key = if is_tombstone { &mut self.tombstones } else { &mut self.rows }.put(key, slot, row);
+        if let Some(unsaved) = &mut self.unsaved {
+            unsaved.extend(key.cloned());
+        }
+    }
+
+    /// Removes a row or a tombstone.
+    pub(crate) fn remove(&mut self, key: &[u8], why: LeaveReason) {
+        let row = self.rows.remove(key).inspect(|key| self.ended.push((key.clone(), why)));
+        let key = row.or_else(|| self.tombstones.remove(key));
+        if let Some(unsaved) = &mut self.unsaved {
+            unsaved.extend(key);
+        }
+    }
+
+    pub(crate) fn remove_where(&mut self, is_unwanted: impl Fn(&Event) -> bool) {
+        let keys = self.rows.iter().filter(|(_, row)| is_unwanted(&row.event)).map(|(key, _)| key.clone());
+        for key in keys.collect::<Vec<_>>() {
+            self.remove(key.as_bytes(), LeaveReason::Evicted);
+        }
+    }
+
+    /// Removes the keys that were last heard up to a time.
+    pub(crate) fn expire(&mut self, until: i64) {
+        let mut keys = Vec::new();
+        for rows in [&mut self.rows, &mut self.tombstones] {
+            rows.index_times();
+            keys.extend(rows.heard_after(i64::MIN).take_while(|(_, row)| row.heard <= until).map(|it| it.0.clone()));
+        }
+        for key in keys {
+            self.remove(key.as_bytes(), LeaveReason::Expired);
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows.bytes() + self.tombstones.bytes()
+    }
+
+    pub(crate) fn is_overfull(&self, options: &TableOptions) -> bool {
+        self.rows.len() + self.tombstones.len() > options.max_rows || self.bytes() > options.max_bytes
+    }
+
+    /// Evicts tombstones and then rows, least recently updated first, until the rest is within the limits.
+    pub(crate) fn evict(&mut self, options: &TableOptions) {
+        while self.is_overfull(options)
+            && let Some(oldest) = self.tombstones.oldest().or_else(|| self.rows.oldest())
+        {
+            self.counters.evicted += u64::from(self.tombstones.len() == 0);
+            self.remove(oldest.as_bytes(), LeaveReason::Evicted);
+        }
+    }
+}
