@@ -210,7 +210,7 @@ impl Network {
         is_standalone: bool,
     ) -> Result<Network, String> {
         let data = data_directory(&format!("forward-{}", system.name()))?;
-        let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::default());
+        let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::new(case.brokers));
         for number in 1..=case.brokers {
             let name = format!("broker {number}");
             let port = free_port()?;

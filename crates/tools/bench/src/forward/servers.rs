@@ -103,13 +103,17 @@ pub(crate) fn generate_certificate(directory: &Path) -> Result<(), String> {
 }
 
 /// Starts the servers of one chain.
-#[derive(Default)]
 pub(crate) struct Chain {
+    length: usize,
     /// The `remotes` entry with which the next NATS server connects to the previous one as a leaf node.
     remote: Option<String>,
 }
 
 impl Chain {
+    pub(crate) fn new(length: usize) -> Chain {
+        Chain { length, remote: None }
+    }
+
     /// Starts the next server, with its files in `directory`.
     pub(crate) fn start(&mut self, name: &str, system: System, port: u16, directory: &Path) -> Result<Process, String> {
         let server = system.server().ok_or("it has no server")?;
@@ -140,7 +144,7 @@ impl Chain {
             _ => {
                 let remote = remote.unwrap_or_default();
                 // With the default limit, a saturated chain loses messages.
-                let limit = "max_pending: 1GB";
+                let limit = if self.length > 1 { "max_pending: 1GB" } else { "" };
                 format!("{limit}\nleafnodes {{\nlisten: '127.0.0.1:{for_leaves}'\n{tls}\nremotes: [{remote}]\n}}")
             }
         };

@@ -49,7 +49,7 @@ impl System {
         Ok(match self {
             System::EnrouteMqtt => (start_gateway("--mqtt", port, directory)?, Protocol::Mqtt),
             System::EnrouteHttp => (start_gateway("--http", port, directory)?, Protocol::ServerSentEvents),
-            System::Nats => (Chain::default().start("NATS", network::System::Nats, port, directory)?, Protocol::Nats),
+            System::Nats => (Chain::new(1).start("NATS", network::System::Nats, port, directory)?, Protocol::Nats),
             System::Mosquitto => (start_mosquitto("Mosquitto", port, directory)?, Protocol::Mqtt),
             System::Nchan => (start_nchan(port, subscribers, directory)?, Protocol::ServerSentEvents),
         })
