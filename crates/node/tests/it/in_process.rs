@@ -22,6 +22,25 @@ async fn a_client_may_start_before_its_broker() {
     assert_eq!(client.connection().borrow().broker(), Some(node.id()));
 }
 
+/// The window has 8,192 requests.
+#[tokio::test]
+async fn receipts_that_wake_no_task_still_open_the_window() {
+    let node = start(Node::builder()).await;
+    let (publisher, reader) = (node.client().await.unwrap(), node.client().await.unwrap());
+    let mut all = within("subscribe", reader.subscription("all", filter("TRUE"))).await.unwrap();
+    for number in 0..8_500 {
+        let mut publication = publisher.publish_nowait(event(number)).await.unwrap();
+        let early = futures::FutureExt::now_or_never(&mut publication);
+        publication.wake_only_on_failure();
+        let delivery = within("the event", all.next()).await.unwrap();
+        let receipt = match early {
+            Some(receipt) => receipt,
+            None => within("the receipt", publication).await,
+        };
+        assert_eq!(receipt.unwrap().id, delivery.id);
+    }
+}
+
 #[tokio::test]
 async fn concurrent_advertisements_each_learn_their_interest() {
     let site = Node::builder().listen("/memory/0".parse().unwrap()).start().await.unwrap();
