@@ -42,7 +42,7 @@ export interface Status {
 
 const CONNECTION_OPTIONS = ["transport", "timeout", "retryTimeout", "onRetry", "maxWaitingConnections"] as const;
 const CONSUMER_OPTIONS = ["signal", "params", "onGap", "ackWait"] as const;
-const TABLE_OPTIONS = ["table", "filter", "key", "order", "since"] as const;
+const TABLE_OPTIONS = ["table", "filter", "key", "order", "since", "deleteWhen", "expireAfter"] as const;
 
 /** Returns a client for a broker's HTTP gateway, such as `http://localhost:7480`. It connects with its first call. */
 export function connect(address: string | URL, options: ClientOptions = {}): Client {

@@ -18,17 +18,29 @@ export type Key = string | number | bigint | boolean;
 
 /** A table that is served under a name, or a private table of the events that match `filter`. */
 export type LiveSource =
-  | { table: string; filter?: never; key?: never; order?: never; since?: never }
+  | {
+      table: string;
+      filter?: never;
+      key?: never;
+      order?: never;
+      since?: never;
+      deleteWhen?: never;
+      expireAfter?: never;
+    }
   | {
       table?: never;
       /** The scope: every event about the keys, whatever their state. */
       filter: string | Filter;
-      /** The attribute that identifies a row. */
-      key: string;
+      /** The attribute that identifies a row, or expressions. The key of several is a JSON array as a string. */
+      key: string | readonly string[];
       /** The attribute whose greatest value marks a key's latest event. */
       order?: string | undefined;
       /** First reads the durable events since `"start"`, a duration such as `"7d"`, or a time in RFC 3339. */
       since?: string | undefined;
+      /** The events that delete their key's row. */
+      deleteWhen?: string | Filter | undefined;
+      /** Removes a row after this time without an event. */
+      expireAfter?: number | undefined;
     };
 
 /** The options of `live`. Its `signal` closes the query. All times are in milliseconds. */
@@ -51,7 +63,8 @@ export type LiveOptions = LiveSource &
 /** A change of a live query's result, or of its state. */
 export type Change<T = JsonObject> =
   | { kind: "enter" | "update"; key: Key; data: T; silent: boolean }
-  | { kind: "leave"; key: Key; why: "unmatched" | "evicted" | "reset" }
+  /** A `deleted` row counts as `unmatched`, and an `expired` row as `evicted`. */
+  | { kind: "leave"; key: Key; why: "unmatched" | "evicted" | "reset"; detail?: "deleted" | "expired" }
   /** The result is complete. */
   | { kind: "ready" }
   /** The broker or the table is unreachable. The rows may be outdated until the next `ready`. */
@@ -70,10 +83,12 @@ export interface LiveQuery<T = JsonObject> extends AsyncIterable<Change<T>> {
   close(): Promise<void>;
 }
 
+type WireReason = "unmatched" | "evicted" | "reset" | "deleted" | "expired";
+
 /** An object in a response of the HTTP API. */
 type Item<T> =
   | { change: "enter" | "update"; key: Key; attributes: T; silent?: boolean }
-  | { change: "leave"; key: Key; why: "unmatched" | "evicted" | "reset" }
+  | { change: "leave"; key: Key; why: WireReason }
   | { reset: true }
   | { ready: true }
   | { stale: true }
@@ -84,9 +99,15 @@ type Item<T> =
 /** The pause before a reconnection, in case the gateway ends every stream immediately. */
 const RECONNECT_DELAY = 1_000;
 
+/** The values of `why` are fixed, because programs switch over them exhaustively. */
+function leave(key: Key, why: WireReason): Change<never> {
+  if (why !== "deleted" && why !== "expired") return { kind: "leave", key, why };
+  return { kind: "leave", key, why: why === "deleted" ? "unmatched" : "evicted", detail: why };
+}
+
 /** Returns the filters of the options, by the names of their query parameters. */
-function liveFilters({ filter, where, params }: LiveOptions): [string, WireFilter][] {
-  const given = Object.entries({ filter, where });
+function liveFilters({ filter, where, deleteWhen, params }: LiveOptions): [string, WireFilter][] {
+  const given = Object.entries({ filter, where, delete_when: deleteWhen });
   // `wireFilter` refuses `params` that apply to no filter.
   const hasText = given.some(([, value]) => typeof value === "string");
   return given.flatMap(([name, value]): [string, WireFilter][] =>
@@ -107,10 +128,12 @@ function liveParameters(options: LiveOptions): [string, string][] {
   const times = {
     every: durationText("every", options.every),
     silent: durationText("silent", options.silent),
+    expire_after: durationText("expireAfter", options.expireAfter),
     stale_after: durationText("staleAfter", options.staleAfter),
   };
+  const keys = typeof key === "object" ? { key_by: String(key) } : { key };
   const parameters: [string, string][] = [];
-  for (const [name, value] of Object.entries({ table, key, order, since, ...times })) {
+  for (const [name, value] of Object.entries({ table, ...keys, order, since, ...times })) {
     if (value !== undefined) parameters.push([name, value]);
   }
   if (select.length > 0) parameters.push(["select", String(select)]);
@@ -212,7 +235,7 @@ export class LiveStream<T> implements LiveQuery<T> {
       this.#unconfirmed.delete(key);
       if (item.change === "leave") {
         this.#digests.delete(key);
-        return this.rows.delete(key) ? { kind: "leave", key, why: item.why } : undefined;
+        return this.rows.delete(key) ? leave(key, item.why) : undefined;
       }
       const [data, silent] = [item.attributes, item.silent ?? false];
       const [previous, digest] = [this.#digests.get(key), stringify([data, silent])];

@@ -95,3 +95,17 @@ test("invalid and ended queries free their connection", async (t) => {
   await assert.rejects(last, { name: "AbortError" });
   await untilReady(await client.live(ORDERS));
 });
+
+test("rows with a computed key are deleted, and expire", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  const table = { filter: "kind = 'order'", key: ["UPPER(kind)", "id"] };
+  const deleting = await client.live({ ...table, deleteWhen: "state IN :final", params: { final: ["paid"] } });
+  const expiring = await client.live({ ...table, expireAfter: 1_000 });
+  await Promise.all([deleting, expiring].map(untilReady));
+  await client.publish(order(7, 1));
+  const [{ key }] = await Promise.all([deleting, expiring].map(next));
+  assert.deepEqual(JSON.parse(key), ["ORDER", 7]);
+  assert.deepEqual(await next(expiring), { kind: "leave", key, why: "evicted", detail: "expired" });
+  await client.publish(order(7, 2, { state: "paid" }));
+  assert.deepEqual(await next(deleting), { kind: "leave", key, why: "unmatched", detail: "deleted" });
+});
