@@ -157,21 +157,21 @@ pub(super) async fn show_if_exists(handle: &DurableHandle) -> Result<Option<Dura
 }
 
 fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
-    // The canonical text of a valid filter can exceed the limits. The name then decides; events are still checked.
-    !caller.is_restricted_reader()
-        || info.filter.parse().map_or_else(|_| caller.owns_durable(&info.name), |filter| caller.may_read_all(&filter))
+    !caller.is_restricted_reader() || info.filter.parse().is_ok_and(|filter| caller.may_read_all(&filter))
+}
+
+/// Returns the filter to store for the caller. It must fit the limits as text, because the broker receives it that way.
+pub(super) fn stored_filter(caller: &Caller, requested: Filter) -> Result<Filter, Problem> {
+    let filter = caller.authorize_exclusive(requested)?;
+    let Err(error) = Filter::parse(&filter.to_string()) else { return Ok(filter) };
+    let detail = format!("the filter is too large with its values written out: {}", error.message());
+    Err(Problem::bad(&error.kind.name(), detail).hint("use shorter lists, or a filter set"))
 }
 
 impl Definition {
     pub(super) fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
         let filter = BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())?;
-        let filter = filter.map(|filter| caller.authorize_exclusive(filter.parse()?)).transpose()?;
-        // These commands carry a filter as its canonical text.
-        if let Some(Err(error)) = filter.as_ref().map(|filter| Filter::parse(&filter.to_string())) {
-            let detail = format!("the filter is too large with its values written out: {}", error.message());
-            return Err(Problem::bad(&error.kind.name(), detail).hint("use shorter lists, or a filter set"));
-        }
-        Ok(filter)
+        filter.map(|filter| stored_filter(caller, filter.parse()?)).transpose()
     }
 
     pub(super) fn options(&self) -> Result<DurableOptions, Problem> {

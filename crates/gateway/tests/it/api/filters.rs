@@ -1,7 +1,7 @@
 //! Typed parameters, and filters in bodies.
 
 use super::{Api, site};
-use crate::site::{Site, user};
+use crate::site::Site;
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -37,15 +37,12 @@ async fn invalid_filters_in_bodies_are_refused() {
 }
 
 #[tokio::test]
-async fn a_long_list_leaves_a_subscription_to_its_restricted_owner() {
-    let users = ["ann", "bob"].map(|name| user(name, name) + "subscribe = 'n > 0'\n").concat();
-    let site = site("long-list", &users).await;
-    let [ann, bob] =
-        ["authorization: Bearer ann", "authorization: Bearer bob"].map(|headers| Api { site: &site, headers });
+async fn a_list_that_is_too_long_for_a_durable_subscription_fits_a_set() {
+    let site = site("long-list", "").await;
+    let api = Api::new(&site);
     let mut body = json!({ "filter": "n IN :n", "params": { "n": (1..=1_000).collect::<Vec<_>>() } });
-    assert_eq!(ann.error("PUT /v1/durable/ann:long", body.clone()).await, "400 limit_tokens");
-    body["durable"] = "ann:long".into();
-    ann.consumer(body).await.leave().await;
-    assert_eq!(bob.error("GET /v1/durable/ann:long", Value::Null).await, "403 not_owner");
-    ann.ok("DELETE /v1/durable/ann:long", Value::Null).await;
+    api.ok("PUT /v1/sets/alerts/filters?name=long", body.clone()).await;
+    assert_eq!(api.error("PUT /v1/durable/long", body.clone()).await, "400 limit_tokens");
+    body["durable"] = "long".into();
+    assert_eq!(api.error("POST /v1/consumers", body).await, "400 limit_tokens");
 }
