@@ -29,6 +29,13 @@ fn rare_orders_of_faults_break_nothing() {
     }
 }
 
+/// A replay starts while a restored leaf is away, and resumes after its hub has crashed.
+#[test]
+fn a_bookmark_does_not_skip_the_history_of_a_restored_leaf() {
+    let explored = explore(1, 18, 5);
+    assert!(explored.is_good(), "{explored}");
+}
+
 /// A filter changes during an interrupted backfill, a leaf with a relay restarts on another path, and the messages of a
 /// stalled path arrive after those of the next one.
 #[test]

@@ -206,7 +206,13 @@ impl Replays {
             }
             EntryKind::Diverged => false,
         };
-        if !is_news || !is_ordered || is_read == Some(true) || is_old && progress.is_before_window {
+        if !is_news || is_read == Some(true) || is_old && progress.is_before_window {
+            return;
+        } else if !is_ordered {
+            // The source brings this entry instead. Until then, a bookmark would claim that the replay has passed it.
+            if progress.offset == Position::default() && !progress.is_live && reading.detached.insert(source) {
+                self.update_askers(key);
+            }
             return;
         }
         // A replay that has read into a deleted range may have all its events.
