@@ -6,6 +6,10 @@ use crate::{Counters, Key, LeaveReason, TableOptions, key};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::attribute::MQTT_RETAIN;
 
+/// The tombstone of a deletion without an order keeps that of its row under this name. An event revives the key only if
+/// it was published after the deletion, and would have replaced the row.
+const ROW_ORDER: &str = "enroute.row_order";
+
 /// The rows and the tombstones of a table. A key has at most one of the two.
 #[derive(Debug, Default)]
 pub(crate) struct Latest {
@@ -50,7 +54,9 @@ impl Latest {
             let rank = order.and_then(|(name, order)| Some(key::compare(order, old.event.expanded().get(name)?)));
             // A deletion often repeats the order of its row, and the ids of two brokers do not say which came later.
             let tie = (has_moved && is_deletion, new.id).cmp(&(has_moved && was_deleted, old.id));
-            let is_later = rank.map_or(is_newer, |rank| rank.then(tie).is_gt());
+            let is_stale =
+                || order.zip(old.event.get(ROW_ORDER)).is_some_and(|((_, new), old)| key::compare(new, old).is_lt());
+            let is_later = rank.map_or_else(|| is_newer && !is_stale(), |rank| rank.then(tie).is_gt());
             if !is_later {
                 self.counters.outranked += u64::from(is_newer);
                 if heard > old.heard {
@@ -59,6 +65,12 @@ impl Latest {
                 return;
             }
         }
+
+        let old = found.filter(|_| is_deletion && order.is_none()).map(|(_, old)| old.event.clone());
+        let old = old.as_ref().map(Event::expanded);
+        let inherited =
+            old.as_ref().zip(options.order.as_deref()).and_then(|(old, name)| old.get(name).or(old.get(ROW_ORDER)));
+        let order = order.or(inherited.map(|order| (ROW_ORDER, order)));
         if slot.take_if(|_| is_deletion != was_deleted).is_some() {
             self.remove(key, LeaveReason::Deleted);
         }

@@ -323,6 +323,17 @@ fn rows_are_deleted_or_expire_and_older_readers_see_them_leave() {
 }
 
 #[test]
+fn a_deletion_without_an_order_outranks_what_its_row_did() {
+    for (late, is_revived) in [(r#"{"k":0,"v":4}"#, false), (r#"{"k":0,"v":6}"#, true)] {
+        let mut pair = Pair::new(options().order("v").delete_when("gone".parse().unwrap()), Query::default());
+        for event in [r#"{"k":0,"v":5}"#, r#"{"k":0,"gone":true}"#, r#"{"k":0,"gone":true}"#, late] {
+            pair.put(event);
+        }
+        assert_eq!(pair.lines().iter().any(|line| line.contains("enter")), is_revived, "{late}");
+    }
+}
+
+#[test]
 fn a_cleared_topic_leaves_in_any_order_of_arrival() {
     let message = |topic: &str| {
         Event::builder().attribute("mqtt.retain", true).attribute("topic", topic).attribute("topic.l1", topic)
