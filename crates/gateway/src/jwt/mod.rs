@@ -232,6 +232,9 @@ fn lifetime(claims: &Json) -> Result<Duration, &'static str> {
     if end <= now {
         return Err(EXPIRED);
     }
+    if end > 100.0 * now {
+        return Err("the claim exp must be in seconds, not in milliseconds");
+    }
     if start > now + CLOCK_SKEW {
         return Err("the token is not valid yet");
     }

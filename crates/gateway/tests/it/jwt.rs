@@ -75,6 +75,7 @@ async fn an_invalid_token_is_refused_with_its_reason() {
         (OLD, json!({ "iss": null }), "iss or aud"),
         (OLD, json!({ "aud": 1 }), "iss or aud"),
         (OLD, json!({ "exp": now() }), "expired"),
+        (OLD, json!({ "exp": 1_000 * now() }), "milliseconds"),
         (OLD, json!({ "exp": null }), "exp must be"),
         (OLD, json!({ "nbf": now() + 3_000 }), "not valid yet"),
         (OLD, json!({ "nbf": "99999999999" }), "nbf must be"),
