@@ -126,7 +126,9 @@ pub(crate) struct Log<'a> {
 pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
     /// The first byte of an entry of the map of retained messages, from which no subscriber gets the event.
     const RETAINED_TAG: u8 = 22;
-    entry.ends_with(event.as_bytes()) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG, ..])
+    /// The same for the copy that a filter set queues after the event itself.
+    const SET_MESSAGE_TAG: u8 = 38;
+    entry.ends_with(event.as_bytes()) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG | SET_MESSAGE_TAG, ..])
 }
 
 /// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
