@@ -37,10 +37,10 @@ fn a_bookmark_does_not_skip_the_history_of_a_restored_leaf() {
 }
 
 /// A filter changes during an interrupted backfill, a leaf with a relay restarts on another path, and the messages of a
-/// stalled path arrive after those of the next one.
+/// stalled path arrive after those of the next one. In the last, a failed path loses the cancellation of a relay.
 #[test]
 fn rare_faults_of_small_fleets_break_nothing() {
-    for seed in [289, 300, 530] {
+    for seed in [289, 300, 530, 85] {
         let explored = explore(1, seed, 4);
         assert!(explored.is_good(), "{explored}");
     }

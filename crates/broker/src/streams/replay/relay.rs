@@ -24,7 +24,7 @@ use crate::streams::sources::Sources;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// The most relays that a core broker runs for one leaf.
@@ -38,11 +38,17 @@ const MAX_HELD_BYTES: usize = 16 << 20;
 /// The most ids of events that are remembered because a later relay must skip them.
 const MAX_DELIVERED_EARLY: usize = 65_536;
 
+/// A new path repeats the cancellations of this period. After it, the core broker has noticed the end of the old path.
+const CANCELLATION_MEMORY: Duration = Duration::from_secs(300);
+const MAX_CANCELLATIONS: usize = 64;
+
 /// The replays of a leaf broker, by the numbers of their current relays.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
     keys: BTreeMap<u64, Key>,
     requests: u64,
+    /// The latest cancellations with their times. A path that has failed unnoticed loses them.
+    cancelled: VecDeque<(Time, u64)>,
 }
 
 /// A leaf broker's state for the relay of one replay.
@@ -125,6 +131,11 @@ fn send_request(request: FeedRequest, net: &mut Network) {
     }
 }
 
+fn send_cancellation(number: u64, net: &mut Network) {
+    let (feed, filter) = (net.cx.own_position(number), Filter::never());
+    send_request(FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter, starts: Vec::new() }, net);
+}
+
 /// The key of a relay among the core broker's replays.
 fn key_of(leaf: BrokerId, feed: Position) -> Key {
     (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
@@ -156,6 +167,11 @@ impl Replays {
 
     /// Requests all relays again, because the path has changed.
     pub(crate) fn request_relays(&mut self, net: &mut Network) {
+        for &(at, number) in &self.relays.cancelled {
+            if net.cx.now.since(at) < CANCELLATION_MEMORY {
+                send_cancellation(number, net);
+            }
+        }
         let keys: Vec<Key> = self.relays.keys.values().cloned().collect();
         for key in keys {
             self.request_relay(&key, net);
@@ -190,9 +206,11 @@ impl Replays {
 
     fn cancel_relay(&mut self, number: u64, net: &mut Network) {
         if self.relays.keys.remove(&number).is_some() {
-            let (feed, filter) = (net.cx.own_position(number), Filter::never());
-            let request = FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter, starts: Vec::new() };
-            send_request(request, net);
+            if self.relays.cancelled.len() == MAX_CANCELLATIONS {
+                self.relays.cancelled.pop_front();
+            }
+            self.relays.cancelled.push_back((net.cx.now, number));
+            send_cancellation(number, net);
         }
     }
 
