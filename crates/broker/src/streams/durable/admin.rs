@@ -80,7 +80,7 @@ impl Durables {
             CommandExt::LocateDurable { name } => {
                 self.lookups.on_find_durable(client, request, name, false, lower.journal, net)
             }
-            CommandExt::State(name, command) => {
+            CommandExt::State(name, command) if !IS_BARE_LEAF => {
                 self.on_state_command(Caller { client, request, name }, command, lower.journal, &mut net.cx)?
             }
             CommandExt::Age => {

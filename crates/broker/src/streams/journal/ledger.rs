@@ -465,6 +465,8 @@ impl Ledger {
                 self.subscriptions.remove(name);
                 self.states.remove(name);
             }
+            // A bare leaf has no log, and so neither sets nor stored tables.
+            LogRecord::State(_) | LogRecord::SetCreated { .. } | LogRecord::SetEdited { .. } if IS_BARE_LEAF => {}
             LogRecord::State(record) => self.states.apply(record),
             LogRecord::Acknowledged { name, upto, acked, events, next } => self.change(name, |subscription| {
                 subscription.acknowledge((Position::default(), *upto), *events, *next);

@@ -2,6 +2,7 @@
 
 use crate::Time;
 use crate::common::CleanupBudget;
+use crate::common::IS_BARE_LEAF;
 use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -160,7 +161,9 @@ impl SetIndex {
 
     /// Matches an event that was published at `latest` or before.
     pub(crate) fn matches(&mut self, event: &Event, latest: Time) -> Vec<Hit> {
-        let Some((engine, scratch, slots)) = self.matcher.as_deref_mut() else { return Vec::new() };
+        let Some((engine, scratch, slots)) = self.matcher.as_deref_mut().filter(|_| !IS_BARE_LEAF) else {
+            return Vec::new();
+        };
         engine.matches(event, scratch, slots);
         let mut found: Vec<_> = slots.iter().filter_map(|slot| self.members[slot.0 as usize].as_ref()).collect();
         found.sort_unstable_by_key(|(set, member)| (*set, &*member.name));

@@ -17,6 +17,7 @@ pub(super) use recovery::LastEvent;
 use super::Durables;
 use super::redelivery::ScheduledTask;
 use crate::EventId;
+use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, SetMessage, Stage};
@@ -77,6 +78,9 @@ impl Durables {
 
     /// Frees some filters of deleted sets, and schedules the next step.
     pub(super) fn free_deleted_sets(&mut self, net: &mut Network) {
+        if IS_BARE_LEAF {
+            return;
+        }
         let freed = self.sets.free_some();
         if !freed.is_empty() {
             withdraw(freed, net);
