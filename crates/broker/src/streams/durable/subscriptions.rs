@@ -4,6 +4,7 @@ use super::compat::only_guards_unseen;
 use super::consumer::ConsumerSet;
 use super::homes::announce_home;
 use super::{Durables, Lower};
+use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::output::Output;
@@ -187,6 +188,9 @@ impl Durables {
         journal: &mut Journal,
         net: &mut Network,
     ) -> bool {
+        if IS_BARE_LEAF {
+            return false;
+        }
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
         if consumer.clients().all(|it| it == client) {
             self.catch_up.queues.remove(name);
