@@ -298,7 +298,14 @@ async fn a_set_finds_itself_after_its_addresses_have_changed() {
         cluster.start_all();
         cluster.until("the new addresses", |cluster| (0..3).all(|it| cluster.report(it).voters == voters)).await;
         cluster.healthy().await;
-        assert_eq!(cluster.problems().await, [""; 0]);
+        // A follower may fall behind once more while the set settles.
+        let mut problems = cluster.problems().await;
+        for _ in 0..100 {
+            if !problems.is_empty() && problems.iter().all(|problem| problem == "replica_catching_up") {
+                problems = cluster.problems().await;
+            }
+        }
+        assert_eq!(problems, [""; 0]);
         cluster.check().await;
     }
 }
