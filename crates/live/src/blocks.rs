@@ -51,7 +51,7 @@ pub struct Block {
     pub bytes: Vec<u8>,
 }
 
-/// What compaction needs to know of a stored block.
+/// The summary of a stored block that compaction uses.
 #[derive(Debug)]
 struct Summary {
     number: u64,
