@@ -1,6 +1,8 @@
 //! The outputs of the core. [`Broker::process`](crate::Broker::process) appends them to one list, which the driver
 //! executes in order.
 
+pub use crate::common::Checkpoint;
+
 use crate::common::PeerFilter;
 use crate::{
     After, ClientId, CloseReason, Delivery, EventFrame, EventId, Gap, Handles, LinkId, MatchedSubscriptions, Message,
@@ -108,7 +110,7 @@ pub enum Output {
     },
     /// Start a new log segment with this checkpoint, after all earlier appends. Recovery need not read the earlier
     /// segments.
-    Checkpoint(Bytes),
+    Checkpoint(Checkpoint),
     /// Read from the log, and return the entries in [`Input::Fetched`].
     Fetch {
         /// The number of the request.

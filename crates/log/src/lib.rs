@@ -99,6 +99,7 @@
 mod check;
 mod copy;
 mod disk;
+mod draft;
 mod error;
 mod extent;
 mod files;
@@ -117,6 +118,8 @@ mod write_buffer;
 
 pub use check::{Damage, Loss, Report};
 pub use disk::{Disk, RealDisk};
+#[doc(hidden)]
+pub use draft::Draft;
 pub use error::Error;
 pub use extent::Extent;
 pub use files::{LogFiles, Opening, Strictness};

@@ -9,7 +9,7 @@ use crate::segment::{self, IndexEntry, SPARE_FILE, add_to_index};
 use crate::state::{State, StateFile};
 use crate::summaries::{SelectiveReader, Selector, SharedSummaries, Summaries, SummarySettings};
 use crate::write_buffer::WriteBuffer;
-use crate::{Error, Position};
+use crate::{Draft, Error, Position};
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::io;
@@ -193,20 +193,52 @@ impl Log {
         })
     }
 
+    /// Opens the file of the next segment, so that a large checkpoint can be written in steps between commits. Finish
+    /// or drop the draft before you begin another segment or close the log. Only this project's driver uses drafts, and
+    /// they may change.
+    #[doc(hidden)]
+    pub fn draft_segment(&self) -> Result<Draft, Error> {
+        self.check(&[])?;
+        Draft::open(&self.dir).map_err(|error| self.draft_error(error))
+    }
+
+    /// Adds pieces to the checkpoint of a draft, with one sync. An error ends only the draft.
+    #[doc(hidden)]
+    pub fn extend_draft(&mut self, mut draft: Draft, pieces: &[Bytes]) -> Result<Draft, Error> {
+        draft.extend(&mut *self.disk, &slices(pieces)).map_err(|error| self.draft_error(error))?;
+        Ok(draft)
+    }
+
+    /// As [`Log::begin_segment`], for the checkpoint that consists of a draft's pieces and the rest.
+    #[doc(hidden)]
+    pub fn finish_draft(&mut self, draft: Draft, rest: &[Bytes]) -> Result<(), Error> {
+        self.begin_drafted(draft, &slices(rest), self.settings.segment_bytes)
+    }
+
+    fn draft_error(&self, error: io::Error) -> Error {
+        match is_full(&error) {
+            true => Error::Full { dir: self.dir.clone() },
+            false => Error::io("create a segment in", &self.dir)(error),
+        }
+    }
+
     fn begin_reserved(&mut self, checkpoint: &[u8], reserve_bytes: u64) -> Result<(), Error> {
-        self.check(checkpoint)?;
+        self.begin_drafted(self.draft_segment()?, &[checkpoint], reserve_bytes)
+    }
+
+    fn begin_drafted(&mut self, draft: Draft, rest: &[&[u8]], reserve_bytes: u64) -> Result<(), Error> {
+        self.check(&[])?;
+        let bytes = draft.length_with(rest);
+        if bytes > MAX_ENTRY_BYTES {
+            return Err(Error::TooLong { bytes });
+        }
         if self.buffer.last().is_some() {
             return Err(Error::NotCommitted);
         }
         self.verify_summaries();
         let number = self.reader.table().last().number + 1;
-        let opened = Directory::open(&self.dir).and_then(|directory| Ok((directory, segment::open_new(&self.dir)?)));
-        let (directory, new) = opened.map_err(|error| match is_full(&error) {
-            true => Error::Full { dir: self.dir.clone() },
-            false => Error::io("create a segment in", &self.dir)(error),
-        })?;
-        let created =
-            segment::create(&mut *self.disk, new, self.next_format, number, self.stamp, checkpoint, reserve_bytes);
+        let directory = Directory::open(&self.dir).map_err(|error| self.draft_error(error))?;
+        let created = draft.finish(&mut *self.disk, self.next_format, number, self.stamp, rest, reserve_bytes);
         let (segment, file) = created.map_err(|e| self.on_write_error(e))?;
         directory.sync().map_err(|e| self.fail(e))?;
         self.with_summaries(Summaries::begin_write);
@@ -500,4 +532,8 @@ impl Log {
         self.failed = Some(reason.clone());
         Error::Failed { reason }
     }
+}
+
+fn slices(pieces: &[Bytes]) -> Vec<&[u8]> {
+    pieces.iter().map(|piece| &piece[..]).collect()
 }

@@ -9,7 +9,7 @@ use crate::segment::{self, MISSING, NEW_FILE, Segment, TRUNCATED, WriteScanner};
 use crate::segment::{add_to_index, ends_at, looks_truncated, path, read_header, scan_trailer};
 use crate::state::{State, StateFile};
 use crate::write_buffer::WriteBuffer;
-use crate::{Error, LogFiles, Opening, Strictness};
+use crate::{Draft, Error, LogFiles, Opening, Strictness};
 use crc32c::crc32c;
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -169,8 +169,8 @@ fn segments(dir: &Path) -> Result<VecDeque<Segment>, Error> {
 }
 
 fn create_first(disk: &mut dyn Disk, dir: &Path, format: u32, settings: Settings) -> Result<Segment, Error> {
-    let created = segment::open_new(dir)
-        .and_then(|new| segment::create(disk, new, format, 1, Stamp::default(), &[], settings.segment_bytes))
+    let created = Draft::open(dir)
+        .and_then(|draft| draft.finish(disk, format, 1, Stamp::default(), &[], settings.segment_bytes))
         .and_then(|(segment, _)| sync_directory(dir).map(|()| segment))
         // The directory itself may be new too.
         .and_then(|segment| sync_directory(&dir.join("..")).map(|()| segment));

@@ -1,6 +1,5 @@
 //! One segment file: its name, its header, and a scan over its writes.
 
-use crate::disk::Disk;
 use crate::format::{
     HeaderError, MARKER, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader,
     take_entry,
@@ -123,56 +122,6 @@ pub(crate) fn ends_at(path: &Path, segment: &Segment, last: Position) -> io::Res
         end = start + WRITE_HEADER_BYTES as u64 - 1;
     }
     Ok(segment.beginning().stored == last)
-}
-
-/// The open file that [`create`] turns into a segment.
-pub(crate) struct NewFile<'a> {
-    dir: &'a Path,
-    file: File,
-}
-
-/// Opens the spare file, or creates a file if there is none.
-pub(crate) fn open_new(dir: &Path) -> io::Result<NewFile<'_>> {
-    let new = dir.join(NEW_FILE);
-    // The spare file may not exist.
-    let _ = fs::rename(dir.join(SPARE_FILE), &new);
-    File::options().read(true).write(true).create(true).truncate(false).open(&new).map(|file| NewFile { dir, file })
-}
-
-/// Creates a segment under a temporary name, and renames it when it is complete. The caller must sync the directory.
-pub(crate) fn create(
-    disk: &mut dyn Disk,
-    NewFile { dir, file }: NewFile<'_>,
-    format: u32,
-    number: u64,
-    stamp: Stamp,
-    checkpoint: &[u8],
-    reserve_bytes: u64,
-) -> io::Result<(Segment, File)> {
-    let header = SegmentHeader {
-        format,
-        number,
-        stamp,
-        checkpoint_bytes: checkpoint.len() as u32,
-        checkpoint_checksum: crc32c(checkpoint),
-    };
-    let (mut bytes, seed) = header.encode();
-    let reserve_bytes = reserve_bytes.max((bytes.len() + checkpoint.len()) as u64);
-    // A large checkpoint is not copied.
-    let mut pieces = checkpoint.chunks(1 << 20);
-    bytes.extend(pieces.next().unwrap_or_default());
-    let new = dir.join(NEW_FILE);
-    let trimmed = if file.metadata()?.len() > reserve_bytes { file.set_len(reserve_bytes) } else { Ok(()) };
-    let reserved = trimmed.and_then(|()| disk.reserve(&file, reserve_bytes));
-    let write = |offset, piece: &[u8]| disk.write(&file, offset, piece).map(|()| offset + piece.len() as u64);
-    let written = reserved.and_then(|()| std::iter::once(&bytes[..]).chain(pieces).try_fold(0, write));
-    let created = written.and_then(|_| disk.sync(&file));
-    if let Err(error) = created.and_then(|()| fs::rename(&new, path(dir, number))) {
-        // Free the space that the incomplete segment has taken.
-        let _ = fs::remove_file(&new);
-        return Err(error);
-    }
-    Ok((Segment::new(&header, seed, reserve_bytes), file))
 }
 
 /// Reads a segment's header, and returns it with its checksum.

@@ -129,7 +129,7 @@ impl World {
                 self.note_session_append(host, at, &entry);
                 self.submit_to_disk(host, DiskRequest::Append { at, entry, moment: self.oracle.history.moment() });
             }
-            Output::Checkpoint(checkpoint) => self.submit_to_disk(host, DiskRequest::Checkpoint(checkpoint)),
+            Output::Checkpoint(checkpoint) => self.submit_to_disk(host, DiskRequest::Checkpoint(checkpoint.to_bytes())),
             Output::Fetch { read, after, bytes, filter } => {
                 self.submit_to_disk(host, DiskRequest::Fetch { read, after, bytes, filter })
             }

@@ -3,6 +3,7 @@
 mod backoff;
 mod batch_match;
 mod bound;
+mod checkpoint;
 mod cleanup;
 mod consumer;
 mod cover;
@@ -13,6 +14,7 @@ mod publications;
 pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
 pub(crate) use batch_match::{MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
+pub use checkpoint::Checkpoint;
 pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, cover};

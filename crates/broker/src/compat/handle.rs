@@ -41,7 +41,7 @@ impl OutputAdapter {
             Current::TakenOver { client, name } => out.push(Output::TakenOver { client, name }),
             Current::CaughtUp { client, name } => out.push(Output::CaughtUp { client, name }),
             Current::Append { at, entry } => out.push(Output::Append { at, entry }),
-            Current::Checkpoint(checkpoint) => out.push(Output::Checkpoint(checkpoint)),
+            Current::Checkpoint(checkpoint) => out.push(Output::Checkpoint(checkpoint.to_bytes())),
             Current::Gap { client, gap } => out.push(Output::Gap { client, gap }),
             Current::Reply { client, request, reply } => out.push(Output::Reply { client, request, reply }),
             Current::CloseLink { link, reason } => out.push(Output::CloseLink { link, reason }),

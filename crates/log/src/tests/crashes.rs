@@ -74,25 +74,38 @@ impl Disk for CrashingDisk {
 
 #[test]
 fn a_crash_at_any_step_loses_nothing_that_was_stored() {
-    let dir = TempDir::new("crashes");
+    crash_at_each_step("crashes", false);
+}
+
+#[test]
+fn a_crash_loses_no_commit_that_has_overtaken_a_draft() {
+    crash_at_each_step("drafts", true);
+}
+
+fn crash_at_each_step(name: &str, uses_drafts: bool) {
+    let dir = TempDir::new(name);
     let images = Arc::new(Mutex::new(Images { stored: 0, all: Vec::new(), random: Random(0) }));
     let crashing = CrashingDisk { dir: dir.to_path_buf(), images: images.clone() };
     let (mut log, _) = recovery::open(&dir, SETTINGS, Box::new(crashing)).unwrap();
-    let mut number = 0;
+    let (mut number, mut draft) = (0, None);
     while number < 300 {
         for _ in 0..=number % 4 {
             number += 1;
             append(&mut log, number).unwrap();
         }
         images.lock().unwrap().stored = commit(&mut log).unwrap();
-        if log.wants_checkpoint() {
+        if let Some(draft) = draft.take() {
+            log.finish_draft(draft, &[number.to_string().into()]).unwrap();
+        } else if uses_drafts && log.wants_checkpoint() {
+            draft = Some(log.extend_draft(log.draft_segment().unwrap(), &["0".into(), "00".into()]).unwrap());
+        } else if log.wants_checkpoint() {
             log.begin_segment(number.to_string().as_bytes()).unwrap();
         }
         if let Some(part) = log.oldest_segment().filter(|_| log.bytes() > 3 * SETTINGS.segment_bytes) {
             log.delete_before(part.before).unwrap();
         }
     }
-    drop(log);
+    drop((draft, log));
     let images = std::mem::take(&mut images.lock().unwrap().all);
     for (step, image) in images.iter().enumerate() {
         fs::remove_dir_all(&dir).unwrap();

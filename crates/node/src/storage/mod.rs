@@ -13,6 +13,7 @@ pub(crate) mod data_dir;
 mod fetch;
 pub(crate) mod file_writer;
 mod gaps;
+mod next_segment;
 mod reads;
 mod repair;
 pub mod replication;
@@ -31,6 +32,7 @@ use crate::problems::Problems;
 use crate::tasks::Tasks;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
+use enroute_broker::output::Checkpoint;
 use enroute_broker::{InputExt, LOG_FORMAT, LogEntry, Position, Problem, Recovered};
 use enroute_log::{Entry, Error, Log, LogFiles};
 use fetch::Fetch;
@@ -62,7 +64,7 @@ pub enum LogRequest {
         entry: Bytes,
     },
     /// See [`Output::Checkpoint`](enroute_broker::output::Output::Checkpoint).
-    Checkpoint(Bytes),
+    Checkpoint(Checkpoint),
     /// Reads entries.
     Fetch(Fetch),
     /// Allows retention to delete entries.

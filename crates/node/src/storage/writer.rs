@@ -1,6 +1,7 @@
 //! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
 
 use super::fetch::Fetch;
+use super::next_segment::NextSegment;
 use super::reads::Reads;
 use super::retention::{Due, Limits};
 use super::space::{AMPLE_BYTES, Space};
@@ -10,6 +11,7 @@ use crate::channels::event_loop::ControlInput;
 use crate::clock::unix_milliseconds;
 use crate::storage::StorageContext;
 use bytes::Bytes;
+use enroute_broker::output::Checkpoint;
 use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, Position, Problem};
 use enroute_log::{Error, Log};
 use std::path::PathBuf;
@@ -33,6 +35,7 @@ fn is_out_of_descriptors(error: &Error) -> bool {
 pub(super) struct Writer {
     context: StorageContext,
     data_dir: PathBuf,
+    next_segment: Option<NextSegment>,
     log: Option<Log>,
     limits: Limits,
     /// Entries that wait for the log to be created.
@@ -53,7 +56,7 @@ pub(super) struct Writer {
     /// Whether the last attempt to open a file for writing has failed.
     is_open_failing: bool,
     next_segment_attempt: Option<Instant>,
-    /// Whether the core has been asked for a checkpoint that has not arrived. A large one is too costly to ask twice.
+    /// Whether the core has been asked for a checkpoint that has not arrived, or whose prefix is being written.
     awaits_checkpoint: bool,
     has_failed: bool,
 }
@@ -84,6 +87,7 @@ impl Writer {
             is_disk_full: false,
             room: AMPLE_BYTES,
             is_open_failing: false,
+            next_segment: None,
             next_segment_attempt: None,
             awaits_checkpoint: false,
             has_failed: false,
@@ -131,20 +135,35 @@ impl Writer {
         }
         let running = self.running();
         self.reads.stop();
+        drop(self.next_segment);
         if let Some(Err(error)) = self.log.map(|log| log.close(unix_milliseconds(), running)) {
             tracing::warn!(%error, "cannot write the log's closing record");
         }
     }
 
-    /// Waits for a request, and rebuilds missing summaries meanwhile.
+    /// Waits for a request, and meanwhile writes the next segment and rebuilds missing summaries.
     fn next_request(&mut self, work: &mut UnboundedReceiver<LogRequest>) -> Option<LogRequest> {
         loop {
+            let has_written = self.continue_segment();
             match work.try_recv() {
+                Err(TryRecvError::Empty) if has_written => {}
                 Err(TryRecvError::Empty) if self.log.as_mut().is_some_and(Log::rebuild_summaries) => {}
                 Err(TryRecvError::Empty) => return work.blocking_recv(),
                 received => return received.ok(),
             }
         }
+    }
+
+    /// Takes a step towards the next segment, if there is one. After the last, it asks for the second checkpoint.
+    fn continue_segment(&mut self) -> bool {
+        let next = self.next_segment.as_mut().filter(|next| !cfg!(enroute_bare_leaf) && next.has_steps());
+        let Some((next, log)) = next.zip(self.log.as_mut()) else { return false };
+        next.step(log);
+        if !next.has_steps() {
+            self.awaits_checkpoint = false;
+            self.confirm();
+        }
+        true
     }
 
     fn running(&self) -> Duration {
@@ -237,13 +256,21 @@ impl Writer {
             && self.next_segment_attempt.is_none_or(|at| at <= Instant::now())
     }
 
-    fn begin_segment(&mut self, checkpoint: &[u8]) {
-        let has_committed = self.commit();
-        self.awaits_checkpoint = false;
-        let (is_wanted, fits) = (self.wants_segment(), self.fits_segment());
-        if let Some(log) = self.log.as_mut().filter(|_| is_wanted) {
-            let begun = match fits.then(|| log.begin_segment(checkpoint)) {
-                None | Some(Err(Error::Full { .. })) => log.begin_small_segment(checkpoint),
+    fn begin_segment(&mut self, checkpoint: &Checkpoint) {
+        // These receipts need not wait for the segment.
+        if self.commit() {
+            self.confirm();
+        }
+        let (is_wanted, fits, prepared) = (self.wants_segment(), self.fits_segment(), self.next_segment.take());
+        if let Some(log) = self.log.as_ref().filter(|_| is_wanted && fits && prepared.is_none()) {
+            self.next_segment = NextSegment::prepare(checkpoint, log);
+        }
+        self.awaits_checkpoint = self.next_segment.is_some();
+        if let Some(log) = self.log.as_mut().filter(|_| is_wanted && !self.awaits_checkpoint) {
+            let finished = prepared.filter(|_| !cfg!(enroute_bare_leaf)).and_then(|next| next.finish(checkpoint, log));
+            let write_whole = || log.finish_draft(log.draft_segment()?, &checkpoint.pieces());
+            let begun = match finished.or_else(|| fits.then(write_whole)) {
+                None | Some(Err(Error::Full { .. })) => log.begin_small_segment(&checkpoint.to_bytes()),
                 Some(begun) => begun,
             };
             match begun {
@@ -264,9 +291,7 @@ impl Writer {
                 Err(error) => self.fail(&error),
             }
         }
-        if has_committed && !self.has_failed {
-            self.confirm();
-        }
+        self.report_room();
     }
 
     /// Asks the core to release the oldest segment if it exceeds a limit: immediately, and again after each tick.

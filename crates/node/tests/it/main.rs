@@ -6,6 +6,7 @@ mod addresses;
 mod clients;
 mod compression;
 mod data_dir;
+mod filter_sets;
 mod forgery;
 mod handles;
 mod health;

@@ -4,6 +4,7 @@ use super::entry::{ENTRY_FORMAT, Record};
 use super::proposer::BATCH_BYTES;
 use bytes::Bytes;
 use enroute_log::Position;
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,7 +20,7 @@ pub(super) struct Checkpoints {
     /// The time at which the core has to be asked.
     due_at: Option<Instant>,
     /// The rest of the checkpoint that is being proposed.
-    rest: Option<Bytes>,
+    rest: Option<VecDeque<Bytes>>,
 }
 
 impl Checkpoints {
@@ -55,8 +56,8 @@ impl Checkpoints {
         self.begun_format.take()
     }
 
-    pub(super) fn begin(&mut self, checkpoint: Bytes) {
-        self.rest = Some(checkpoint);
+    pub(super) fn begin(&mut self, pieces: Vec<Bytes>) {
+        self.rest = Some(pieces.into());
     }
 
     /// Whether a checkpoint has further records, which no other record may overtake.
@@ -68,10 +69,16 @@ impl Checkpoints {
     pub(super) fn push_next(&mut self, after: Position, push: impl FnOnce(Record<'_>)) {
         let (Some(mut rest), segment_bytes) = (self.rest.take(), self.segment_bytes) else { return };
         if self.format < ENTRY_FORMAT {
-            return push(Record::Checkpoint { after, segment_bytes, content: &rest });
+            // A checkpoint of this format has no blocks, and so is one piece.
+            return push(Record::Checkpoint { after, segment_bytes, content: &rest[0] });
         }
-        let content = &rest.split_to(rest.len().min(BATCH_BYTES));
-        push(Record::CheckpointPart { after, segment_bytes, remaining: rest.len() as u64, content });
+        let mut content = Vec::new();
+        while let Some(piece) = rest.front_mut().filter(|_| content.len() < BATCH_BYTES) {
+            content.extend_from_slice(&piece.split_to(piece.len().min(BATCH_BYTES - content.len())));
+            rest.pop_front_if(|piece| piece.is_empty());
+        }
+        let remaining = rest.iter().map(|piece| piece.len() as u64).sum();
+        push(Record::CheckpointPart { after, segment_bytes, remaining, content: &content });
         match rest.is_empty() {
             true => self.begun_format = Some(self.format),
             false => self.rest = Some(rest),

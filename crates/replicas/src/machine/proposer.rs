@@ -184,14 +184,15 @@ impl Proposer {
                 self.open.push(Record::Append { at: to_log(at), entry: &entry });
                 self.appended = at;
             }
-            LogRequest::Checkpoint(content) if !self.channels.room.fits_checkpoint(content.len()) => {
-                self.checkpoints.postpone()
-            }
-            LogRequest::Checkpoint(content) => {
+            LogRequest::Checkpoint(checkpoint) => {
+                let pieces = checkpoint.pieces();
+                if !self.channels.room.fits_checkpoint(pieces.iter().map(|piece| piece.len()).sum()) {
+                    return self.checkpoints.postpone();
+                }
                 if self.open.len() > 0 {
                     self.close_batch();
                 }
-                self.checkpoints.begin(content);
+                self.checkpoints.begin(pieces);
             }
             LogRequest::Release { upto } => self.open.push(Record::Release { upto: to_log(upto) }),
             LogRequest::Incarnation(incarnation) => self.open.push(Record::Incarnation(incarnation)),

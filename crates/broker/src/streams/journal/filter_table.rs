@@ -1,7 +1,6 @@
-//! The stored filters of one set. They stay encoded, so that a checkpoint only has to copy them.
+//! The stored filters of one set. They stay encoded, so that a checkpoint can share them.
 
 use bytes::{BufMut, Bytes};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
@@ -11,7 +10,7 @@ const PAGE_BYTES: usize = 4 << 10;
 const ROW_HEADER_BYTES: usize = 5;
 
 /// A sorted map from names to encoded filters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FilterTable {
     /// Runs of rows, each under the name of its first one.
     pages: BTreeMap<Bytes, Bytes>,
@@ -35,6 +34,20 @@ fn rows_of(mut page: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 }
 
 impl FilterTable {
+    pub(super) fn from_pages<'a>(pages: impl Iterator<Item = &'a [u8]>) -> FilterTable {
+        let mut table = FilterTable::default();
+        for page in pages {
+            table.rows += rows_of(page).count() as u64;
+            table.bytes += page.len();
+            table.insert_page(page.to_vec());
+        }
+        table
+    }
+
+    pub(super) fn pages(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+        self.pages.values()
+    }
+
     pub(crate) fn len(&self) -> u64 {
         self.rows
     }
@@ -101,5 +114,6 @@ mod tests {
         }
         assert_eq!((table.len(), table.bytes()), (map.len() as u64, table.rows().map(row_size).sum()));
         assert!(table.pages.len() > 4);
+        assert_eq!(FilterTable::from_pages(table.pages().map(|page| &page[..])), table);
     }
 }

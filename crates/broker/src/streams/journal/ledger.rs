@@ -2,6 +2,7 @@
 //!
 //! A checkpoint is the fields that release 0.1.1 wrote, then the byte [`EXTENSION_FORMAT`], then the fields marked
 //! `#[serde(skip)]` here. A checkpoint of 0.1.1 ends before that byte. Optional sections follow, each after its tag.
+//! Those of sets and states take their content from the [blocks](Checkpoint), in order.
 
 use super::acked::{AckedRanges, before};
 use super::archive::ArchiveIndex;
@@ -16,10 +17,9 @@ use super::scope::{StoredScope, is_publication};
 use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
-use crate::common::IS_BARE_LEAF;
+use crate::common::{Checkpoint, IS_BARE_LEAF};
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
-use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -314,6 +314,8 @@ impl Ledger {
         if bytes.is_empty() {
             return Some(Ledger { history: History::of_new_log(), ..Ledger::default() });
         }
+        let (bytes, blocks) = Checkpoint::split(bytes)?;
+        let mut blocks = blocks.into_iter();
         let (mut ledger, rest) = decode::<Ledger>(bytes)?;
         ledger.scope.is_unknown = ledger.publishes;
         let Some((&EXTENSION_FORMAT, rest)) = rest.split_first() else { return rest.is_empty().then_some(ledger) };
@@ -332,7 +334,11 @@ impl Ledger {
                     (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
                 }
                 EXPIRY_SECTION => (ledger.last_expiry, rest) = decode(section)?,
-                STATES_SECTION if !IS_BARE_LEAF => (ledger.states, rest) = decode(section)?,
+                STATES_SECTION if !IS_BARE_LEAF => {
+                    let numbers;
+                    (numbers, rest) = decode(section)?;
+                    ledger.states = States::from_blocks(numbers, &mut blocks)?;
+                }
                 HOMES_SECTION => (ledger.homes, rest) = decode(section)?,
                 LINEAGE_SECTION => (ledger.lineage, rest) = decode(section)?,
                 SCOPE_SECTION => {
@@ -343,8 +349,10 @@ impl Ledger {
                 DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
                 SPANS_SECTION => (ledger.spans, rest) = decode(section)?,
                 SET_SECTION if !IS_BARE_LEAF => {
-                    let (name, table) = decode::<Arc<str>>(section)?;
-                    (ledger.subscriptions.get_mut(&name)?.set, rest) = decode(table)?;
+                    let (name, pages);
+                    ((name, pages), rest) = decode::<(Arc<str>, usize)>(section)?;
+                    let table = FilterTable::from_pages(blocks.by_ref().take(pages));
+                    ledger.subscriptions.get_mut(&name)?.set = Some(Box::new(table));
                 }
                 ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
                 _ => return None,
@@ -362,7 +370,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn to_checkpoint(&self) -> Bytes {
+    pub(super) fn to_checkpoint(&self) -> Checkpoint {
         let mut bytes = Vec::new();
         encode(self, &mut bytes);
         bytes.push(EXTENSION_FORMAT);
@@ -402,20 +410,18 @@ impl Ledger {
         if !self.spans.is_empty() {
             encode(&(SPANS_SECTION, &self.spans), &mut bytes);
         }
-        let sets = || {
-            self.subscriptions.iter().filter_map(|(name, it)| Some((name, it.set.as_ref().filter(|_| !IS_BARE_LEAF)?)))
-        };
-        // A buffer that grows would copy the tables again. The eighth is for the keys of their pages.
-        bytes.reserve(sets().map(|(_, table)| table.bytes() + table.bytes() / 8).sum());
-        for (name, table) in sets() {
-            encode(&(SET_SECTION, name, Some(table)), &mut bytes);
+        let mut blocks = Vec::new();
+        for (name, subscription) in self.subscriptions.iter().filter(|_| !IS_BARE_LEAF) {
+            if let Some(table) = &subscription.set {
+                encode(&(SET_SECTION, name, table.pages().len()), &mut bytes);
+                blocks.extend(table.pages().cloned());
+            }
         }
         if !IS_BARE_LEAF && self.states.bytes() > 0 {
-            // A buffer that grows in steps would need twice the memory.
-            bytes.reserve_exact(self.states.bytes() + self.states.bytes() / 8);
-            encode(&(STATES_SECTION, &self.states), &mut bytes);
+            encode(&(STATES_SECTION, self.states.numbers()), &mut bytes);
+            blocks.extend(self.states.blocks().cloned());
         }
-        bytes.into()
+        Checkpoint { ledger: bytes.into(), blocks }
     }
 
     /// Applies the next entry. The caller adds events to backlogs, because that needs the matcher.
@@ -611,7 +617,7 @@ mod tests {
         for (n, is_unknown) in [(2, false), (3, true)] {
             let event = crate::streams::fixtures::event(n);
             ledger.apply(at(n as u64), &LogRecord::Published { publisher: None }, Some(&event));
-            let opened = Ledger::from_checkpoint(&ledger.to_checkpoint()).unwrap();
+            let opened = Ledger::from_checkpoint(&ledger.to_checkpoint().to_bytes()).unwrap();
             assert_eq!((opened.scope.is_unknown, &opened.scope), (is_unknown, &ledger.scope));
         }
     }
@@ -636,7 +642,7 @@ mod tests {
         let defined = LogRecord::Defined { name: "all".into(), filter: Filter::always(), settings, seek: None };
         ledger.apply(at(1), &defined, None);
         ledger.apply(at(2), &LogRecord::Published { publisher: Some(("meter".into(), 1)) }, Some(&event));
-        let opened = Ledger::from_checkpoint(&ledger.to_checkpoint()).unwrap();
+        let opened = Ledger::from_checkpoint(&ledger.to_checkpoint().to_bytes()).unwrap();
         assert_eq!(opened.subscriptions["all"].details.settings.max_attempts, 3);
         assert_eq!((opened.digests["meter"], opened.history), (chain_digest(0, event.as_bytes()), ledger.history));
     }

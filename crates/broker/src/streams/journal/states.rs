@@ -14,13 +14,36 @@ pub(crate) struct StateRecord {
     pub(crate) block: Bytes,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct States {
     by_name: BTreeMap<Arc<str>, BTreeMap<u64, Bytes>>,
     bytes: usize,
 }
 
+/// The numbers of each subscription's blocks.
+type Numbers = Vec<(Arc<str>, Vec<u64>)>;
+
 impl States {
+    /// Restores the states from their [numbers](States::numbers) and [blocks](States::blocks).
+    pub(super) fn from_blocks<'a>(numbers: Numbers, mut blocks: impl Iterator<Item = &'a [u8]>) -> Option<States> {
+        let mut states = States::default();
+        for (name, numbers) in numbers {
+            for number in numbers {
+                let block = Bytes::copy_from_slice(blocks.next()?);
+                states.apply(&StateRecord { name: name.clone(), number, keep_from: 0, block });
+            }
+        }
+        Some(states)
+    }
+
+    pub(super) fn numbers(&self) -> Numbers {
+        self.by_name.iter().map(|(name, blocks)| (name.clone(), blocks.keys().copied().collect())).collect()
+    }
+
+    pub(super) fn blocks(&self) -> impl Iterator<Item = &Bytes> {
+        self.by_name.values().flat_map(BTreeMap::values)
+    }
+
     /// A repeated record changes nothing.
     pub(super) fn apply(&mut self, record: &StateRecord) {
         let blocks = self.by_name.entry(record.name.clone()).or_default();

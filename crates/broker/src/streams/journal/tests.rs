@@ -56,6 +56,6 @@ fn a_checkpoint_restores_the_producers_and_the_cursors() {
     let (cx, offsets) = (&mut network().cx, BTreeMap::from([((PEER, Stream::Durable), at(9))]));
     with_two_events(cx).write_checkpoint(offsets.clone(), cx);
     let Some(Output::Checkpoint(checkpoint)) = cx.out.pop() else { panic!("no checkpoint") };
-    let journal = Journal::open(&checkpoint, at(3)).expect("a known format");
+    let journal = Journal::open(&checkpoint.to_bytes(), at(3)).expect("a known format");
     assert_eq!((journal.ledger().publishers["meter"], &journal.ledger().offsets), (2, &offsets));
 }

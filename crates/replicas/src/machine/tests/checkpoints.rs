@@ -15,7 +15,7 @@ async fn upgraded(checkpoint: Bytes) -> Rig {
     rig.machine.set_members(Members { format: ENTRY_FORMAT, ..Members::default() });
     assert!(matches!(storage.next_input().await, Some(Input::Stored { is_full: true, .. })));
     rig.expect([Fate::Apply, Fate::Refuse]);
-    storage.send(LogRequest::Checkpoint(checkpoint));
+    storage.send(LogRequest::Checkpoint(checkpoint.into()));
     store(&mut storage, 2, 10).await;
     rig
 }

@@ -20,9 +20,9 @@ async fn a_lease_that_lapses_between_two_batches_leaves_no_hole() {
         rig.expect((0..4).map(|place| choices[schedule / 3usize.pow(place) % 3]));
         // A checkpoint closes a batch, so these requests make batches that are all pending together.
         append(&storage, 1, 10);
-        storage.send(LogRequest::Checkpoint(Bytes::new()));
+        storage.send(LogRequest::Checkpoint(Bytes::new().into()));
         append(&storage, 2, 10);
-        storage.send(LogRequest::Checkpoint(Bytes::new()));
+        storage.send(LogRequest::Checkpoint(Bytes::new().into()));
         let mut reported = 0;
         while reported < 2 {
             let Some(Input::Stored { upto, .. }) = storage.next_input().await else { panic!("the tenure has ended") };

@@ -79,7 +79,7 @@ pub(super) async fn run(
                     storage.send(LogRequest::Append { at, entry: entry.into() });
                     open.push_back((last, at));
                     if last.is_multiple_of(EVENTS_PER_CHECKPOINT) {
-                        storage.send(LogRequest::Checkpoint(Bytes::copy_from_slice(&last.to_le_bytes())));
+                        storage.send(LogRequest::Checkpoint(Bytes::copy_from_slice(&last.to_le_bytes()).into()));
                     }
                 }
             }
