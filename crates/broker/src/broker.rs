@@ -175,6 +175,13 @@ impl Broker {
         self.streams.idle_record_interval(&self.net.cx)
     }
 
+    /// Whether so many matches of filter sets wait for the disk that the driver should hold publications back. One
+    /// small event can have megabytes of them. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn is_behind_with_matches(&self) -> bool {
+        self.streams.is_behind_with_matches(&self.net)
+    }
+
     /// The best batch size for [`Broker::prefetch_subscriptions`]. The memory of such a batch stays in the CPU cache.
     pub const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 
@@ -196,7 +203,9 @@ impl Broker {
 
     /// Whether [`Broker::prefetch_events`] is worthwhile.
     pub fn should_prefetch_events(&self) -> bool {
-        self.local.clients.index.should_prefetch_events() || self.net.interest.remote.filters.expects_events()
+        // A driver cannot hold back the rest of a prefetched group when the matches of a set fill the disk queue.
+        !self.streams.has_sets()
+            && (self.local.clients.index.should_prefetch_events() || self.net.interest.remote.filters.expects_events())
     }
 
     /// Prefetches the memory for matching the events of the next few dozen inputs. This does not change the outputs.

@@ -31,6 +31,10 @@ pub struct ConfigExt {
     pub name: String,
     /// Makes a core broker with a log keep a copy of the durable events of all leaves.
     pub archive: Option<ArchiveConfig>,
+    /// A monotonic clock that outlasts the process: its id, which is not 0, and its reading at time 0. With it, the
+    /// filters of sets keep their ages across a restart. Only this project's drivers set it, and it may change.
+    #[doc(hidden)]
+    pub boot_clock: Option<(u64, Duration)>,
 }
 
 /// The retention limits of a log with an archive. Health compares them with the archive's growth.

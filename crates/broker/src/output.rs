@@ -194,6 +194,8 @@ pub enum Output {
 pub struct ReadFilter {
     /// The read needs the events that match any of these.
     pub(crate) filters: Vec<Arc<PeerFilter>>,
+    /// It also needs the messages of these filter sets, which are sorted.
+    pub(crate) sets: Vec<Arc<str>>,
     pub(crate) is_optional: bool,
 }
 

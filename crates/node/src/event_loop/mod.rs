@@ -9,7 +9,7 @@ mod traffic;
 
 use crate::AccessRules;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, KnownBroker, Traffic};
-use crate::clock::{latest_incarnation, unix_time};
+use crate::clock::{boot_clock, latest_incarnation, unix_time};
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::{Link, PastNeighbours};
 use crate::local::LocalBroker;
@@ -107,6 +107,8 @@ pub(crate) struct EventLoop {
     last_event: Option<Instant>,
     /// Sources with an interrupted batch, in round-robin order. Each client or link appears at most once.
     interrupted: VecDeque<InterruptedSource>,
+    /// The time at which publishers stop waiting for the disk's next commit.
+    disk_deadline: Option<Instant>,
 }
 
 /// A client or a link, as a source or a receiver of events.
@@ -144,6 +146,7 @@ impl EventLoop {
         config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
         config.retained.is_wanted_only = context.local.settings.retained == crate::RetainedMessages::Wanted;
         config.run = Some(run);
+        config.boot_clock = boot_clock(started);
         config.name = context.local.settings.display_name();
         broker.configure(config);
         if !cfg!(enroute_bare_leaf) {
@@ -176,6 +179,7 @@ impl EventLoop {
             deferred_receipts: Vec::new(),
             last_event: None,
             interrupted: VecDeque::new(),
+            disk_deadline: None,
         };
         event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
         if let Some(recovered) = recovered {
@@ -189,7 +193,8 @@ impl EventLoop {
         let stopping = self.context.stopping.clone();
         let mut last_yield = Instant::now();
         loop {
-            let wake = self.wake_at();
+            let awaits_disk = self.awaits_disk();
+            let wake = self.wake_at().into_iter().chain(self.disk_deadline.filter(|_| awaits_disk)).min();
             tokio::select! {
                 biased;
                 () = stopping.cancelled() => break,
@@ -203,7 +208,7 @@ impl EventLoop {
                 () = tokio::time::sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                     self.handle(Input::Timer);
                 }
-                _ = poll_fn(|context| poll_turn(&mut self.interrupted, context)) => {}
+                _ = poll_fn(|context| poll_turn(&mut self.interrupted, awaits_disk, context)) => {}
             }
             self.resume_next();
             self.release_held();
@@ -328,7 +333,10 @@ impl EventLoop {
             ControlInput::Trace { event, answer } => _ = answer.send(self.broker.trace(&event, self.now())),
             ControlInput::Interested { event, answer } => _ = answer.send(self.broker.interested(&event, self.now())),
             ControlInput::Watch { filter, interest } => self.watch(filter, interest),
-            ControlInput::Storage(input) => self.handle(input),
+            ControlInput::Storage(input) => {
+                self.disk_deadline.take_if(|_| matches!(input, Input::Stored { .. }));
+                self.handle(input);
+            }
             ControlInput::StorageExt(input) => self.handle_ext(input),
             ControlInput::Joined { others, joined } => {
                 self.joining.push((others, joined));

@@ -1,10 +1,12 @@
-use super::traffic::EVENTS_PER_CLOCK_CHECK;
+use super::traffic::{DISK_TIMEOUT, EVENTS_PER_CLOCK_CHECK};
 use super::*;
 use crate::Settings;
 use crate::channels::event_loop::ClientRequest;
 use crate::config::NodeConfig;
 use crate::queues::outbox::Outbox;
-use enroute_broker::{Command, Config, Identity, RequestId};
+use enroute_broker::{
+    Command, CommandExt, Config, Identity, LOG_FORMAT, Mode, NamedFilter, Purpose, RequestId, SetCommand,
+};
 use enroute_filter::Event;
 use enroute_session::SlowSubscriber;
 use futures::FutureExt;
@@ -203,7 +205,7 @@ fn batches_pause_before_a_blocking_queue_drops_events() {
     let mut pauses = 0;
     while !event_loop.interrupted.is_empty() {
         event_loop.resume_next();
-        if poll_turn(&mut event_loop.interrupted, &mut std::task::Context::from_waker(&waker)).is_pending() {
+        if poll_turn(&mut event_loop.interrupted, false, &mut std::task::Context::from_waker(&waker)).is_pending() {
             subscriber.outbox.take().now_or_never().unwrap().unwrap();
             pauses += usize::from(woken.0.swap(false, Ordering::Relaxed));
         }
@@ -368,4 +370,44 @@ async fn collected_deliveries_wait_for_an_idle_loop_their_age_a_reply_or_a_full_
     assert!((500..1_500).contains(&publish(&mut event_loop, 1_500)));
     event_loop.close_all();
     assert_eq!(waiting(), 1_515);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_publisher_waits_while_the_disk_is_behind_with_its_matches() {
+    let ((mut event_loop, subscriber), (log, mut disk)) = (event_loop(1_000), mpsc::unbounded_channel());
+    event_loop.log = Some(log);
+    event_loop.handle(Input::Recovered(Recovered::default()));
+    event_loop.handle_ext(InputExt::LogFormat(LOG_FORMAT));
+    let filters: Vec<_> = (0..1_000).map(|n| NamedFilter::new(format!("{n:0250}"), Filter::always())).collect();
+    let command = CommandExt::FilterSet { name: "alerts".into(), command: SetCommand::Put(filters.into()).into() };
+    event_loop.handle_ext(InputExt::Command { client: PUBLISHER, request: RequestId(1), command, readable: None });
+    let publish = |event_loop: &mut EventLoop, count| {
+        let (purpose, event) = (Purpose::Event(Mode::Durable), Event::builder().build().unwrap());
+        let request = |n| ClientRequest::Publish { request: RequestId(n), purpose, event: event.clone() };
+        let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        event_loop.on_traffic(Traffic::Requests {
+            client: PUBLISHER,
+            requests: (0..count).map(request).collect(),
+            permit,
+        });
+    };
+    publish(&mut event_loop, 800);
+    while !event_loop.interrupted.is_empty() {
+        take_turns(&mut event_loop, 800);
+        let (mut upto, mut bytes) = (Default::default(), 0);
+        while let Ok(LogRequest::Append { at, entry }) = disk.try_recv() {
+            (upto, bytes) = (at, bytes + entry.len());
+        }
+        assert!((1..12 << 20).contains(&bytes), "{bytes}");
+        event_loop.on_control(ControlInput::Storage(Input::Stored { upto, is_full: false }));
+    }
+    event_loop.flush_fan_out(false);
+    assert_eq!(subscriber.outbox.counts().waiting, 800);
+
+    publish(&mut event_loop, 80);
+    for is_waiting in [true, false] {
+        take_turns(&mut event_loop, 80);
+        assert_eq!(event_loop.interrupted.len(), usize::from(is_waiting));
+        tokio::time::advance(DISK_TIMEOUT).await;
+    }
 }

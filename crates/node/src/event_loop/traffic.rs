@@ -3,11 +3,13 @@
 //!
 //! A batch that fills a queue almost to the point of dropping events is interrupted too, and pauses until the queue has
 //! room. Many sources together have more events in flight than any queue can hold.
+//!
+//! Publishers also wait while the disk is behind with the matches of filter sets, which their windows do not limit.
 
 use super::{Endpoint, EventLoop, WAKE_INTERVAL, has_several_workers};
 use crate::channels::event_loop::{ClientRequest, ExtensionRequest, Traffic};
 use crate::queues::batches::BatchSizer;
-use enroute_broker::{Broker, ClientId, Input, InputExt};
+use enroute_broker::{Broker, ClientId, CommandExt, Input, InputExt};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,6 +24,8 @@ use tokio::time::Instant;
 const TIME_SLICE: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_millis(4) };
 /// The same for a batch that threads have matched, whose remaining results an interruption would discard.
 const MATCHED_TIME_SLICE: Duration = Duration::from_millis(100);
+/// If the disk commits nothing for this long, publishers continue, and the core refuses what it has no room for.
+pub(super) const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading the clock is cheap, but handling an event costs little more.
 pub(super) const EVENTS_PER_CLOCK_CHECK: u32 = 8;
 
@@ -37,6 +41,10 @@ pub(super) struct InterruptedSource {
 }
 
 impl InterruptedSource {
+    fn is_runnable(&self, awaits_disk: bool) -> bool {
+        self.pause.is_none() && !(awaits_disk && self.waiting.front().is_some_and(Traffic::publishes))
+    }
+
     /// Whether the source has disconnected. The core must learn that soon, so the remaining batches do not pause.
     fn is_ending(&self) -> bool {
         matches!(self.waiting.back(), Some(Traffic::LinkEnded(_) | Traffic::ClientEnded(_)))
@@ -44,16 +52,29 @@ impl InterruptedSource {
 }
 
 /// Returns the index of the first source that is not paused.
-pub(super) fn poll_turn(interrupted: &mut VecDeque<InterruptedSource>, context: &mut Context<'_>) -> Poll<usize> {
+pub(super) fn poll_turn(
+    interrupted: &mut VecDeque<InterruptedSource>,
+    awaits_disk: bool,
+    context: &mut Context<'_>,
+) -> Poll<usize> {
     let is_runnable = |it: &mut InterruptedSource| {
         let is_ending = it.is_ending();
         it.pause.take_if(|pause| is_ending || pause.as_mut().poll(context).is_ready());
-        it.pause.is_none()
+        it.is_runnable(awaits_disk)
     };
     interrupted.iter_mut().position(is_runnable).map_or(Poll::Pending, Poll::Ready)
 }
 
 impl Traffic {
+    /// Whether this has events of a client.
+    fn publishes(&self) -> bool {
+        match self {
+            Traffic::Requests { requests, .. } => requests.iter().any(|it| matches!(it, ClientRequest::Publish { .. })),
+            Traffic::Extension { request, .. } => matches!(request.command, CommandExt::PublishOnce(_)),
+            Traffic::Events { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
+        }
+    }
+
     fn source(&self) -> Endpoint {
         match *self {
             Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Endpoint::Link(link),
@@ -65,6 +86,13 @@ impl Traffic {
 }
 
 impl EventLoop {
+    /// Whether publishers have to wait for the disk.
+    pub(super) fn awaits_disk(&mut self) -> bool {
+        !cfg!(enroute_bare_leaf)
+            && self.broker.is_behind_with_matches()
+            && Instant::now() < *self.disk_deadline.get_or_insert_with(|| Instant::now() + DISK_TIMEOUT)
+    }
+
     pub(super) fn on_traffic(&mut self, item: Traffic) {
         let source = item.source();
         if let Some(interrupted) = self.interrupted.iter_mut().find(|it| it.source == source) {
@@ -84,7 +112,9 @@ impl EventLoop {
 
     /// Gives a turn to the next interrupted source, if one can run.
     pub(super) fn resume_next(&mut self) {
-        let Poll::Ready(place) = poll_turn(&mut self.interrupted, &mut Context::from_waker(Waker::noop())) else {
+        let awaits_disk = self.awaits_disk();
+        let Poll::Ready(place) = poll_turn(&mut self.interrupted, awaits_disk, &mut Context::from_waker(Waker::noop()))
+        else {
             return;
         };
         let Some(mut next) = self.interrupted.remove(place) else { return };
@@ -103,7 +133,8 @@ impl EventLoop {
         if self.fan_out.is_empty() {
             return;
         }
-        if has_input || self.interrupted.iter().any(|source| source.pause.is_none()) {
+        let awaits_disk = self.awaits_disk();
+        if has_input || self.interrupted.iter().any(|source| source.is_runnable(awaits_disk)) {
             self.fan_out.flush_if_due(Instant::now());
         } else {
             self.fan_out.flush();
@@ -112,6 +143,7 @@ impl EventLoop {
 
     /// Handles all remaining batches, without pausing.
     pub(super) fn finish_all(&mut self) {
+        self.disk_deadline = Some(Instant::now());
         while let Some(next) = self.interrupted.front_mut() {
             next.pause = None;
             self.resume_next();
@@ -134,6 +166,9 @@ impl EventLoop {
     pub(super) fn take_turn(&mut self, item: Traffic) -> Option<Traffic> {
         let started_at = Instant::now();
         self.nearly_full = None;
+        if self.awaits_disk() && item.publishes() {
+            return Some(item);
+        }
         match item {
             Traffic::Events { link, frames, permit } => {
                 let (length, mut frames) = (frames.len(), frames.into_iter());
@@ -259,7 +294,7 @@ impl EventLoop {
     /// has passed since `woken`.
     fn has_time(&mut self, end: Option<Instant>, woken: &mut Instant) -> bool {
         let time = Instant::now();
-        if end.is_some_and(|end| time >= end || self.nearly_full.is_some()) {
+        if end.is_some_and(|end| time >= end || self.nearly_full.is_some() || self.awaits_disk()) {
             return false;
         }
         self.fan_out.flush_if_due(time);

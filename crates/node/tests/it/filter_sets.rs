@@ -15,7 +15,7 @@ async fn edits_during_the_checkpoints_of_a_large_set_survive_a_restart() {
     let node = start(Node::builder().data_dir(&path).settings(settings)).await;
     let editor = client(&node).await;
     let (set, mut filters) = (editor.filter_set("alerts").await.unwrap(), long_names(10_000));
-    within("put", set.put_many(filters.clone())).await.unwrap();
+    assert!(within("put", set.put_many(filters.clone())).await.unwrap().refused.is_empty());
     while !path.join("log/00000004.log").exists() {
         let (name, _) = filters.remove(filters.len() * 37 % 9_000);
         assert!(within("remove", set.remove(&name)).await.unwrap());

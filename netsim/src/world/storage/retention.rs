@@ -28,6 +28,7 @@ impl Retention {
     pub(crate) fn config(&self, run: RunConfig, has_archive: bool) -> ConfigExt {
         let mut config = ConfigExt::default();
         (config.retention, config.run) = (self.policy, Some(run));
+        config.boot_clock = Some((1, Default::default()));
         config.archive = has_archive.then(Default::default);
         config
     }

@@ -33,7 +33,7 @@ impl Streams {
 
     /// Requests the audits whose interest the parent has acknowledged.
     pub(crate) fn request_audits(&mut self, local: &Recipients, net: &mut Network) {
-        let durable_filter = || self.durables.wanted(&self.journal).cover();
+        let durable_filter = || self.durables.wanted(&self.journal, |time| time).cover();
         self.leaf_streams.send_audit_requests(durable_filter, &mut self.pacer, local, net);
     }
 

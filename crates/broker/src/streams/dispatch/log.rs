@@ -123,11 +123,18 @@ impl Streams {
     pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
         let of_replay =
             || self.sources.filter_of_response(read).or_else(|| Some((self.replays.filter_of_scan(read)?, false)));
-        let (filters, is_optional) = match self.durables.filters_of_read(read, &self.journal) {
-            Some(filters) => (filters, false),
-            None => of_replay().map(|(filter, is_optional)| (vec![filter], is_optional))?,
-        };
+        let needed = self.durables.filters_of_read(read, &self.journal).or_else(|| {
+            of_replay().map(|(filter, is_optional)| ReadFilter { filters: vec![filter], sets: Vec::new(), is_optional })
+        })?;
         let always = Filter::always();
-        (is_optional || filters.iter().all(|it| *it.requested != always)).then_some(ReadFilter { filters, is_optional })
+        (needed.is_optional || needed.filters.iter().all(|it| *it.requested != always)).then_some(needed)
+    }
+
+    pub(crate) fn has_sets(&self) -> bool {
+        self.durables.has_sets()
+    }
+
+    pub(crate) fn is_behind_with_matches(&self, net: &Network) -> bool {
+        self.journal.is_behind_with_matches(&net.cx)
     }
 }

@@ -62,7 +62,8 @@ impl Streams {
         if !self.durables.has_durable_subscriptions() && !self.replays.has_replays() {
             return 0;
         }
-        let arrival = Arrival { id, stream: None, event, latest: ANY_TIME, age: Duration::ZERO };
+        let arrival =
+            Arrival { id, stream: None, event, latest: ANY_TIME, least_age: Duration::ZERO, age: Duration::ZERO };
         self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx)
             + self.replays.deliver_to_replays(id, None, event, Age::default(), base!(self), net)
     }

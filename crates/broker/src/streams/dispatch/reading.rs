@@ -270,7 +270,14 @@ impl Streams {
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
                 let counts =
                     (!is_old).then(|| local.clients.deliver_published_by(id, Some(stream), &event, from, latest, net));
-                let arrival = Arrival { id, stream: Some(stream), event: &event, latest, age: age.total() };
+                let arrival = Arrival {
+                    id,
+                    stream: Some(stream),
+                    event: &event,
+                    latest,
+                    least_age: age.running,
+                    age: age.total(),
+                };
                 let mut durable = self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx);
                 durable += self.replays.deliver_to_replays(id, Some(stream), &event, age, base!(self), net);
                 if let Some(mut counts) = counts {

@@ -1,6 +1,7 @@
 //! Connects the durable subscriptions of a leaf broker to its feed.
 
 use super::intake::Arrival;
+use super::sets::SetClock;
 use super::{Durables, Lower};
 use crate::common::IS_BARE_LEAF;
 use crate::envelope::is_bookmark;
@@ -14,19 +15,16 @@ use crate::{EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_covering::overlaps;
 use enroute_filter::{Event, Filter};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 impl Durables {
-    /// The filters of all durable subscriptions and stored sessions.
-    pub(crate) fn wanted<'a>(&'a self, journal: &'a Journal) -> Wanted<'a> {
+    /// The filters of all durable subscriptions and stored sessions. `to_local` converts the times of sets.
+    pub(crate) fn wanted<'a>(&'a self, journal: &'a Journal, to_local: impl Fn(Time) -> Time) -> Wanted<'a> {
         let mut wanted = Vec::new();
         for (name, subscription) in &journal.ledger().subscriptions {
-            if subscription.set.is_some() {
-                for member in self.sets.range(name, Bound::Unbounded) {
-                    wanted.extend(member.filter.conjunctions().iter().map(|it| (member.since, it)));
-                }
+            if !IS_BARE_LEAF && subscription.set.is_some() {
+                wanted.extend(self.sets.wanted(name).into_iter().map(|(since, it)| (to_local(since), it)));
                 continue;
             }
             let created = self.created.get(name).copied().unwrap_or_default();
@@ -64,7 +62,8 @@ impl Durables {
         if IS_BARE_LEAF {
             return;
         }
-        lower.leaf_streams.request_feed(&self.wanted(lower.journal), lower.readers, lower.journal, net);
+        let wanted = self.wanted(lower.journal, |time| SetClock::read(&net.cx).to_local(time, &net.cx));
+        lower.leaf_streams.request_feed(&wanted, lower.readers, lower.journal, net);
     }
 
     /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
@@ -107,7 +106,14 @@ impl Durables {
                 && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
             {
                 let latest = net.cx.latest_publish_time(age);
-                let arrival = Arrival { id, stream: Some(Stream::Durable), event: &event, latest, age: total_age };
+                let arrival = Arrival {
+                    id,
+                    stream: Some(Stream::Durable),
+                    event: &event,
+                    latest,
+                    least_age: age,
+                    age: total_age,
+                };
                 self.store_for_durable(arrival, lower.journal, &mut net.cx);
             }
             if self.has_durable_subscriptions() {

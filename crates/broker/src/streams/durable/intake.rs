@@ -3,6 +3,7 @@
 use super::Durables;
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::sessions::Body;
+use super::sets::{SetClock, append_cutoff};
 use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -25,6 +26,8 @@ pub(crate) struct Arrival<'a> {
     pub(crate) event: &'a Event,
     /// The latest possible time of publication. Subscriptions that were created later do not get it.
     pub(crate) latest: Time,
+    /// The age from which `latest` results. Unlike that time, it can reach back before the broker's start.
+    pub(crate) least_age: Duration,
     /// The age that counts towards its time to live.
     pub(crate) age: Duration,
 }
@@ -59,7 +62,7 @@ impl Durables {
     /// Stores an incoming event for the matching durable subscriptions and sessions, and returns their number.
     pub(crate) fn store_for_durable(
         &mut self,
-        Arrival { id, stream, event, latest, age }: Arrival,
+        Arrival { id, stream, event, latest, least_age, age }: Arrival,
         journal: &mut Journal,
         cx: &mut Context,
     ) -> usize {
@@ -82,7 +85,8 @@ impl Durables {
                 || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
         };
         let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
-        let mut hits = self.sets.matches(event, latest);
+        let cutoff = SetClock::read(cx).latest_publish_time(least_age);
+        let mut hits = self.sets.matches(event, cutoff);
         excluded.extend(hits.extract_if(.., |hit| hit.names.is_empty()).map(|hit| hit.set));
         if names.is_empty() && hits.is_empty() && sessions.queued.is_empty() {
             return in_memory;
@@ -110,6 +114,7 @@ impl Durables {
             _ => LogRecord::ReceivedLate { id, stream, excluded, age },
         };
         let count = in_memory + names.len() + hits.len() + sessions.queued.len();
+        append_cutoff(&hits, cutoff, journal, cx);
         self.append_for(names, &record, (id, age), event, journal, cx);
         self.sessions.enqueue(&sessions.queued, Some(journal.last_appended()), &body, journal, cx);
         self.append_messages(hits, (id, age), event, journal, cx);

@@ -44,7 +44,7 @@ use crate::common::{FilterIndex, IS_BARE_LEAF, PeerFilter};
 use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::subscribers::ANY_TIME;
-use crate::{BrokerId, ClientId, Fetched, Gap, LogEntry, Position, Time};
+use crate::{BrokerId, ClientId, Fetched, Gap, LogEntry, Position, ReadFilter, Time};
 use backfill::Backfill;
 use catch_up::CatchUp;
 use compat::Adoptions;
@@ -310,15 +310,29 @@ impl Durables {
     }
 
     /// The filters of a pending read, if that needs only the events of certain subscriptions.
-    pub(super) fn filters_of_read(&self, read: u64, journal: &Journal) -> Option<Vec<Arc<PeerFilter>>> {
+    pub(super) fn filters_of_read(&self, read: u64, journal: &Journal) -> Option<ReadFilter> {
+        let mut needed = ReadFilter { filters: Vec::new(), sets: Vec::new(), is_optional: false };
+        let mut add = |name: &Arc<str>, filter: &Arc<PeerFilter>| match !IS_BARE_LEAF && journal.ledger().is_set(name) {
+            true => needed.sets.push(name.clone()),
+            false => needed.filters.push(filter.clone()),
+        };
         match self.reads.get(&read)? {
-            ReadPurpose::Backlogs(_) => Some(self.catch_up.queues.filters_of(read)),
-            ReadPurpose::Scan(scan) if let Task::Count(count) = &scan.task => {
-                let subscription = journal.ledger().subscriptions.get(count.only_name()?)?;
-                Some(vec![Arc::new(PeerFilter::exact(&subscription.filter))])
+            ReadPurpose::Backlogs(_) => {
+                for (name, filter) in self.catch_up.queues.filters_of(read) {
+                    add(name, filter);
+                }
             }
-            ReadPurpose::OpenEvent(..) | ReadPurpose::Scan(_) => None,
+            ReadPurpose::Scan(scan) if let Task::Count(count) = &scan.task => {
+                let (name, subscription) = journal.ledger().subscriptions.get_key_value(count.only_name()?)?;
+                add(name, &Arc::new(PeerFilter::exact(&subscription.filter)));
+            }
+            ReadPurpose::OpenEvent(..) | ReadPurpose::Scan(_) => return None,
         }
+        Some(needed)
+    }
+
+    pub(super) fn has_sets(&self) -> bool {
+        !IS_BARE_LEAF && !self.sets.is_empty()
     }
 
     pub(super) fn on_store_cursors_due(&mut self, readers: &Readers, journal: &mut Journal, cx: &mut Context) {

@@ -139,9 +139,9 @@ impl ReadAhead {
         }
     }
 
-    /// The filters of the queues that take part in a read.
-    pub(super) fn filters_of(&self, read: u64) -> Vec<Arc<PeerFilter>> {
-        self.queues.values().filter(|queue| queue.read == Some(read)).map(|queue| queue.filter.clone()).collect()
+    /// The names and filters of the queues that take part in a read, in name order.
+    pub(super) fn filters_of(&self, read: u64) -> impl Iterator<Item = (&Arc<str>, &Arc<PeerFilter>)> {
+        self.queues.iter().filter(move |(_, queue)| queue.read == Some(read)).map(|(name, queue)| (name, &queue.filter))
     }
 
     fn in_read(&mut self, read: u64) -> impl Iterator<Item = (&Arc<str>, &mut Queue)> {

@@ -53,11 +53,15 @@ impl OnCommit {
         }
     }
 
+    /// The size, if this is for a message of a set.
+    pub(super) fn match_bytes(&self) -> usize {
+        if matches!(self, OnCommit::Deliver(.., matched, _) if !matched.is_empty()) { self.bytes() } else { 0 }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         match self {
             OnCommit::Publish(_, _, event, _) | OnCommit::DeadLetter(event, _) => event.as_bytes().len(),
-            // The texts of the names are shared with the index.
-            OnCommit::Deliver(_, _, event, matched, _) => event.as_bytes().len() + size_of_val(&**matched),
+            OnCommit::Deliver(_, _, event, matched, _) => event.as_bytes().len() + size_of_names(matched),
             OnCommit::Archived(bytes) => *bytes,
             OnCommit::ReplyExt(.., reply) => reply_size(reply),
             _ => 0,
@@ -105,6 +109,7 @@ impl Journal {
         let (at, action) = self.unstored.pop_front_if(|(at, _)| *at <= upto)?;
         self.stored = at;
         self.unstored_bytes -= action.bytes();
+        self.unstored_match_bytes -= action.match_bytes();
         Some((at, action))
     }
 
@@ -128,7 +133,7 @@ impl Journal {
     /// Marks the log as failed, and returns the actions whose entries will never be stored.
     pub(crate) fn fail(&mut self, reason: &str) -> impl Iterator<Item = OnCommit> + use<> {
         self.failed = Some(reason.into());
-        self.unstored_bytes = 0;
+        (self.unstored_bytes, self.unstored_match_bytes) = (0, 0);
         std::mem::take(&mut self.unstored).into_iter().map(|(_, action)| action)
     }
 

@@ -115,12 +115,14 @@ pub(crate) enum LogRecord {
     Dispensable(BTreeSet<BrokerId>),
     /// A filter set was created. It is a subscription, whose filter `within` covers all of its named filters.
     SetCreated { name: Arc<str>, within: Filter, settings: Settings },
-    /// Filters of a set were put, in their canonical bytes, or removed.
+    /// Filters of a set were put, each encoded with its time, or removed.
     SetEdited { name: Arc<str>, edits: Vec<(Arc<str>, Option<Bytes>)> },
     /// A message of a set was queued, or became a dead letter.
     SetMessage(super::sets::SetMessage),
     /// The state of a subscription's consumer has changed.
     State(super::states::StateRecord),
+    /// The event of the next entry skips the filters of sets that are newer than this time of a clock.
+    SetCutoff { clock: u64, latest: Time },
 }
 
 /// The delivery options of a subscription. See [`DurableOptions`](crate::DurableOptions).

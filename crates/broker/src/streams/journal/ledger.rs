@@ -516,7 +516,7 @@ impl Ledger {
                     }
                 }
             }
-            LogRecord::SetMessage(SetMessage { stage: Stage::New { .. }, .. }) => {}
+            LogRecord::SetMessage(SetMessage { stage: Stage::New { .. }, .. }) | LogRecord::SetCutoff { .. } => {}
             LogRecord::DeadLettered { name, .. }
             | LogRecord::SetMessage(SetMessage { set: name, stage: Stage::DeadLettered, .. }) => {
                 self.change(name, |subscription| subscription.details.dead_letters += 1)

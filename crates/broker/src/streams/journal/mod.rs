@@ -98,6 +98,8 @@ pub(crate) struct Journal {
     unstored: VecDeque<(Position, OnCommit)>,
     /// The total size of the events in those entries.
     unstored_bytes: usize,
+    /// The part of it that the messages of sets take.
+    unstored_match_bytes: usize,
     appended_bytes: u64,
     /// The number of the last read.
     last_read: u64,
@@ -183,6 +185,7 @@ impl Journal {
         }
         self.note_expiry(cx.uptime(), event, cx);
         self.unstored_bytes += action.bytes();
+        self.unstored_match_bytes += action.match_bytes();
         self.unstored.push_back((at, action));
         let entry = entry::to_bytes(record, event);
         self.appended_bytes += entry.len() as u64 + ENTRY_HEADER_BYTES;
@@ -290,7 +293,8 @@ impl Journal {
     pub(super) fn check_storage(&self, more: usize, cx: &Context) -> Result<(), Refusal> {
         self.check_log()?;
         let limit = cx.config.stream_bytes;
-        if self.unstored_bytes + more > limit {
+        // Matches have room of their own, which fills only if the driver cannot hold their publishers back.
+        if self.unstored_bytes - self.unstored_match_bytes.min(limit.saturating_mul(2)) + more > limit {
             Err(Refusal::Limit { what: "bytes of events that wait for the disk".into(), limit: limit as u64 })
         } else {
             Ok(())

@@ -73,6 +73,11 @@ impl Journal {
         4 * self.unstored_bytes > cx.config.stream_bytes || self.holds_back_sources()
     }
 
+    /// See [`Broker::is_behind_with_matches`](crate::Broker::is_behind_with_matches).
+    pub(crate) fn is_behind_with_matches(&self, cx: &Context) -> bool {
+        self.unstored_match_bytes > cx.config.stream_bytes / 8
+    }
+
     /// Records the room that the driver has reported.
     pub(crate) fn set_room(&mut self, bytes: u64, cx: &mut Context) {
         self.space.room = Some(bytes);

@@ -9,7 +9,7 @@
 //!
 //! | bytes | content, little-endian |
 //! | --- | --- |
-//! | 1 | the flags [`IS_REQUIRED`] and [`HAS_OVERFLOW`] |
+//! | 1 | the flags [`IS_REQUIRED`], [`HAS_OVERFLOW`] and [`HAS_SETS`] |
 //! | 4 | the number of events |
 //! | 4,096 | the Bloom filter |
 //! | the rest | the columns: name length (1), types as bits (1), events (4), name, and two keys (32) for each type |
@@ -30,6 +30,8 @@ const KEY_BYTES: usize = size_of::<u128>();
 const IS_REQUIRED: u8 = 1;
 /// The block has attributes without a column.
 const HAS_OVERFLOW: u8 = 2;
+/// The block has messages of filter sets, whose names are in the Bloom filter.
+const HAS_SETS: u8 = 4;
 
 /// The types of values, as indices of a column's ranges.
 const BOOL: usize = 0;
@@ -85,6 +87,11 @@ impl BloomBits {
         BloomBits { word: hash as usize % BLOOM_WORDS, mask }
     }
 
+    /// The bits that record a message of a filter set.
+    fn of_set(name: &str) -> BloomBits {
+        BloomBits::of_value(xxh3_64(name.as_bytes()), u128::MAX - 1)
+    }
+
     /// The bits that record the presence of an attribute without a column.
     fn of_name(name_hash: u64) -> BloomBits {
         BloomBits::of_value(name_hash, u128::MAX)
@@ -129,12 +136,17 @@ impl Default for SummaryBuilder {
 
 impl SummaryBuilder {
     /// The version of the summaries. A driver must discard stored summaries of any other version.
-    pub const VERSION: u32 = 2;
+    pub const VERSION: u32 = 3;
 
     /// Adds an entry of [`Output::Append`](crate::output::Output::Append) to the current block.
     pub fn add(&mut self, entry: &Bytes) {
         let event = match Content::of(entry) {
-            Content::Event(event) => event,
+            Content::Event(event, None) => event,
+            Content::Event(event, Some(set)) => {
+                self.flags |= HAS_SETS;
+                self.set(BloomBits::of_set(&set));
+                event
+            }
             Content::Required => return self.flags |= IS_REQUIRED,
             Content::Other => return,
         };
@@ -359,9 +371,14 @@ fn key_intervals(set: &ValueSet, name_hash: u64) -> [Vec<KeyInterval>; TYPES] {
 #[derive(Debug, Default)]
 pub struct BlockFilter {
     conjunctions: Vec<Vec<Condition>>,
+    sets: Vec<BloomBits>,
 }
 
 impl BlockFilter {
+    pub(super) fn of_sets(names: &[std::sync::Arc<str>]) -> BlockFilter {
+        BlockFilter { conjunctions: Vec::new(), sets: names.iter().map(|name| BloomBits::of_set(name)).collect() }
+    }
+
     pub(super) fn add_conjunction(&mut self, constraints: &[Constraint]) {
         self.conjunctions.push(constraints.iter().map(Condition::new).collect());
     }
@@ -370,6 +387,8 @@ impl BlockFilter {
     pub fn may_need(&self, summary: &[u8]) -> bool {
         let Some(summary) = Summary::decode(summary) else { return true };
         let may_match = |conditions: &Vec<Condition>| conditions.iter().all(|condition| summary.may_pass(condition));
-        summary.flags & IS_REQUIRED != 0 || summary.events > 0 && self.conjunctions.iter().any(may_match)
+        summary.flags & IS_REQUIRED != 0
+            || summary.flags & HAS_SETS != 0 && self.sets.iter().any(|bits| summary.has(*bits))
+            || summary.events > 0 && self.conjunctions.iter().any(may_match)
     }
 }

@@ -233,3 +233,79 @@ fn the_size_of_the_log_limits_the_sets() {
     assert!(matches!(&answer, Ok(ReplyExt::RefusedFilters(it)) if it[0].name == filters[1].name), "{answer:?}");
     assert_eq!(home.show().filters, Some(2));
 }
+
+/// A home that was cut off while event 1 was published, the filter "new" was put, and any further events followed.
+fn with_delayed_events(events: i64) -> (Home, BrokerId) {
+    let mut world = new_world();
+    world.config_ext.boot_clock = Some((1, 1_000 * SECOND));
+    let source = start(&mut world, "source");
+    let mut home = Home { id: start(&mut world, "home"), world };
+    home.world.link(home.id, source);
+    home.put(&["old"], "x > 0");
+    home.world.publish_in(Mode::Durable, source, 9);
+    home.world.advance(SETTLE_TIME);
+    home.world.cut(home.id, source);
+    for x in 1..=events {
+        home.world.publish_in(Mode::Durable, source, x);
+        home.world.advance(5 * SECOND);
+        home.put(&["new"], "x > 0");
+    }
+    (home, source)
+}
+
+#[test]
+fn a_delayed_event_skips_newer_filters_with_and_without_a_restart() {
+    for (has_checkpoint, has_restart) in [(false, false), (false, true), (true, true)] {
+        let (mut home, source) = with_delayed_events(2);
+        if has_checkpoint {
+            seal(&mut home.world, home.id);
+        }
+        if has_restart {
+            home.world.disks.get_mut(&home.id).unwrap().measured_downtime = Some(Default::default());
+            home.restart(0);
+        }
+        home.world.link(home.id, source);
+        assert_eq!(home.consume(1), ["9 old", "1 old", "2 new old"], "{has_checkpoint} {has_restart}");
+    }
+}
+
+#[test]
+fn recovery_gives_a_delayed_event_no_newer_filter() {
+    for lost in 1..=3 {
+        let (mut home, source) = with_delayed_events(1);
+        home.world.link(home.id, source);
+        home.world.advance(SETTLE_TIME);
+        home.restart(lost);
+        home.world.link(home.id, source);
+        assert_eq!(home.consume(1), ["9 old", "1 old"], "{lost}");
+    }
+}
+
+#[test]
+fn a_reboot_loses_no_match() {
+    let (mut home, source) = with_delayed_events(2);
+    home.world.config_ext.boot_clock = Some((2, 997 * SECOND));
+    home.restart(0);
+    home.world.link(home.id, source);
+    assert_eq!(home.consume(1).last().unwrap(), "2 new old");
+}
+
+#[test]
+fn dead_letters_list_all_matched_names() {
+    let (mut home, mut options) = (Home::new(), DurableOptions::default());
+    options.max_attempts = Some(1);
+    _ = home.call(SetCommand::Create { within: None, options });
+    let names: Vec<_> = (0..250).map(|number| format!("{number:0250}")).chain(["é\"\\\n".into()]).collect();
+    home.put(&names, "x > 0");
+    home.world.await_command(home.id, 5, durable_subscription("all", "failed.x = 1"));
+    home.world.await_command(home.id, 6, durable_subscription("one", &format!("'{}' IN enroute.matched", names[0])));
+    home.publish(1);
+    home.consume(1);
+    home.world.disconnect(home.id, 1);
+    home.consume(2);
+    let [all, one] = [5, 6].map(|client| &home.world.inboxes[&(home.id, ClientId(client))].durable);
+    let arrays: String =
+        all.iter().map(|(_, it)| decode(&it.event).array("enroute.matched").unwrap().to_owned()).collect();
+    assert_eq!(arrays.replace("][", ","), format!("{names:?}").replace(' ', ""));
+    assert_eq!((all.len(), one.len(), home.show().dead_letters), (2, 1, 1));
+}

@@ -1,7 +1,7 @@
 //! Creating, editing and inspecting filter sets.
 
 use super::index::{Member, SetIndex, clauses_of};
-use super::{fitting, withdraw};
+use super::{SetClock, fitting, withdraw};
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::interest::Network;
@@ -10,7 +10,6 @@ use crate::streams::durable::inspect::Caller;
 use crate::streams::durable::subscriptions::{check_readable, check_room_for};
 use crate::streams::durable::{Durables, Lower, announce_home};
 use crate::streams::journal::{Journal, LogRecord, OnCommit, Settings, row_size};
-use crate::subscribers::ANY_TIME;
 use crate::{
     DurableOptions, FilterBatch, FilterPage, NamedFilter, Refusal, RefusedFilter, RejectionKind, ReplyExt, SetCommand,
 };
@@ -117,7 +116,7 @@ impl Durables {
         let settings = with_options(&Settings::default(), options)?;
         let within = within.or_else(|| readable.cloned()).unwrap_or_else(Filter::always);
         self.created.insert(name.clone(), net.cx.now);
-        self.sets.add_set(name);
+        self.sets.add_set(name, net.cx.config.leaf);
         lower.readers.store_cursors(lower.journal, &mut net.cx);
         let record = LogRecord::SetCreated { name: name.clone(), within: within.clone(), settings };
         lower.journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
@@ -137,20 +136,21 @@ impl Durables {
         let FilterBatch { filters, mut refused, max_filters, .. } = batch;
         let mut room = Room::new(&self.sets, max_filters, lower.journal, &net.cx);
         let (mut edits, mut added, mut removed) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let clock = SetClock::read(&net.cx);
         for named in filters {
             let old = self.sets.get(&set, &named.name);
             if old.is_some_and(|old| *old.filter == named.filter) {
                 continue;
             }
-            let bytes = named.filter.to_bytes();
+            // An event on its way that matches both the old and the new filter must not be missed.
+            let since = old.filter(|old| filter_overlaps(&old.filter, &named.filter)).map_or(clock.now, |it| it.since);
+            let bytes = clock.encode(&named.filter, since);
             if let Err(reason) =
                 check_filter(&named, within).and_then(|()| room.take(&self.sets, &set, &named, &bytes, old))
             {
                 refused.push(named.refused(reason));
                 continue;
             }
-            // An event on its way that matches both the old and the new filter must not be missed.
-            let since = old.filter(|old| filter_overlaps(&old.filter, &named.filter)).map_or(net.cx.now, |it| it.since);
             let (id, filter) = (net.cx.new_subscription_id(), Arc::new(named.filter));
             edits.push((named.name.clone(), Some(bytes.into())));
             added.insert(id, filter.clone());
@@ -202,6 +202,7 @@ fn check_filter(named: &NamedFilter, within: &Filter) -> Result<(), Refusal> {
 
 /// The limits on the growth of the sets during one batch.
 struct Room {
+    clock: SetClock,
     bytes: usize,
     max_bytes: usize,
     max_filters: usize,
@@ -214,6 +215,7 @@ impl Room {
         let log_share =
             cx.config_ext.retention_size.map_or(MAX_BYTES, |bytes| (bytes / 4).min(MAX_BYTES as u64) as usize);
         Room {
+            clock: SetClock::read(cx),
             bytes: tables.map(|table| table.bytes()).sum(),
             max_bytes: CHECKPOINT_SHARE_BYTES.saturating_sub(cx.config_ext.retained.max_bytes).min(log_share),
             max_filters: max_filters.unwrap_or(usize::MAX),
@@ -230,7 +232,7 @@ impl Room {
         old: Option<&Member>,
     ) -> Result<(), Refusal> {
         let size = |filter: &[u8]| row_size((new.name.as_bytes(), filter));
-        let bytes = self.bytes + size(encoded) - old.map_or(0, |old| size(&old.filter.to_bytes()));
+        let bytes = self.bytes + size(encoded) - old.map_or(0, |old| size(&self.clock.encode(&old.filter, old.since)));
         if old.is_none() && index.len_of(set) >= self.max_filters {
             Err(limit("filters of a set under this client's access rule", self.max_filters))
         } else if index.clauses() + clauses_of(&new.filter) > MAX_CLAUSES + old.map_or(0, |it| clauses_of(&it.filter)) {
@@ -258,10 +260,16 @@ fn list(index: &SetIndex, set: &str, prefix: &str, after: Option<&str>, limit: u
     page
 }
 
+/// Sorts only the names of one page, so that all pages together sort each name about once.
 fn dry_run(index: &mut SetIndex, set: &str, event: &Event, after: Option<&Arc<str>>) -> ReplyExt {
-    let hit = index.matches(event, ANY_TIME).into_iter().find(|hit| *hit.set == *set);
-    let all = hit.map(|hit| hit.names).unwrap_or_default();
-    let rest = &all[all.partition_point(|name| Some(name) <= after)..];
-    let names = rest[..fitting(rest, MAX_PAGE_BYTES)].to_vec();
+    let mut rest: Vec<_> = index.matching_names(set, event).filter(|name| Some(*name) > after).collect();
+    let pages = rest.iter().map(|name| name.len()).sum::<usize>().div_ceil(MAX_PAGE_BYTES);
+    let count = rest.len().div_ceil(pages.max(1));
+    if count < rest.len() {
+        rest.select_nth_unstable(count);
+    }
+    let mut names: Vec<_> = rest[..count].iter().copied().cloned().collect();
+    names.sort_unstable();
+    names.truncate(fitting(&names, MAX_PAGE_BYTES));
     ReplyExt::Matched { has_more: names.len() < rest.len(), names }
 }

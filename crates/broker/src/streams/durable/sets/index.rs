@@ -1,10 +1,11 @@
 //! One matcher for the filters of all sets.
 
+use super::outline::{MAX_CONJUNCTIONS, Outline};
 use crate::Time;
 use crate::common::CleanupBudget;
 use crate::common::IS_BARE_LEAF;
 use enroute_covering::filter_covers;
-use enroute_filter::{Event, Filter};
+use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
@@ -17,7 +18,7 @@ pub(crate) struct Member {
     pub(crate) filter: Arc<Filter>,
     /// Its id in the local interest.
     pub(crate) id: SubscriptionId,
-    /// The time from which it wants events. That is 0 for a filter of an earlier incarnation.
+    /// The time from which it wants events, on the [clock](super::clock) of the sets.
     pub(crate) since: Time,
 }
 
@@ -27,12 +28,26 @@ pub(crate) struct Hit {
     pub(crate) set: Arc<str>,
     /// Their sorted names. There are none if all are newer than the event.
     pub(crate) names: Vec<Arc<str>>,
+    /// Whether any were left out because they are newer.
+    pub(super) has_newer: bool,
 }
 
 struct Set {
     /// Distinguishes it from a deleted set of the same name, whose filters may still be in the matcher.
     number: u64,
     slots: BTreeMap<Arc<str>, usize>,
+    /// Only a leaf broker needs one.
+    outline: Option<Outline>,
+}
+
+impl Set {
+    /// Notes that a member was removed or replaced.
+    fn renew_outline(&mut self, members: &[Option<(u64, Member)>]) {
+        if let Some(outline) = &mut self.outline {
+            let rest = self.slots.range::<str, _>((Bound::Excluded(outline.renewed_upto()), Bound::Unbounded));
+            outline.renew(rest.filter_map(|(_, slot)| Some(&members[*slot].as_ref()?.1)));
+        }
+    }
 }
 
 /// See the [module documentation](self).
@@ -74,10 +89,13 @@ impl SetIndex {
         self.sets.get(set).map_or(0, |set| set.slots.len())
     }
 
-    pub(super) fn add_set(&mut self, name: &Arc<str>) {
+    pub(super) fn add_set(&mut self, name: &Arc<str>, is_leaf: bool) {
         self.last_number += 1;
         self.names.insert(self.last_number, name.clone());
-        self.sets.insert(name.clone(), Set { number: self.last_number, slots: BTreeMap::new() });
+        self.sets.insert(
+            name.clone(),
+            Set { number: self.last_number, slots: BTreeMap::new(), outline: is_leaf.then(Outline::default) },
+        );
     }
 
     /// Deletes a set, and returns whether it existed. [`SetIndex::free_some`] frees its filters later.
@@ -117,6 +135,15 @@ impl SetIndex {
         slots.into_iter().flatten().filter_map(|(_, slot)| self.member(*slot))
     }
 
+    /// Conjunctions that cover a set, each with the time from which it wants events. Those of a small set are exact.
+    pub(crate) fn wanted(&self, set: &str) -> Vec<(Time, &Conjunction)> {
+        let members = self.range(set, Bound::Unbounded);
+        let mut all = members.flat_map(|member| member.filter.conjunctions().iter().map(|it| (member.since, it)));
+        let Some(outline) = self.sets.get(set).and_then(|set| set.outline.as_ref()) else { return all.collect() };
+        let first = all.by_ref().take(MAX_CONJUNCTIONS).collect();
+        if all.next().is_none() { first } else { outline.conjunctions().collect() }
+    }
+
     /// The name of a filter of a set that `within` does not cover.
     pub(crate) fn find_outside(&self, set: &str, within: &Filter) -> Option<&str> {
         self.range(set, Bound::Unbounded).find(|it| !filter_covers(within, &it.filter)).map(|it| &*it.name)
@@ -139,12 +166,20 @@ impl SetIndex {
         self.clauses += clauses_of(&member.filter);
         self.matcher.get_or_insert_default().0.insert(SubscriptionId(slot as u64), Owner(0), &member.filter);
         let replaced = set.slots.insert(member.name.clone(), slot);
+        if let Some(outline) = &mut set.outline {
+            outline.add(&member);
+        }
         self.members[slot] = Some((set.number, member));
+        if replaced.is_some() {
+            set.renew_outline(&self.members);
+        }
         self.free(replaced?)
     }
 
     pub(super) fn remove(&mut self, set: &str, name: &str) -> Option<Member> {
-        let slot = self.sets.get_mut(set)?.slots.remove(name)?;
+        let set = self.sets.get_mut(set)?;
+        let slot = set.slots.remove(name)?;
+        set.renew_outline(&self.members);
         self.free(slot)
     }
 
@@ -159,6 +194,17 @@ impl SetIndex {
         Some(member)
     }
 
+    /// The names of one set's filters that match an event, in any order.
+    pub(super) fn matching_names(&mut self, set: &str, event: &Event) -> impl Iterator<Item = &Arc<str>> {
+        let (number, members) = (self.sets.get(set).map(|set| set.number), &self.members);
+        let slots = self.matcher.as_deref_mut().map(|(engine, scratch, slots)| {
+            engine.matches(event, scratch, slots);
+            &*slots
+        });
+        let found = slots.into_iter().flatten().filter_map(|slot| members[slot.0 as usize].as_ref());
+        found.filter(move |(set, _)| Some(*set) == number).map(|(_, member)| &member.name)
+    }
+
     /// Matches an event that was published at `latest` or before.
     pub(crate) fn matches(&mut self, event: &Event, latest: Time) -> Vec<Hit> {
         let Some((engine, scratch, slots)) = self.matcher.as_deref_mut().filter(|_| !IS_BARE_LEAF) else {
@@ -168,8 +214,9 @@ impl SetIndex {
         let mut found: Vec<_> = slots.iter().filter_map(|slot| self.members[slot.0 as usize].as_ref()).collect();
         found.sort_unstable_by_key(|(set, member)| (*set, &*member.name));
         let hit = |same: &[&(u64, Member)]| {
-            let names = same.iter().filter(|(_, it)| it.since <= latest).map(|(_, it)| it.name.clone());
-            Some(Hit { set: self.names.get(&same[0].0)?.clone(), names: names.collect() })
+            let names: Vec<_> =
+                same.iter().filter(|(_, it)| it.since <= latest).map(|(_, it)| it.name.clone()).collect();
+            Some(Hit { set: self.names.get(&same[0].0)?.clone(), has_newer: names.len() < same.len(), names })
         };
         found.chunk_by(|a, b| a.0 == b.0).filter_map(hit).collect()
     }

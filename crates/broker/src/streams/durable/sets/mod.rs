@@ -6,21 +6,25 @@
 //! 3. The backlog of a set consists of its messages. Delivery, retries and retention are those of any subscription.
 //! 4. No other event and no edit comes between an event and its messages. A crash can therefore cut off only those of
 //!    the last event, and [recovery] appends them.
+//! 5. A delayed event skips the filters that the [clock] shows to be newer.
 
+mod clock;
 mod commands;
 mod index;
+mod outline;
 mod recovery;
 
+pub(super) use clock::SetClock;
 pub(super) use index::SetIndex;
 pub(super) use recovery::LastEvent;
 
 use super::Durables;
 use super::redelivery::ScheduledTask;
-use crate::EventId;
 use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::Network;
-use crate::streams::journal::{Journal, LogRecord, SetMessage, Stage};
+use crate::streams::journal::{Journal, LogRecord, OnCommit, SetMessage, Stage};
+use crate::{EventId, Time};
 use enroute_filter::Event;
 use index::{Hit, Member};
 use std::sync::Arc;
@@ -47,6 +51,13 @@ fn withdraw(members: impl IntoIterator<Item = Member>, net: &mut Network) {
     net.interest.replace_subscriptions(&[], &removed, &mut net.router, &mut net.cx);
 }
 
+/// Precedes an event that skips some filters of its sets, so that recovery skips them too.
+pub(super) fn append_cutoff(hits: &[Hit], latest: Time, journal: &mut Journal, cx: &mut Context) {
+    if hits.iter().any(|hit| hit.has_newer) {
+        journal.append(&LogRecord::SetCutoff { clock: SetClock::read(cx).id, latest }, None, OnCommit::Nothing, cx);
+    }
+}
+
 impl Durables {
     /// Appends the messages for an event that has just been appended.
     pub(super) fn append_messages(
@@ -57,7 +68,7 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
-        for Hit { set, names } in hits {
+        for Hit { set, names, .. } in hits {
             let mut rest = &names[..];
             while !rest.is_empty() {
                 let part;

@@ -1,5 +1,6 @@
 //! Restores the index of the sets, and the messages that a crash has cut off.
 
+use super::SetClock;
 use super::index::{Member, SetIndex};
 use crate::common::{IS_BARE_LEAF, PREFETCH_BATCH};
 use crate::context::Context;
@@ -8,13 +9,17 @@ use crate::streams::durable::Durables;
 use crate::streams::journal::{FilterTable, Journal, LogRecord, SetMessage, Stage};
 use crate::subscribers::ANY_TIME;
 use crate::{EventId, Position, Time};
-use enroute_filter::{Event, Filter};
+use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Follows the recovered entries, and finds the last event unless an edit has come after it.
 #[derive(Default)]
-pub(crate) struct LastEvent(Option<Progress>);
+pub(crate) struct LastEvent {
+    progress: Option<Progress>,
+    /// The time in the previous entry, if that is a [`LogRecord::SetCutoff`].
+    cutoff: Option<Time>,
+}
 
 /// An event, and how far its messages are in the log.
 struct Progress {
@@ -23,6 +28,7 @@ struct Progress {
     id: EventId,
     age: Duration,
     event: Event,
+    cutoff: Time,
     /// The sets that need no further message.
     complete: Vec<Arc<str>>,
     /// The sets that have some of their messages, each with the last name in one.
@@ -31,6 +37,7 @@ struct Progress {
 
 impl LastEvent {
     pub(crate) fn note(&mut self, at: Position, stored: Time, record: &LogRecord, event: Option<&Event>, cx: &Context) {
+        let cutoff = self.cutoff.take().unwrap_or(ANY_TIME);
         let (id, age, complete) = match record {
             LogRecord::Published { .. } | LogRecord::PublishedOnce(_) | LogRecord::Session(_) => {
                 (cx.own_id(at), Duration::ZERO, Vec::new())
@@ -38,16 +45,17 @@ impl LastEvent {
             LogRecord::Received { id, excluded, .. } => (*id, Duration::ZERO, excluded.clone()),
             LogRecord::ReceivedLate { id, excluded, age, .. } => (*id, *age, excluded.clone()),
             LogRecord::SetMessage(message) => return self.note_message(message),
-            LogRecord::SetEdited { .. } => return self.0 = None,
+            LogRecord::SetEdited { .. } => return self.progress = None,
+            LogRecord::SetCutoff { clock, latest } => return self.cutoff = SetClock::read(cx).restore(*clock, *latest),
             _ => return,
         };
         if let Some(event) = event.cloned() {
-            self.0 = Some(Progress { at, stored, id, age, event, complete, begun: Vec::new() });
+            self.progress = Some(Progress { at, stored, id, age, event, cutoff, complete, begun: Vec::new() });
         }
     }
 
     fn note_message(&mut self, SetMessage { set, matched, stage, .. }: &SetMessage) {
-        let Some(Progress { complete, begun, .. }) = &mut self.0 else { return };
+        let Some(Progress { complete, begun, .. }) = &mut self.progress else { return };
         match stage {
             Stage::New { has_more: true } => begun.extend(matched.last().map(|name| (set.clone(), name.clone()))),
             Stage::New { has_more: false } => complete.push(set.clone()),
@@ -71,8 +79,8 @@ impl Durables {
         if !is_readable {
             return self.on_storage_failed("a filter set has a filter of a newer version".into(), journal, &mut net.cx);
         }
-        let Some(Progress { at, stored, id, age, event, complete, begun }) = last.0 else { return };
-        let mut hits = self.sets.matches(&event, ANY_TIME);
+        let Some(Progress { at, stored, id, age, event, cutoff, complete, begun }) = last.progress else { return };
+        let mut hits = self.sets.matches(&event, cutoff);
         hits.retain(|hit| !complete.contains(&hit.set));
         for hit in &mut hits {
             if let Some((_, last)) = begun.iter().rfind(|(set, _)| *set == hit.set) {
@@ -86,12 +94,12 @@ impl Durables {
 
 /// Adds a stored set to the index and to the local interest. Returns `None` if a filter is unreadable.
 fn index_table(index: &mut SetIndex, set: &Arc<str>, table: &FilterTable, net: &mut Network) -> Option<()> {
-    index.add_set(set);
+    index.add_set(set, net.cx.config.leaf);
     let mut rows = table.rows().peekable();
     while rows.peek().is_some() {
         let decode = |(name, filter)| {
-            let (name, filter) = (str::from_utf8(name).ok()?.into(), Filter::from_bytes(filter).ok()?.into());
-            Some(Member { name, filter, id: net.cx.new_subscription_id(), since: Time(0) })
+            let (name, (filter, since)) = (str::from_utf8(name).ok()?.into(), SetClock::read(&net.cx).decode(filter)?);
+            Some(Member { name, filter: filter.into(), id: net.cx.new_subscription_id(), since })
         };
         let members: Vec<Member> = rows.by_ref().take(PREFETCH_BATCH).map(decode).collect::<Option<_>>()?;
         index.prefetch(members.iter().map(|it| &*it.filter));

@@ -1,7 +1,7 @@
 use super::*;
 use crate::common::PeerFilter;
 use crate::envelope::for_request;
-use crate::streams::journal::entry;
+use crate::streams::journal::{SetMessage, Stage, entry};
 use crate::{BrokerId, EventId, Gap, SummaryBuilder};
 use enroute_filter::{Comparison, Conjunction, Constraint, Filter, Limits, Test, Timestamp, Value};
 use enroute_testkit::documents::{random_event, random_filter, widened};
@@ -23,7 +23,7 @@ fn summary_of(entries: impl IntoIterator<Item = Bytes>) -> Vec<u8> {
 }
 
 fn replay_filter(filter: Filter) -> ReadFilter {
-    ReadFilter { filters: vec![Arc::new(PeerFilter::new(Arc::new(filter)))], is_optional: false }
+    ReadFilter { filters: vec![Arc::new(PeerFilter::new(Arc::new(filter)))], sets: Vec::new(), is_optional: false }
 }
 
 fn may_need(text: &str, summary: &[u8]) -> bool {
@@ -49,8 +49,11 @@ fn compare_with_scan(filter_of: fn(&mut Random) -> Filter, event_of: fn(&mut Ran
     let (mut matching, mut skipped) = (0, 0);
     for _ in 0..400 {
         let filter = filter_of(&mut random);
-        let exact =
-            ReadFilter { filters: vec![Arc::new(PeerFilter::exact(&Arc::new(filter.clone())))], is_optional: false };
+        let exact = ReadFilter {
+            filters: vec![Arc::new(PeerFilter::exact(&Arc::new(filter.clone())))],
+            sets: Vec::new(),
+            is_optional: false,
+        };
         let reads = [replay_filter(filter.clone()), replay_filter(for_request(&filter)), exact];
         let reads = reads.map(|read| (read.for_blocks(), read));
         for (summary, events) in &blocks {
@@ -166,4 +169,21 @@ fn a_summary_has_the_fields_of_a_large_document() {
     let summary = summary_of([published(&Event::from_document(&widened(r#"{"device":"plc-7"}"#)).unwrap())]);
     assert!(may_need("device = 'plc-7' AND enroute.hidden IS NULL", &summary));
     assert!(!may_need("device = 'plc-8'", &summary));
+}
+
+#[test]
+fn a_read_for_a_set_needs_only_the_blocks_with_its_messages() {
+    let (event, id) = (wide_event(), EventId { origin: BrokerId(1), incarnation: 1, sequence: 1 });
+    let message = |set: &str| {
+        let (age, matched) = Default::default();
+        let message = SetMessage { set: set.into(), id, age, matched, stage: Stage::New { has_more: false } };
+        entry::to_bytes(&LogRecord::SetMessage(message), Some(&event))
+    };
+    let gap = entry::to_bytes(&LogRecord::GapForAll(Gap { after: id, until: id }), None);
+    let read = ReadFilter { filters: Vec::new(), sets: vec!["own".into()], is_optional: false };
+    for (entry, is_needed) in
+        [(message("own"), true), (gap, true), (message("other"), false), (published(&event), false)]
+    {
+        assert_eq!([read.needs(&entry), read.for_blocks().may_need(&summary_of([entry]))], [is_needed; 2]);
+    }
 }
