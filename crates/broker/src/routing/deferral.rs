@@ -6,8 +6,8 @@
 //! 1. Nothing is deferred or omitted in a network of up to [`SMALL_NETWORK`] core brokers.
 //! 2. A further link to a reachable broker waits for [`LINK_DELAY`], and a corrected cost for [`COST_DELAY`].
 //! 3. Any other change is listed immediately, and takes the deferred ones with it.
-//! 4. A starting broker floods when its start phase ends, or after [`START_DELAY`]. A link state without links is not
-//!    forwarded, because it offers no route and a newer one follows the sync.
+//! 4. A starting broker floods when its start phase ends, or after [`START_DELAY`]. A link state without links is
+//!    forwarded only if it ends a route, because a newer one follows the sync.
 //! 5. A link state is not forwarded to its origin's neighbours. They receive it directly, and if their link fails first,
 //!    the origin floods a newer one without that link.
 
@@ -36,7 +36,8 @@ impl Router {
     /// Whether another broker's link state need not be forwarded to a neighbour.
     pub(super) fn can_omit(&self, record: &LinkState, neighbour: BrokerId) -> bool {
         let is_direct = || self.topology.link_state(neighbour).is_some_and(|other| length(record, other).is_some());
-        self.topology.len() > SMALL_NETWORK && (record.links.is_empty() || is_direct())
+        let changes_no_route = record.links.is_empty() && self.topology.route(record.origin).is_none();
+        self.topology.len() > SMALL_NETWORK && (changes_no_route || is_direct())
     }
 
     /// Returns whether the current changes of the links can wait, and schedules them if so.

@@ -99,7 +99,7 @@ impl Router {
         }
         self.postpone_purge(origin, cx);
         match self.topology.accept_link_state(record.clone()) {
-            Accepted::Old => {}
+            Accepted::Old => self.answer_outranked_run(link, record, cx),
             Accepted::Full => {
                 let what =
                     format!("a link state record, because the limit of {} known brokers is reached", cx.config.brokers);
@@ -115,6 +115,15 @@ impl Router {
             }
         }
         Ok(RecordUpdate::Ignored)
+    }
+
+    /// Returns the stored link state to a neighbour that has sent a lower one of another run. A restored broker can start
+    /// below an earlier run that only distant brokers remember. It supersedes that run when the record reaches it.
+    fn answer_outranked_run(&mut self, link: LinkId, record: &LinkState, cx: &mut Context) {
+        let outranks = |held: &Arc<LinkState>| held.start_nonce != record.start_nonce && held.version > record.version;
+        if self.topology.link_state(record.origin).is_some_and(outranks) {
+            self.send_link_state(link, record.origin, cx);
+        }
     }
 
     /// Postpones the purge of an unreachable broker whose record a neighbour has just sent. That neighbour can reach it
