@@ -421,8 +421,8 @@ impl Auditor {
         let first = first.filter(|_| loss.is_none());
         let after = match first {
             Some(first) => Position { number: first.number.saturating_sub(1), ..first },
-            // A restored log may continue below the leaf's position.
-            None if loss.is_some() && origin.1 == Stream::Durable => Position::default(),
+            // The loss can lie below the leaf's position: after a restore, or if another leaf has passed it later events.
+            None if loss.is_some() => Position::default(),
             None => after,
         };
         let until = match base.readers.cursors().get(&origin) {
