@@ -341,7 +341,13 @@ impl World {
         let is_missing = |(number, event): &(usize, &ReliableEvent)| {
             let is_due = event.was_acknowledged_by(replay.requested.unwrap_or(0))
                 && replay.wants(event, &self.oracle.replays.clock_jumps);
-            let is_reported = replay.gaps.iter().any(|gap| event.is_in(gap)) || is_cut_off && event.host != replay.host;
+            // Nobody can know that an unreachable source was restored, and has continued below the replay's position.
+            let source = &logs[event.host];
+            let is_on_lost_branch = |gap: &Gap| {
+                gap.is_unreachable() && gap.after.origin == source.broker && source.losses.is_damaged(gap.after.into())
+            };
+            let is_reported = replay.gaps.iter().any(|gap| event.is_in(gap) || is_on_lost_branch(gap))
+                || is_cut_off && event.host != replay.host;
             // The next settle judges the events that their source has lost.
             let is_available = replay.known_sources.contains(&event.host) && self.log(event.host).lost(event).is_none();
             let follows_goodbye =

@@ -138,7 +138,10 @@ impl World {
         let name = place.1.clone();
         let is_refused = at.number.is_multiple_of(NACK_RATIO) && tries < 2;
         let state = if is_refused { DeliveryState::Free } else { DeliveryState::AckSent };
-        if let Some(shared) = self.oracle.durable.shared(&place) {
+        // A consumer that has attached again may have lost the event to another one, and the broker then ignores its nack.
+        let counts =
+            |it: &&mut SharedDeliveries| !is_refused || it.events.get(&at) == Some(&DeliveryState::InFlight(session.0));
+        if let Some(shared) = self.oracle.durable.shared(&place).filter(counts) {
             shared.events.insert(at, state);
         }
         let (about, command) = match is_refused {
