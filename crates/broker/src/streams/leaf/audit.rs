@@ -34,6 +34,9 @@ const MAX_CONTINUATIONS: u64 = 256;
 pub(super) struct Audits {
     /// The last event that has arrived from each source, and when.
     received: BTreeMap<Origin, (Position, Time)>,
+    /// The last event of a reliable stream's previous run, and when the next run's first one arrived. Another leaf can
+    /// pass that one on before the core broker has reported the loss in between.
+    previous_runs: BTreeMap<Origin, (Position, Time)>,
     /// The first event of each source since the last request.
     resumed: BTreeMap<Origin, Position>,
     /// The outage of each kind of stream that has not been audited yet.
@@ -80,13 +83,19 @@ impl LeafStreams {
 
     /// Records an event of a stream that has come from the parent or from a lower leaf.
     pub(super) fn note_arrival(&mut self, id: EventId, stream: Stream, cx: &Context) {
-        let Audits { received, resumed, .. } = &mut self.audits;
-        received.insert((id.origin, stream), (id.into(), cx.now));
+        let Audits { received, previous_runs, resumed, .. } = &mut self.audits;
+        if let Some((last, _)) = received.insert((id.origin, stream), (id.into(), cx.now))
+            && stream == Stream::Reliable
+            && last.incarnation < id.incarnation
+        {
+            previous_runs.insert((id.origin, stream), (last, cx.now));
+        }
         resumed.entry((id.origin, stream)).or_insert(id.into());
         if received.len() > cx.config.brokers
             && let Some((origin, _)) = received.pop_first()
         {
             resumed.remove(&origin);
+            previous_runs.remove(&origin);
         }
     }
 
@@ -173,7 +182,15 @@ impl LeafStreams {
             outage.request = self.audits.last_request;
             let start = outage.audited_from(stream, net);
             let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
-            let after = recent.map(|(source, at, _)| (*source, *at)).collect();
+            let position = |&(source, at, _): &(BrokerId, Position, Time)| match self
+                .audits
+                .previous_runs
+                .get(&(source, stream))
+            {
+                Some(&(last, left)) if left >= start => (source, at.min(last)),
+                _ => (source, at),
+            };
+            let after = recent.map(position).collect();
             // The source measures from the arrival of its fetch.
             let oldest = before(oldest, net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
             let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));
