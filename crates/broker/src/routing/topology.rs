@@ -184,7 +184,7 @@ impl Topology {
         self.link_states.get(broker)
     }
 
-    pub(super) fn scope_record(&self, broker: BrokerId) -> Option<&Arc<ScopeRecord>> {
+    pub(crate) fn scope_record(&self, broker: BrokerId) -> Option<&Arc<ScopeRecord>> {
         self.scopes.get(&broker).map(|known| &known.record)
     }
 

@@ -141,10 +141,14 @@ impl Readers {
         if let Some(proxy) = proxy.filter(|_| self.cursors[&origin].awaits_verdict()) {
             return self.present_trail(origin, proxy, pacer, net);
         }
-        // A broker without publishers gets no filters, but its reliable stream may have a gap to report.
+        // A broker without publishers gets no filters, but its reliable stream may have a gap to report. It then states
+        // its empty scope. A scope that is only missing may be late, and its broker would answer with outdated filters.
         let topology = net.router.topology();
         let needs_no_filters = |proxy| {
-            stream == Stream::Reliable && topology.route(proxy).is_some() && *topology.scope(proxy) == ScopeView::Nobody
+            stream == Stream::Reliable
+                && topology.route(proxy).is_some()
+                && topology.scope_record(proxy).is_some()
+                && *topology.scope(proxy) == ScopeView::Nobody
         };
         let proxy =
             proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));

@@ -256,6 +256,13 @@ impl Sources {
         if !has_begun || !is_known || !net.router.reads_streams(broker, &net.cx) {
             return;
         }
+        if origin.1 == Stream::Reliable
+            && broker != net.cx.identity.id
+            && net.router.topology().scope_record(net.cx.identity.id).is_none()
+        {
+            // The reader must learn that no filters are expected of it.
+            net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);
+        }
         let source = &mut self.streams[origin];
         let incarnation = source.leaf_incarnation.unwrap_or(net.cx.identity.incarnation);
         if !source.readers.contains_key(&broker) {

@@ -38,6 +38,21 @@ fn events_lost_with_a_link_are_fetched_in_order() {
 }
 
 #[test]
+fn a_reader_that_has_forgotten_a_source_waits_for_its_scope() {
+    let (mut world, line) = line_with_subscriber();
+    // Only the reader notices the outage, so the source keeps its old filters.
+    world.lose(line[2], line[1]);
+    world.advance(world.config.grace + SETTLE_TIME);
+    world.await_subscribe(line[2], 1, "t", "x < 0");
+    publish(&mut world, line[0], -1);
+    publish(&mut world, line[0], 2);
+    world.scope_delay = SETTLE_TIME;
+    world.link(line[2], line[0]);
+    world.advance(3 * SETTLE_TIME);
+    assert_eq!(world.values(line[2], 1), [1, -1, 2]);
+}
+
+#[test]
 fn the_loss_of_the_last_event_is_detected() {
     let (mut world, line) = line_with_subscriber();
     publish(&mut world, line[0], 2);

@@ -75,6 +75,8 @@ pub(crate) struct World {
     pub(crate) delay: Duration,
     /// The additional delay of control messages, which real links carry on a separate stream. It must not shrink either.
     pub(crate) control_delay: Duration,
+    /// The further delay of scopes, which can take another path than link states.
+    pub(crate) scope_delay: Duration,
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) names: BTreeMap<BrokerId, String>,
     pub(crate) incarnations: BTreeMap<BrokerId, u64>,
@@ -488,6 +490,9 @@ impl World {
             }
         }
         let mut arrival = self.now + self.delay;
+        if matches!(what, InFlight::Control(Message::Scope(_))) {
+            arrival = arrival + self.scope_delay;
+        }
         if let Some(slow) = self.slow_link(from, to).copied() {
             let busy_until = self.busy_until.entry(link).or_default();
             *busy_until = self.now.max(*busy_until) + Duration::from_micros(bytes * 1_000_000 / slow.bytes_per_second);
