@@ -6,6 +6,7 @@
 //! 2. If the outage began before this broker's start, each source that it meets later is asked too.
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
+//! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
 
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,9 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// An audit waits for an absent source until the outage's start is this old. While it waits, each reconnection of the
 /// leaf audits all sources from that start again.
 const MAX_AWAITED_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// A source can publish into a dead link for this long before its readers notice the interruption.
+const DETECTION_MARGIN: Duration = Duration::from_secs(300);
 
 /// An audit stays open for up to this long after this broker's start, until that has met the known core brokers. If it
 /// fails meanwhile, the leaf repeats the request elsewhere.
@@ -102,6 +106,9 @@ struct AuditFetch {
     origin: Origin,
     /// The leaf has the events up to here.
     after: Position,
+    /// How long before the outage a missed event can have been published. `None` if the leaf has named its position,
+    /// which is more exact.
+    lead: Option<Duration>,
     /// The position that the response has reached without a match.
     scanned: Position,
     /// The end of the range that the source has reported as lost.
@@ -113,9 +120,18 @@ struct AuditFetch {
 }
 
 impl AuditFetch {
-    fn new(audit: &Arc<Audit>, origin: Origin, cx: &Context) -> AuditFetch {
-        let after = audit.positions.get(&origin.0).copied().unwrap_or_default();
+    fn new(audit: &Arc<Audit>, origin: Origin, readers: &Readers, cx: &Context) -> AuditFetch {
+        let interruption = readers.cursors().get(&origin).and_then(|it| it.interruption_at(audit.start()));
+        let (after, lead) = match (audit.positions.get(&origin.0), interruption) {
+            (Some(at), _) => (*at, None),
+            (None, Some(it)) if cx.started_at < audit.start() => {
+                let start = before(it.since, DETECTION_MARGIN).max(cx.started_at);
+                (it.offset, Some(audit.start().since(start)))
+            }
+            _ => (Position::default(), Some(Duration::ZERO)),
+        };
         AuditFetch {
+            lead,
             audit: audit.clone(),
             origin,
             after,
@@ -189,7 +205,8 @@ impl Auditor {
             (leaf, stream),
             Progress { audit: audit.clone(), id: request.feed, pending: 1 + usize::from(archive.is_some()), suspects },
         );
-        let register = |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, &net.cx), base.readers);
+        let register =
+            |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, base.readers, &net.cx), base.readers);
         let numbers: Vec<u64> = origins.into_iter().map(register).collect();
         self.hold_while_starting((leaf, stream), base, net);
         // This broker answers itself immediately, and the audit must not end with that answer.
@@ -235,7 +252,7 @@ impl Auditor {
             && suspects.insert(source)
             && base.readers.cursors().get(&origin).is_some_and(may_have_passed)
         {
-            let fetch = AuditFetch::new(audit, origin, &net.cx);
+            let fetch = AuditFetch::new(audit, origin, base.readers, &net.cx);
             let number = self.register_audit_fetch(fetch, base.readers);
             self.send_audit_fetch(number, base, net);
         }
@@ -257,7 +274,12 @@ impl Auditor {
             return;
         };
         progress.id = id;
-        let fetch = AuditFetch { after, scanned: after, ..AuditFetch::new(&progress.audit, origin, &net.cx) };
+        let fetch = AuditFetch {
+            after,
+            scanned: after,
+            lead: None,
+            ..AuditFetch::new(&progress.audit, origin, base.readers, &net.cx)
+        };
         let number = self.register_audit_fetch(fetch, base.readers);
         self.send_audit_fetch(number, base, net);
     }
@@ -284,7 +306,7 @@ impl Auditor {
         let open = self.latest.iter().filter(|(_, it)| !is_spared(it)).map(|(key, progress)| (key, &progress.audit));
         let open = open.filter(|((leaf, stream), audit)| *stream == origin.1 && *leaf != origin.0 && may_lack(audit));
         for audit in open.map(|(_, audit)| audit.clone()).collect::<Vec<_>>() {
-            let fetch = AuditFetch { has_recent: !was_known, ..AuditFetch::new(&audit, origin, &net.cx) };
+            let fetch = AuditFetch { has_recent: !was_known, ..AuditFetch::new(&audit, origin, base.readers, &net.cx) };
             let number = self.register_audit_fetch(fetch, base.readers);
             self.send_audit_fetch(number, base, net);
         }
@@ -333,11 +355,12 @@ impl Auditor {
     }
 
     fn send_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
-        let Some(AuditFetch { origin, audit, scanned: after, .. }) = self.check_audit_fetch(number, base, net) else {
+        let Some(AuditFetch { origin, audit, scanned: after, lead, .. }) = self.check_audit_fetch(number, base, net)
+        else {
             return;
         };
         let (proxy, fetch_id) = (base.readers.proxy_or_source(origin), net.cx.own_position(number));
-        let (since, filter) = (audit.age(&net.cx), audit.filter.requested.clone());
+        let (since, filter) = (audit.age(&net.cx) + lead.unwrap_or_default(), audit.filter.requested.clone());
         if proxy == net.cx.identity.id {
             base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net);
         } else {
@@ -360,8 +383,7 @@ impl Auditor {
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
         let is_match = event.is_some_and(|event| fetch.audit.filter.may_match(&event));
-        // A position is more exact than a time, because an event can reach the core long after its publication.
-        let is_recent = fetch.after != Position::default() || part.age <= fetch.audit.age(&net.cx);
+        let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
         match part.status {
             FetchStatus::Gap if is_recent => {
                 let gap = gap_of(fetch.origin.0, [part.previous, part.at], part.lost);

@@ -157,7 +157,7 @@ impl Streams {
 
     /// Marks a cursor as caught up.
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
-        let first = self.readers.mark_caught_up(origin);
+        let first = self.readers.mark_caught_up(origin, net.cx.now);
         if first.in_this_run {
             self.auditor.audit_new_stream(
                 origin,

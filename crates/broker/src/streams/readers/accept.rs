@@ -251,10 +251,11 @@ impl Readers {
     }
 
     /// Lets a cursor accept live events.
-    pub(crate) fn mark_caught_up(&mut self, origin: Origin) -> FirstTime {
+    pub(crate) fn mark_caught_up(&mut self, origin: Origin, now: Time) -> FirstTime {
         let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
         (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
         cursor.incoming = None;
+        cursor.interruptions.end(now);
         FirstTime {
             in_this_run: !std::mem::replace(&mut cursor.has_caught_up, true),
             ever: !std::mem::replace(&mut cursor.has_been_live, true),

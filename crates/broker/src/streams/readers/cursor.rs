@@ -1,5 +1,6 @@
 //! The state of a reader in one stream.
 
+use super::interruptions::{Interruption, Interruptions};
 use crate::common::Backoff;
 use crate::envelope::{Trail, is_same_run};
 use crate::interest::Network;
@@ -60,6 +61,7 @@ pub(crate) struct Cursor {
     /// Whether the source is no longer expected to return.
     pub(super) is_dismissed: bool,
     pub(super) ending: Option<Ending>,
+    pub(super) interruptions: Interruptions,
 }
 
 /// The last run of a reliable stream that was read up to its goodbye.
@@ -76,7 +78,16 @@ impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(crate) fn after(offset: Position) -> Cursor {
         let (prompted_in, has_been_live) = (offset.incarnation, offset != Position::default());
-        Cursor { prompted_in, offset, needs_catch_up: true, first_valid_fetch: 1, has_been_live, ..Cursor::default() }
+        let mut cursor = Cursor {
+            prompted_in,
+            offset,
+            needs_catch_up: true,
+            first_valid_fetch: 1,
+            has_been_live,
+            ..Cursor::default()
+        };
+        cursor.interrupt(Time(0));
+        cursor
     }
 
     pub(crate) fn prompt(&self) -> Position {
@@ -168,6 +179,15 @@ impl Cursor {
             self.trail.push(before);
         }
         has_left
+    }
+
+    pub(super) fn interrupt(&mut self, now: Time) {
+        self.interruptions.begin(now, self.offset);
+    }
+
+    /// The interruption that includes a time, if the cursor has moved since.
+    pub(crate) fn interruption_at(&self, time: Time) -> Option<Interruption> {
+        self.interruptions.at(time).filter(|it| it.offset < self.offset && self.is_active_since(time))
     }
 
     pub(crate) fn resync(&mut self) {

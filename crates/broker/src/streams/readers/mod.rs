@@ -6,6 +6,7 @@
 mod absence;
 mod accept;
 mod cursor;
+mod interruptions;
 mod known;
 #[cfg(test)]
 mod tests;
@@ -92,6 +93,7 @@ impl Readers {
             return false;
         };
         cursor.resync();
+        cursor.interrupt(net.cx.now);
         self.by_proxy.remove(&(proxy, origin));
         net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), None);
         self.watch_source(origin, net);
@@ -129,6 +131,7 @@ impl Readers {
     pub(super) fn resync(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.resync();
+            cursor.interrupt(net.cx.now);
             self.fetch(origin, pacer, journal, net);
         }
     }

@@ -52,6 +52,23 @@ fn events_that_a_leaf_misses_while_it_reconnects_are_reported_as_a_gap() {
 }
 
 #[test]
+fn an_old_backlog_that_passes_during_an_outage_is_a_gap_if_it_matches() {
+    for (mode, value) in [(Mode::Reliable, 0), (Mode::Reliable, 2), (Mode::Durable, 0), (Mode::Durable, 2)] {
+        let (mut world, [a, b, sensor], [site, _]) = network(mode);
+        world.cut(sensor, b);
+        world.publish_in(mode, sensor, value);
+        world.advance(120 * SECOND);
+        world.cut(site, a);
+        world.attach(sensor, b);
+        world.advance(SETTLE_TIME);
+        world.attach(site, a);
+        world.advance(SETTLE_TIME);
+        let sources: Vec<_> = world.gaps(site, 1).iter().map(|gap| gap.until.origin).collect();
+        assert_eq!(sources, Vec::from_iter((value > 0).then_some(sensor)), "{mode:?}");
+    }
+}
+
+#[test]
 fn a_leaf_that_has_missed_no_matching_event_reports_no_gap() {
     for mode in [Mode::Reliable, Mode::Durable] {
         let (mut world, sources, leaves) = network(mode);

@@ -1,0 +1,62 @@
+//! The periods in which a reader could not follow a stream. The events of such a period pass this broker only at its
+//! end, so a leaf can miss them in an outage that began long after their publication.
+
+use crate::{Position, Time};
+use std::time::Duration;
+
+/// Shorter interruptions lie within the margin of an audit.
+const MIN_LENGTH: Duration = Duration::from_secs(5);
+/// Beyond this number, the two oldest interruptions count as one.
+const MAX_KEPT: usize = 16;
+
+/// The start of an interruption.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Interruption {
+    pub(crate) since: Time,
+    /// The reader's position at that time.
+    pub(crate) offset: Position,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Interruptions {
+    current: Option<Interruption>,
+    /// The earlier ones with their ends, oldest first.
+    ended: Vec<(Interruption, Time)>,
+}
+
+impl Interruptions {
+    pub(super) fn begin(&mut self, since: Time, offset: Position) {
+        self.current.get_or_insert(Interruption { since, offset });
+    }
+
+    pub(super) fn end(&mut self, now: Time) {
+        self.ended.extend(self.current.take().filter(|it| now.since(it.since) >= MIN_LENGTH).map(|it| (it, now)));
+        if self.ended.len() > MAX_KEPT {
+            self.ended[0].1 = self.ended.remove(1).1;
+        }
+    }
+
+    /// The interruption that includes a time.
+    pub(super) fn at(&self, time: Time) -> Option<Interruption> {
+        let next = self.ended.iter().find(|(_, end)| time <= *end).map(|(it, _)| *it);
+        next.or(self.current).filter(|it| it.since < time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::streams::fixtures::at;
+
+    #[test]
+    fn old_interruptions_are_merged_and_not_forgotten() {
+        let time = |seconds| Time(0) + Duration::from_secs(seconds);
+        let mut interruptions = Interruptions::default();
+        for number in 1..=20 {
+            interruptions.begin(time(100 * number), at(number));
+            interruptions.end(time(100 * number + 50));
+        }
+        let found = [90, 110, 310, 1_910, 1_960].map(|seconds| interruptions.at(time(seconds)).map(|it| it.offset));
+        assert_eq!(found, [None, Some(at(1)), Some(at(1)), Some(at(19)), None]);
+    }
+}
