@@ -99,7 +99,8 @@ impl Durables {
     }
 
     /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
-    /// no longer hide the events below them, unless they are in the run of the source's `prompt`.
+    /// no longer hide the events below them, unless they are in the run of the source's `prompt`. An open backfill also
+    /// keeps its place in a lost run that the archive has, or it would get those events again.
     pub(crate) fn note_rewind(
         &mut self,
         source: BrokerId,
@@ -109,8 +110,14 @@ impl Durables {
         cx: &mut Context,
     ) {
         if to < from && self.has_durable_subscriptions() {
+            let head = journal.archive().head(source);
+            let is_archived =
+                |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
             let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {
-                let last = it.details.backfilled.get(&source).filter(|last| is_same_run(**last, prompt))?;
+                let stays = |last: &&Position| {
+                    is_same_run(**last, prompt) || it.details.backfill.is_some() && is_archived(**last)
+                };
+                let last = it.details.backfilled.get(&source).filter(stays)?;
                 Some(LogRecord::Backfilled { name: name.clone(), id: event_id(source, *last), age: Duration::ZERO })
             });
             for record in [LogRecord::Rewound { source, from, to }].into_iter().chain(current).collect::<Vec<_>>() {
