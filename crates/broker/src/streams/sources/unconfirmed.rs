@@ -60,7 +60,14 @@ impl Sources {
             Some(_) => net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered(),
             None => {
                 let are_all_here = !self.unconfirmed.has_purged && net.router.topology().unreachable().next().is_none();
-                are_all_here && !remembers_absent_broker(journal, net) && source.is_known_to_all_readers()
+                // A broker becomes a reader only when it has answered the scope.
+                let is_unprompted = |it| {
+                    it != net.cx.identity.id && net.router.supports_streams(it) && !source.readers.contains_key(&it)
+                };
+                are_all_here
+                    && !net.router.topology().reachable().any(is_unprompted)
+                    && !remembers_absent_broker(journal, net)
+                    && source.is_known_to_all_readers()
             }
         };
         if is_drained {
