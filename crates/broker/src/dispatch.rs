@@ -12,7 +12,7 @@ use crate::context::Timer;
 use crate::envelope::is_control;
 use crate::interest::{DeferredAck, Network, Uplink};
 use crate::retained::Find;
-use crate::routing::{ChannelEvent, RecordUpdate, RouteChange};
+use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
 use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::{
     BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, Message, Neighbour, Payload,
@@ -480,6 +480,10 @@ impl Broker {
             RecordUpdate::Accepted { .. } => {
                 self.net.interest.scopes_changed();
                 self.net.interest.sync_if_scope_changed(origin, &mut self.net.router, &mut self.net.cx);
+                // An empty scope gets no filters, whose acknowledgement would release the fetches.
+                if *self.net.router.topology().scope(origin) == ScopeView::Nobody {
+                    self.streams.fetch_pending_streams(origin, &mut self.net);
+                }
             }
         }
     }
