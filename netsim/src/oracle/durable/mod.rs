@@ -576,7 +576,12 @@ impl Subscription {
         let source = &logs[event.host];
         // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
         let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
-        if is_backfilled && (source.has_retired(event) || self.gaps.iter().any(|gap| event.is_in(gap))) {
+        // The record of a loss follows the lost events, so it can lie in the part that was reported as unreachable.
+        let hides_loss =
+            |gap: &Gap| gap.is_unreachable() && gap.after.origin == source.broker && source.lost(event).is_some();
+        if is_backfilled
+            && (source.has_retired(event) || self.gaps.iter().any(|gap| event.is_in(gap) || hides_loss(gap)))
+        {
             return Some(Excuse::Reported);
         }
         // A seek to an event needs a backfill too, unless the broker's log has all events since then.
