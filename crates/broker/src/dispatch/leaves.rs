@@ -91,6 +91,7 @@ impl Broker {
                 if interest.on_lease(number, lasts_us, router, cx) {
                     self.streams.send_streams_upstream(&mut self.net);
                 }
+                self.streams.request_audits(&self.local, &mut self.net);
             }
             LeafMessage::Revoke => interest.on_revoke(cx),
             LeafMessage::Detach(detach) if detach.path.len() <= MAX_PATH => self.on_detach(detach, false),

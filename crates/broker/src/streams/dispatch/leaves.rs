@@ -34,6 +34,7 @@ impl Streams {
     /// Requests the audits whose interest the parent has acknowledged.
     pub(crate) fn request_audits(&mut self, local: &Recipients, net: &mut Network) {
         let durable_filter = || self.durables.wanted(&self.journal, |time| time).cover();
+        self.leaf_streams.release_audits(&self.sources, net);
         self.leaf_streams.send_audit_requests(durable_filter, &mut self.pacer, local, net);
     }
 
@@ -56,6 +57,7 @@ impl Streams {
         }
         if from == core_of(net) {
             self.sources.note_release_of_sender(frame.id, outlets!(self), net);
+            self.leaf_streams.release_audits(&self.sources, net);
         }
         let own = net.cx.own_stream(stream);
         let message = match message {
@@ -254,7 +256,13 @@ impl Streams {
         if let StreamMessage::Feed(request) = message {
             return self.leaf_streams.send_feed_request(frame.id, hop_limit, request.clone(), net);
         } else if let StreamMessage::Signal(Signal::Audit(request)) = message {
-            return self.leaf_streams.forward_audit(EventFrame { hop_limit, ..frame }, stream, request.clone(), net);
+            return self.leaf_streams.forward_audit(
+                EventFrame { hop_limit, ..frame },
+                stream,
+                request.clone(),
+                &self.sources,
+                net,
+            );
         } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
             return;
         }

@@ -17,6 +17,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, before, core_of, event_id};
+use crate::streams::sources::Sources;
 use crate::{BrokerId, EventFrame, EventId, Gap, Position, Time};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;
@@ -52,6 +53,8 @@ struct HeldAudit {
     frame: EventFrame,
     request: FeedRequest,
     interest_version: u64,
+    /// The last event of this leaf before the request. The audit can find it only after it has gone upstream.
+    last_event: Position,
     arrived: Time,
 }
 
@@ -129,14 +132,26 @@ impl LeafStreams {
     }
 
     /// Passes on the request of a lower leaf, which cannot tell when its interest has travelled along a new path.
-    pub(crate) fn forward_audit(&mut self, frame: EventFrame, stream: Stream, request: FeedRequest, net: &mut Network) {
-        let held = HeldAudit { frame, request, interest_version: net.interest.version(), arrived: net.cx.now };
+    pub(crate) fn forward_audit(
+        &mut self,
+        frame: EventFrame,
+        stream: Stream,
+        request: FeedRequest,
+        sources: &Sources,
+        net: &mut Network,
+    ) {
+        let last_event = sources.last_event(stream, &net.cx);
+        let held =
+            HeldAudit { frame, request, last_event, interest_version: net.interest.version(), arrived: net.cx.now };
         self.audits.held.insert((held.frame.id.origin, stream), held);
-        self.release_audits(net);
+        self.release_audits(sources, net);
     }
 
-    fn release_audits(&mut self, net: &mut Network) {
-        let ready = self.audits.held.extract_if(.., |_, held| net.interest.parent_has_acked(held.interest_version));
+    pub(crate) fn release_audits(&mut self, sources: &Sources, net: &mut Network) {
+        let ready = self.audits.held.extract_if(.., |(_, stream), held| {
+            net.interest.parent_has_acked(held.interest_version)
+                && sources.has_sent_up(*stream, held.last_event, &net.cx)
+        });
         for ((_, stream), HeldAudit { frame, mut request, arrived, .. }) in ready.collect::<Vec<_>>() {
             request.since = request.since.min(FOREVER) + net.cx.now.since(arrived);
             let event = StreamMessage::Signal(Signal::Audit(request)).to_bytes(stream, Some(core_of(net)));
@@ -153,7 +168,6 @@ impl LeafStreams {
         local: &Recipients,
         net: &mut Network,
     ) {
-        self.release_audits(net);
         for stream in Stream::ALL {
             let slot = &mut self.audits.outages[stream as usize];
             let Some(outage) = slot else { continue };

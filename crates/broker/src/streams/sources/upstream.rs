@@ -142,6 +142,15 @@ impl Sources {
         })
     }
 
+    /// The position of the last event of this leaf that is still in memory.
+    pub(crate) fn last_event(&self, stream: Stream, cx: &Context) -> Position {
+        self.streams[cx.own_stream(stream)].events.back().map(|kept| kept.at).unwrap_or_default()
+    }
+
+    pub(crate) fn has_sent_up(&self, stream: Stream, at: Position, cx: &Context) -> bool {
+        at <= self.streams[cx.own_stream(stream)].sent_up
+    }
+
     pub(crate) fn send_streams_upstream(&mut self, outlets: &mut Outlets, net: &mut Network) {
         for stream in Stream::ALL {
             self.send_stream_upstream(stream, outlets, net);

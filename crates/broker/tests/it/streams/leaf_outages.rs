@@ -69,6 +69,22 @@ fn an_old_backlog_that_passes_during_an_outage_is_a_gap_if_it_matches() {
 }
 
 #[test]
+fn an_audit_finds_an_event_that_still_waits_at_the_parent_leaf() {
+    let (mut world, [core, ..], [site, device]) = network(Mode::Durable);
+    world.publish_in(Mode::Durable, site, 0);
+    world.advance(SETTLE_TIME);
+    world.slow_down(site, core, 64, SECOND / 10);
+    world.cut(device, site);
+    for value in std::iter::repeat_n(0, 2_000).chain([2]) {
+        world.publish_as(site, 9, Purpose::Event(Mode::Durable), event("x", value));
+    }
+    world.advance(SECOND);
+    world.attach(device, site);
+    world.advance(10 * SETTLE_TIME);
+    assert_eq!(world.gaps(device, 1).iter().map(|gap| gap.until.origin).collect::<Vec<_>>(), [site]);
+}
+
+#[test]
 fn a_leaf_that_has_missed_no_matching_event_reports_no_gap() {
     for mode in [Mode::Reliable, Mode::Durable] {
         let (mut world, sources, leaves) = network(mode);
