@@ -4,12 +4,28 @@ use super::Durables;
 use super::inspect::Caller;
 use crate::context::Context;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, StateRecord};
-use crate::{ClientId, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
+use crate::{ClientId, Problem, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
 
 /// A reply ends with the block that reaches this size.
 const PAGE_BYTES: usize = 256 << 10;
 /// The most bytes of all states. They are part of each checkpoint, which is limited to 1 GiB.
 const MAX_BYTES: usize = 768 << 20;
+/// Each segment starts with all states and grows to at least twice their size, and a log needs two segments.
+const LOG_BYTES_PER_BYTE: u64 = 4;
+
+/// Reports states that leave too little of the log for events.
+pub(super) fn crowding_problem(journal: &Journal, cx: &Context) -> Option<Problem> {
+    let bytes = journal.ledger().states.bytes() as u64;
+    let needed = LOG_BYTES_PER_BYTE * bytes;
+    (needed > cx.config_ext.retention_size?).then(|| {
+        let [stored, needed] = [bytes, needed].map(|bytes| bytes.div_ceil(1 << 20));
+        Problem::new(
+            "tables_shorten_retention",
+            format!("each log segment repeats {stored} MiB of stored rows, which leaves little room for events"),
+            format!("raise `retention_size` well above {needed} MiB, or store fewer rows"),
+        )
+    })
+}
 
 impl Durables {
     pub(super) fn on_state_command(
@@ -61,8 +77,12 @@ impl Durables {
 
     /// Whether the table of a subscription is running.
     pub(super) fn has_state_owner(&self, name: &str, journal: &Journal) -> bool {
-        let mut owned = self.clients.values().filter_map(|it| it.state.as_ref());
-        journal.ledger().states.of(name).is_some() && owned.any(|(other, _)| **other == *name)
+        journal.ledger().states.of(name).is_some() && self.is_used_by_table(name)
+    }
+
+    /// Whether a client has asked for a subscription's state, which a table does before it creates the subscription.
+    pub(super) fn is_used_by_table(&self, name: &str) -> bool {
+        self.clients.values().filter_map(|it| it.state.as_ref()).any(|(other, _)| **other == *name)
     }
 
     /// Refuses another client's change of a subscription that has a state, which would then miss events.

@@ -2,6 +2,7 @@
 
 use super::Durables;
 use super::retention::UNSENT_EVICTION;
+use super::state::crowding_problem;
 use super::subscriptions::check_readable;
 use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
@@ -131,6 +132,7 @@ impl Durables {
             status.durable.push(info);
         }
         status.problems.extend(self.retention_problems(&net.cx));
+        status.problems.extend(crowding_problem(journal, &net.cx));
         status.problems.extend(self.stall_problem(&net.cx));
         status.problems.extend(self.home_problem(journal, net));
         self.sessions.add_session_status(status, journal, &net.cx);

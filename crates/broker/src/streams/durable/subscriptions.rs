@@ -321,7 +321,13 @@ impl Durables {
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
             self.end_consumers(name, None, &mut net.cx);
         }
-        if is_new {
+        if !IS_BARE_LEAF
+            && let Some(Seek::Network { reach, .. }) = &seek
+            && self.is_used_by_table(name)
+        {
+            // A table also needs the history of the sources that this broker meets after the backfill.
+            lower.journal.note_table_history(reach.since);
+        } else if is_new {
             self.created.insert(name.clone(), net.cx.now);
         }
         if has_new_interest {

@@ -111,6 +111,8 @@ pub(crate) struct Journal {
     awaited_marker: Position,
     /// Whether there are durable subscriptions from earlier incarnations.
     has_old_subscriptions: bool,
+    /// The longest history with which a stored table has started in this incarnation.
+    table_history: Duration,
     /// Sources that are recorded when the log has begun.
     unrecorded_sources: BTreeSet<BrokerId>,
     /// The brokers whose entries in the roster are not in the log yet.
@@ -335,8 +337,18 @@ impl Journal {
         cx.uptime().since(stored) + downtime.saturating_sub(history.downtime_before(at).unwrap_or(*downtime))
     }
 
-    /// The time since the oldest local subscription can have been created.
+    /// Makes the first contact with a source reach back by the history of a new stored table.
+    pub(super) fn note_table_history(&mut self, since: Option<Duration>) {
+        self.table_history = self.table_history.max(since.unwrap_or(FOREVER).min(FOREVER));
+    }
+
+    /// The age of the oldest event that a local subscription can want.
     pub(super) fn interested_since(&self, cx: &Context) -> Duration {
+        if IS_BARE_LEAF { self.subscribed_since(cx) } else { self.subscribed_since(cx) + self.table_history }
+    }
+
+    /// The time since the oldest local subscription can have been created.
+    fn subscribed_since(&self, cx: &Context) -> Duration {
         match self.has_old_subscriptions {
             true => cx.uptime().since(Time(0)) + self.ledger.downtime,
             false => cx.now.since(cx.started_at),
@@ -345,7 +357,7 @@ impl Journal {
 
     /// Whether some durable subscriptions are older than this run of the broker.
     fn has_subscriptions_from_earlier_runs(&self, cx: &Context) -> bool {
-        self.interested_since(cx) > cx.now.since(cx.started_at)
+        self.subscribed_since(cx) > cx.now.since(cx.started_at)
     }
 
     /// How far to reach back in a source that has never been read. The wall clock cannot be trusted to have measured

@@ -88,6 +88,7 @@ impl Health {
         "slow_link",
         "starting",
         "storage_failed",
+        "tables_shorten_retention",
         "two_homes",
         "uplink_backlog",
     ];

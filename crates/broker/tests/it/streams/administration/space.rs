@@ -1,4 +1,4 @@
-//! The reserve of a nearly full disk.
+//! The reserve of a nearly full disk, and the room in the log.
 
 use super::*;
 
@@ -36,4 +36,19 @@ fn a_nearly_full_disk_leaves_durable_events_at_their_source() {
     home.world.input_ext(home.id, InputExt::DiskRoom { bytes: 1 << 20 });
     home.world.advance(10 * SECOND);
     assert_eq!((home.received(1), home.gaps(1)), (vec![1], 0));
+}
+
+#[test]
+fn health_warns_while_stored_rows_crowd_the_log() {
+    let mut home = Home::new();
+    home.world.config_ext.retention_size = Some(4_000);
+    home.restart();
+    home.create("n > 0");
+    for (number, bytes, problems) in [(1, 1_001, &["tables_shorten_retention"][..]), (2, 1_000, &[])] {
+        let block = StateBytes(vec![0; bytes].into());
+        for command in [StateCommand::Write(0, block), StateCommand::Commit(number, number)] {
+            let _ = home.world.call(home.id, ADMIN, CommandExt::State("orders".into(), command));
+        }
+        assert_eq!(home.problems(), problems);
+    }
 }
