@@ -8,7 +8,7 @@ use bytes::Bytes;
 use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits};
 use enroute_client::{Delivery, Event, TraceContext, Value, ValueRef};
 use enroute_protocol::attribute;
-use enroute_session::conversion::{MAX_LEVELS, MessageOptions, fields, is_empty_message};
+use enroute_session::conversion::{MAX_LEVELS, MessageOptions, clearing_mark, fields, is_empty_message};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -173,6 +173,7 @@ impl Incoming {
         attributes.insert(name.into(), self.address.as_str().into());
         attributes.insert(attribute::VIA.into(), extend(self.header(VIA_HEADER).unwrap_or_default(), bridge).into());
         attributes.extend(self.options.attributes(Duration::ZERO));
+        attributes.extend(clearing_mark(self.options.is_retained, &self.payload));
         attributes
     }
 

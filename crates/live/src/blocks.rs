@@ -141,11 +141,11 @@ impl Blocks {
     /// Notes new losses, and returns the number to report. Readers learn of this run's evictions separately.
     pub(crate) fn count_losses(&mut self, gaps: u64, counters: Counters, now: u64) -> u64 {
         let lost = self.losses.earlier + gaps;
-        let losses = Losses { total: lost + counters.evicted, is_partial: counters.is_partial, ..self.losses };
+        let losses = Losses { total: lost + counters.lost_to_limits(), is_partial: counters.is_partial, ..self.losses };
         if losses != self.losses {
             (self.losses, self.has_header) = (Losses { noticed_at: now, ..losses }, false);
         }
-        lost.saturating_sub(losses.accepted)
+        lost.saturating_sub(losses.accepted) + u64::from(losses.is_partial)
     }
 
     pub(crate) fn has_work(&self, latest: &Latest) -> bool {
@@ -163,10 +163,15 @@ impl Blocks {
         if !self.has_work(latest) {
             return out;
         }
-        let earlier_bytes = self.bytes;
+        let (earlier_bytes, losses) = (self.bytes, self.losses);
+        // No unacknowledged event repeats the retained messages of the first save, so a part of it is incomplete.
+        self.losses.is_partial |= self.stored.is_empty() && latest.rows.len() > 0;
         self.begin_block(latest, &mut out);
         for key in latest.unsaved.as_mut().map(std::mem::take).unwrap_or_default() {
             self.write(key, 0, latest, epochs, &mut out);
+        }
+        if std::mem::replace(&mut self.losses, losses) != losses {
+            self.begin_block(latest, &mut out);
         }
         let mut budget = BLOCK_BYTES.max(COMPACTION_RATIO * (self.bytes - earlier_bytes));
         let (is_wasteful, first) = (self.is_wasteful(latest), out[0].number);
@@ -189,7 +194,7 @@ impl Blocks {
         });
         let mut bytes = vec![FORMAT];
         let Losses { earlier, total, is_partial, noticed_at, accepted } = self.losses;
-        let earlier = earlier + latest.counters.evicted;
+        let earlier = earlier + latest.counters.lost_to_limits();
         for field in [self.key_hash, self.options_hash, earlier, total, is_partial.into(), noticed_at, accepted] {
             bytes.put_u64(field);
         }

@@ -78,6 +78,8 @@ pub enum Warning {
     Partial,
     /// The table was disconnected or stopped. It gets the durable events of that time, but misses any others.
     Interrupted,
+    /// The table is full and has forgotten deleted keys, so a late or repeated event can bring their rows back.
+    ForgottenDeletions,
 }
 
 /// The totals of a table's problems, which every page carries.
@@ -90,9 +92,15 @@ pub struct Counters {
     pub(crate) outranked: u64,
     pub(crate) is_partial: bool,
     pub(crate) was_interrupted: bool,
+    pub(crate) has_forgotten: bool,
 }
 
 impl Counters {
+    /// The evicted rows, plus one if tombstones were evicted.
+    pub(crate) fn lost_to_limits(self) -> u64 {
+        self.evicted + u64::from(self.has_forgotten)
+    }
+
     /// Returns the changes that report the growth since `earlier`. Evictions and ignored events tend to go on, so they
     /// are reported once for each power of ten.
     pub fn changes_since(self, earlier: Counters) -> impl Iterator<Item = Change> {
@@ -104,6 +112,7 @@ impl Counters {
             has_grown(self.outranked, earlier.outranked).then_some(Warning::Outranked(self.outranked)),
             (self.is_partial && !earlier.is_partial).then_some(Warning::Partial),
             (self.was_interrupted && !earlier.was_interrupted).then_some(Warning::Interrupted),
+            (self.has_forgotten && !earlier.has_forgotten).then_some(Warning::ForgottenDeletions),
         ];
         let lost = (self.lost > earlier.lost).then(|| Change::Lost(self.lost - earlier.lost));
         lost.into_iter().chain(warnings.into_iter().flatten().map(Change::Warning))
@@ -186,11 +195,15 @@ impl fmt::Display for Warning {
                  start again, order by a time instead"
             ),
             Warning::Partial => f.write_str(
-                "the table lacks the keys whose last event is older than its start or its `since`: only a configured \
-                 table with `store = true` keeps its rows through restarts",
+                "the table lacks the keys whose last event is older than its start or its `since`: publish them again; \
+                 a configured table with `store = true` then keeps them through restarts",
             ),
             Warning::Interrupted => f.write_str(
                 "the table was offline for a time: it gets the durable events of that time, but misses any others",
+            ),
+            Warning::ForgottenDeletions => f.write_str(
+                "the table is full and forgets deleted keys, so a late or repeated event can bring their rows back: \
+                 raise its limits",
             ),
             Warning::DuplicateName => {
                 f.write_str("two tables answer to this name, and each query follows one of them: stop or rename one")

@@ -89,6 +89,11 @@ pub(crate) fn of_topic(topic: &str) -> Vec<u8> {
     [&[TOPIC], topic.as_bytes()].concat()
 }
 
+/// The inverse of [`of_topic`].
+pub(crate) fn to_topic(key: &Key) -> Option<&str> {
+    std::str::from_utf8(key.as_bytes().strip_prefix(&[TOPIC])?).ok()
+}
+
 /// Reads a string as a time if it is one. A date and time without a zone counts as UTC.
 fn as_time(value: ValueRef<'_>) -> ValueRef<'_> {
     let Some(text) = value.as_str() else { return value };

@@ -1,14 +1,17 @@
 //! Decides which event is the latest of its key, and when a row ends.
 
-use crate::retained::{self, WatchedTopics, retained_topic};
+use crate::retained::{self, FROM_MAP, WatchedTopics, retained_topic};
 use crate::rows::{Rows, StoredRow};
 use crate::{Counters, Key, LeaveReason, TableOptions, key};
 use enroute_filter::{Event, Limits};
 use enroute_protocol::attribute::MQTT_RETAIN;
+use std::collections::VecDeque;
 
 /// The tombstone of a deletion without an order keeps that of its row under this name. An event revives the key only if
 /// it was published after the deletion, and would have replaced the row.
 const ROW_ORDER: &str = "enroute.row_order";
+/// The most cleared topics that a table remembers although they have no known relation to its rows.
+const MAX_UNRELATED_TOPICS: usize = 1_024;
 
 /// The rows and the tombstones of a table. A key has at most one of the two.
 #[derive(Debug, Default)]
@@ -18,6 +21,8 @@ pub(crate) struct Latest {
     pub(crate) tombstones: Rows,
     pub(crate) counters: Counters,
     pub(crate) watched: WatchedTopics,
+    /// The latest cleared topics outside the scope and the watched levels. A clearing may have overtaken a first row.
+    unrelated: VecDeque<Key>,
     /// The rows that have ended, until the views are notified.
     pub(crate) ended: Vec<(Key, LeaveReason)>,
     /// If the table is stored, the keys that have changed since its last block, with repeats.
@@ -28,7 +33,7 @@ impl Latest {
     /// Takes in an event, with its encoded key if it has one.
     pub(crate) fn put(&mut self, key: Option<&[u8]>, new: StoredRow, options: &TableOptions) {
         match retained_topic(&new.event) {
-            Some(topic) if new.event.payload().is_empty() => return self.clear(topic, key, &new),
+            Some(topic) if new.event.payload().is_empty() => return self.clear(topic, key, &new, options),
             // The subscription can be wider than the scope.
             _ if new.event.get(MQTT_RETAIN).is_some() && !options.scope.matches(&new.event) => return,
             Some(topic) => self.watched.add(topic),
@@ -50,7 +55,7 @@ impl Latest {
         if let Some((_, old)) = found {
             heard = heard.max(old.heard);
             let (is_newer, has_moved) = (new.is_published_after(old), new.id.origin != old.id.origin);
-            self.counters.is_unordered |= has_moved && options.order.is_none();
+            self.counters.is_unordered |= has_moved && options.order.is_none() && old.id.origin != FROM_MAP;
             let rank = order.and_then(|(name, order)| Some(key::compare(order, old.event.expanded().get(name)?)));
             // A deletion often repeats the order of its row, and the ids of two brokers do not say which came later.
             let tie = (has_moved && is_deletion, new.id).cmp(&(has_moved && was_deleted, old.id));
@@ -92,23 +97,37 @@ impl Latest {
         self.tombstones.len() > 0 && cleared().is_some_and(|(_, cleared)| !new.is_published_after(cleared))
     }
 
-    /// Deletes the row that has come from a topic. The clearing message may have neither a key nor an order.
-    fn clear(&mut self, topic: &str, key: Option<&[u8]>, clearing: &StoredRow) {
-        let found = self.rows.find_topic(topic).filter(|_| self.watched.has(topic));
-        let key = found.map(|(_, (key, _))| key.as_bytes()).or(key).map(<[u8]>::to_vec);
-        if let Some(key) = key
-            && let Some((_, row)) = self.rows.find(&key)
-            && retained::topic(&row.event) == Some(topic)
-            && clearing.is_published_after(row)
-        {
-            self.remove(&key, LeaveReason::Deleted);
+    /// Deletes the rows that have come from a topic. The clearing message may have neither a key nor an order.
+    fn clear(&mut self, topic: &str, key: Option<&[u8]>, clearing: &StoredRow, options: &TableOptions) {
+        if self.is_cleared_after(clearing) {
+            return;
         }
-        if !self.is_cleared_after(clearing)
-            && let Ok(event) = Event::builder().build()
-        {
-            let key = key::of_topic(topic);
-            self.store(&key, self.tombstones.find(&key).map(|(slot, _)| slot), StoredRow { event, ..*clearing }, true);
+        let is_watched = self.watched.has(topic);
+        let keys = if is_watched { self.rows.keys_of_topic(topic) } else { Vec::new() };
+        let is_cleared =
+            |row: &StoredRow| retained::topic(&row.event) == Some(topic) && clearing.is_published_after(row);
+        for key in keys.iter().map(Key::as_bytes).chain(key) {
+            if self.rows.find(key).is_some_and(|(_, row)| is_cleared(row)) {
+                self.remove(key, LeaveReason::Deleted);
+            }
         }
+        let Ok(event) = Event::builder().build() else { return };
+        let key = key::of_topic(topic);
+        let slot = self.tombstones.find(&key).map(|(slot, _)| slot);
+        self.store(&key, slot, StoredRow { event, ..*clearing }, true);
+        if slot.is_none() && !is_watched && !options.scope.matches(&clearing.event) {
+            self.unrelated.push_back(Key::encoded(&key));
+        }
+        if self.unrelated.len() > MAX_UNRELATED_TOPICS
+            && let Some(oldest) = self.unrelated.pop_front().filter(|key| !self.is_needed(key))
+        {
+            self.remove(oldest.as_bytes(), LeaveReason::Evicted);
+        }
+    }
+
+    /// Whether a tombstone is that of a deleted key, or of a topic near the table's retained rows.
+    fn is_needed(&self, tombstone: &Key) -> bool {
+        key::to_topic(tombstone).is_none_or(|topic| self.watched.has(topic))
     }
 
     pub(crate) fn store(&mut self, key: &[u8], slot: Option<u32>, row: StoredRow, is_tombstone: bool) {
@@ -160,6 +179,7 @@ impl Latest {
             && let Some(oldest) = self.tombstones.oldest().or_else(|| self.rows.oldest())
         {
             self.counters.evicted += u64::from(self.tombstones.len() == 0);
+            self.counters.has_forgotten |= self.tombstones.len() > 0 && self.is_needed(&oldest);
             self.remove(oldest.as_bytes(), LeaveReason::Evicted);
         }
     }

@@ -52,6 +52,7 @@ const IS_UNORDERED: u8 = 4;
 const IS_EXTENDED: u8 = 8;
 const IS_PARTIAL: u8 = 16;
 const WAS_INTERRUPTED: u8 = 32;
+const HAS_FORGOTTEN: u8 = 64;
 
 /// The refusal of a request that a table does not know, in every release.
 pub(crate) const UNREADABLE: &str = "the table cannot read this query: it may run an older release";
@@ -311,14 +312,17 @@ impl Reply {
 }
 
 fn put_page(out: &mut Vec<u8>, page: &Page) {
-    let Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted } = page.counters;
+    let Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted, has_forgotten } =
+        page.counters;
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
     out.put_u8(PAGE);
     put_page_id(out, page.after);
     put_page_id(out, Some(page.id));
     let layout = flag(page.is_first, IS_FIRST) | flag(page.is_last, IS_LAST) | flag(page.is_extended, IS_EXTENDED);
-    let warnings =
-        flag(is_unordered, IS_UNORDERED) | flag(is_partial, IS_PARTIAL) | flag(was_interrupted, WAS_INTERRUPTED);
+    let warnings = flag(is_unordered, IS_UNORDERED)
+        | flag(is_partial, IS_PARTIAL)
+        | flag(was_interrupted, WAS_INTERRUPTED)
+        | flag(has_forgotten, HAS_FORGOTTEN);
     out.put_u8(layout | warnings);
     for count in [lost, evicted, ignored].into_iter().chain(page.is_extended.then_some(outranked)) {
         out.put_u64(count);
@@ -338,8 +342,9 @@ fn read_page(mut bytes: &[u8]) -> Option<Page> {
     let (after, id, flags) = (read_page_id(&mut bytes)?, read_page_id(&mut bytes)??, bytes.try_get_u8().ok()?);
     let mut count = || bytes.try_get_u64().ok();
     let (lost, evicted, ignored) = (count()?, count()?, count()?);
-    let [is_first, is_last, is_extended, is_unordered, is_partial, was_interrupted] =
-        [IS_FIRST, IS_LAST, IS_EXTENDED, IS_UNORDERED, IS_PARTIAL, WAS_INTERRUPTED].map(|bit| flags & bit != 0);
+    let [is_first, is_last, is_extended, is_unordered, is_partial, was_interrupted, has_forgotten] =
+        [IS_FIRST, IS_LAST, IS_EXTENDED, IS_UNORDERED, IS_PARTIAL, WAS_INTERRUPTED, HAS_FORGOTTEN]
+            .map(|bit| flags & bit != 0);
     let outranked = if is_extended { count()? } else { 0 };
     let key_attribute = read_name(&mut bytes)?;
     let mut entries = Vec::new();
@@ -362,7 +367,8 @@ fn read_page(mut bytes: &[u8]) -> Option<Page> {
             _ => return None,
         });
     }
-    let counters = Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted };
+    let counters =
+        Counters { lost, evicted, ignored, is_unordered, outranked, is_partial, was_interrupted, has_forgotten };
     Some(Page { after, id, is_first, is_last, counters, key_attribute: key_attribute.into(), is_extended, entries })
 }
 

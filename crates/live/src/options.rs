@@ -88,6 +88,12 @@ impl TableOptions {
         TableOptions { expire_after: Some(duration), ..self }
     }
 
+    /// The messages outside the scope that clear retained topics. This is for the driver in `enroute-session`.
+    #[doc(hidden)]
+    pub fn clearings(&self) -> Option<Filter> {
+        crate::retained::marked_clearings(&self.scope)
+    }
+
     pub(crate) fn deletes(&self, event: &Event) -> bool {
         self.delete_when.as_ref().is_some_and(|condition| condition.matches(event))
     }

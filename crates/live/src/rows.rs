@@ -2,7 +2,7 @@
 
 use crate::Key;
 use crate::key_map::KeyMap;
-use crate::retained::{self, retained_topic};
+use crate::retained::{self, FROM_MAP, retained_topic, stated_time};
 use enroute_filter::Event;
 use enroute_protocol::EventId;
 use enroute_tables::{Directory, prefetch, prefetch_all};
@@ -31,7 +31,15 @@ pub(crate) struct StoredRow {
 impl StoredRow {
     /// This is exact for the events of one broker, and otherwise an estimate.
     pub(crate) fn is_published_after(&self, other: &StoredRow) -> bool {
-        if self.id.origin == other.id.origin { self.id > other.id } else { self.published >= other.published }
+        if self.id.origin == other.id.origin {
+            self.id > other.id
+        } else if other.id.origin == FROM_MAP
+            && let Some(time) = stated_time(&self.event)
+        {
+            time >= other.id.sequence
+        } else {
+            self.published >= other.published
+        }
     }
 }
 
@@ -45,6 +53,8 @@ pub(crate) struct Rows {
     by_time: Option<BTreeSet<(i64, u32)>>,
     /// The slot of each topic's latest row. A retained message takes precedence over those of other keys.
     by_topic: Directory,
+    /// The topic's hash and the slot of each retained row that `by_topic` lacks, because its topic has several keys.
+    superseded: BTreeSet<(u32, u32)>,
     /// Greater than the stamps of all rows.
     next_stamp: Stamp,
     bytes: usize,
@@ -113,8 +123,15 @@ impl Rows {
         entries.filter_map(|(_, slot)| self.by_key.at(*slot).as_ref())
     }
 
-    /// Returns the slot, the key and the row that a topic's clearing would delete.
-    pub(crate) fn find_topic(&self, topic: &str) -> Option<(u32, &(Key, StoredRow))> {
+    /// Returns the keys of a topic's latest row and of all its retained ones. Some may belong to other topics.
+    pub(crate) fn keys_of_topic(&self, topic: &str) -> Vec<Key> {
+        let hash = self.by_topic.hash(topic);
+        let slots = self.superseded.range((hash, 0)..=(hash, u32::MAX)).map(|(_, slot)| *slot);
+        let slots = slots.chain(self.find_topic(topic).map(|(slot, _)| slot));
+        slots.filter_map(|slot| Some(self.by_key.at(slot).as_ref()?.0.clone())).collect()
+    }
+
+    fn find_topic(&self, topic: &str) -> Option<(u32, &(Key, StoredRow))> {
         let has_topic =
             |slot| self.by_key.at(slot).as_ref().is_some_and(|it| retained::topic(&it.1.event) == Some(topic));
         let slot = self.by_topic.find(self.by_topic.hash(topic), has_topic)?;
@@ -166,9 +183,14 @@ impl Rows {
                 Some((_, (_, other)))
                     if (is_retained(row), row.is_published_after(other)) <= (is_retained(other), false) =>
                 {
+                    self.superseded.extend(is_retained(row).then_some((hash, slot)));
                     return Some(key);
                 }
-                Some((other, _)) => _ = self.by_topic.remove(hash, other),
+                Some((other_slot, (_, other))) => {
+                    let entry = is_retained(other).then_some((hash, other_slot));
+                    self.superseded.extend(entry);
+                    self.by_topic.remove(hash, other_slot);
+                }
                 None => {}
             }
             self.by_topic.insert(hash, slot);
@@ -193,7 +215,9 @@ impl Rows {
             times.remove(&(row.heard, slot));
         }
         if let Some(topic) = retained::topic(&row.event) {
-            self.by_topic.remove(self.by_topic.hash(topic), slot);
+            let hash = self.by_topic.hash(topic);
+            self.by_topic.remove(hash, slot);
+            self.superseded.remove(&(hash, slot));
         }
     }
 

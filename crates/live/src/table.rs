@@ -5,6 +5,7 @@ use crate::key;
 use crate::latest::Latest;
 use crate::message::{Addressed, UNREADABLE};
 use crate::options::{millis, span};
+use crate::retained::{FROM_MAP, stated_time};
 use crate::rows::StoredRow;
 use crate::view::{Contents, View};
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
@@ -284,7 +285,7 @@ impl Table {
 impl Table {
     /// Records that the table lacks the events of this age and older, which matters unless their rows have expired.
     pub fn set_horizon(&mut self, age: Duration) {
-        self.contents.latest.counters.is_partial = self.options.expire_after.is_none_or(|expiry| age < expiry);
+        self.contents.latest.counters.is_partial |= self.options.expire_after.is_none_or(|expiry| age < expiry);
     }
 
     /// See [`Warning::Interrupted`](crate::Warning::Interrupted).
@@ -336,6 +337,15 @@ impl Table {
         self.make_room();
     }
 
+    /// Takes in a message from the broker's map of retained messages, before any event. `now` is the time since 1970.
+    /// A message that states no time counts as being as old as the broker.
+    pub fn put_retained(&mut self, event: &Event, now: Duration) {
+        let broker_age = Duration::from_millis(self.stored.as_ref().map_or(0, |(_, age)| age.unsigned_abs()));
+        let time = stated_time(event).map_or(now.saturating_sub(broker_age), Duration::from_micros).min(now);
+        let id = EventId { origin: FROM_MAP, incarnation: 0, sequence: time.as_micros() as u64 };
+        self.put(id, event, now.saturating_sub(time));
+    }
+
     /// Sets the number of gaps of a stored table's subscription. `now` is the time since 1970.
     pub fn set_gaps(&mut self, gaps: u64, now: Duration) {
         if let Some((blocks, _)) = &mut self.stored {
@@ -345,7 +355,7 @@ impl Table {
 
     /// Whether some row has come from another broker than this one.
     pub fn has_rows_of_others(&self, broker: BrokerId) -> bool {
-        self.contents.latest.rows.iter().any(|(_, row)| row.id.origin != broker)
+        self.contents.latest.rows.iter().any(|(_, row)| ![broker, FROM_MAP].contains(&row.id.origin))
     }
 
     /// Whether [`Table::take_blocks`] has anything to return.

@@ -49,6 +49,8 @@ pub const MQTT_PREFIX: &str = "mqtt.";
 pub const MQTT_QOS: &str = "mqtt.qos";
 /// Marks a retained message.
 pub const MQTT_RETAIN: &str = "mqtt.retain";
+/// Marks an empty retained message, which clears its topic. Filters cannot test the payload's size.
+pub const MQTT_CLEAR: &str = "mqtt.clear";
 /// The time at which a retained or expiring message was published, in microseconds since 1970.
 pub const MQTT_AT: &str = "mqtt.at";
 /// Identifies the sender, if it has a No Local subscription.

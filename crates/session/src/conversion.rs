@@ -3,7 +3,7 @@
 
 use crate::TraceContext;
 use enroute_filter::{Event, PayloadFields, Value, ValueRef};
-use enroute_protocol::attribute::{MQTT_AT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, MQTT_RETAIN, TTL, VIA};
+use enroute_protocol::attribute::{MQTT_AT, MQTT_CLEAR, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, MQTT_RETAIN, TTL, VIA};
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -36,6 +36,11 @@ impl MessageOptions {
         ];
         attributes.into_iter().flatten().map(|(name, value)| (name.to_owned(), value))
     }
+}
+
+/// Returns the attribute that marks a message if it clears a retained topic.
+pub fn clearing_mark(is_retained: bool, payload: &[u8]) -> Option<(String, Value)> {
+    (is_retained && payload.is_empty()).then(|| (MQTT_CLEAR.to_owned(), true.into()))
 }
 
 /// Returns microseconds since 1970, strictly increasing between calls.

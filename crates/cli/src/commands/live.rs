@@ -147,7 +147,8 @@ impl Run<'_> {
                 let failure = Failure::new("the live query has ended");
                 return Err(if let Some(error) = live.ended() { failure.because(&error) } else { failure });
             };
-            is_complete &= !matches!(change, Change::Lost(_) | Change::Warning(Warning::Evicted(_)));
+            is_complete &=
+                !matches!(change, Change::Lost(_) | Change::Warning(Warning::Evicted(_) | Warning::ForgottenDeletions));
             if let Change::Warning(warning) = &change {
                 tell(format_args!("warning: {warning}"));
                 continue;

@@ -16,20 +16,19 @@ use enroute_node::Node;
 use enroute_session::units;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
-use serde::Deserialize;
-use serde::de::IntoDeserializer;
+use futures::FutureExt;
+use serde::de::{Error, IntoDeserializer};
+use serde::{Deserialize, Deserializer};
 use std::io::{self, Read};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// The longest time for which a starting broker waits until its tables' subscriptions have propagated.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest time for which a new stored table waits for the network, whose history it reads only once.
+/// The longest time for which a new stored table waits for the network. It then reports that it is incomplete.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time from the first link until a broker knows the others.
-const DISCOVERY_TIME: Duration = Duration::from_millis(500);
 
 /// The options that private and named tables share.
 #[derive(Args)]
@@ -183,6 +182,9 @@ pub(crate) struct Config {
     /// Whether the broker has peers or parents to connect to.
     #[serde(skip)]
     pub(crate) joins_network: bool,
+    /// Whether a new stored table reads the retained messages. A leaf without MQTT would have to copy them all for it.
+    #[serde(skip)]
+    pub(crate) reads_retained: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -196,13 +198,26 @@ struct TableSection {
     expire_after: Option<String>,
     #[serde(default)]
     store: bool,
+    #[serde(default, deserialize_with = "text_or_time")]
     accept_losses_until: Option<String>,
     order: Option<String>,
+    #[serde(default, deserialize_with = "text_or_time")]
     since: Option<String>,
     max_rows: Option<usize>,
     #[serde(default, deserialize_with = "units::optional_size")]
     max_size: Option<usize>,
     max_readers: Option<usize>,
+}
+
+/// Reads a string, or the text of an unquoted TOML date or time.
+fn text_or_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    match toml::Value::deserialize(from)? {
+        toml::Value::String(text) => Ok(Some(text)),
+        toml::Value::Datetime(time) => Ok(Some(time.to_string())),
+        other => {
+            Err(D::Error::custom(format!("invalid type: {}, expected a string, a date or a time", other.type_str())))
+        }
+    }
 }
 
 impl TableSection {
@@ -228,21 +243,32 @@ impl TableSection {
     fn accepted_until(&self) -> Result<Option<Duration>, String> {
         match self.accept_losses_until.as_deref().map(values::position) {
             Some(Ok(Position::Time(time))) => Ok(time.duration_since(UNIX_EPOCH).ok()),
-            Some(_) => {
-                Err(format!("in `accept_losses_until` of the table {:?}: expected a past date or time", self.name))
-            }
+            Some(_) => Err(format!(
+                "in `accept_losses_until` of the table {:?}: expected a past date, or a past time with a zone",
+                self.name
+            )),
             None => Ok(None),
         }
     }
 
-    fn storage(&self) -> Option<Storage> {
+    fn storage(&self, joined: impl Future<Output = bool> + Send + 'static, reads_retained: bool) -> Option<Storage> {
         self.store.then_some(Storage {
             accepted_until: self.accepted_until().ok().flatten(),
-            is_isolated: false,
+            joined: joined.boxed().shared(),
+            reads_retained,
             compress: |block| read_all(DeflateEncoder::new(block, Compression::new(2))),
             decompress: |block| read_all(DeflateDecoder::new(block)),
         })
     }
+}
+
+/// Waits until a broker knows the others, if there is one to wait for. Returns false if it has reached none in time.
+async fn joined(node: Option<Weak<Node>>, client: Client, table: String) -> bool {
+    let Some(node) = node.and_then(|node| node.upgrade()) else { return true };
+    let has_joined = tokio::time::timeout(JOIN_TIMEOUT, node.joined(1)).await.is_ok();
+    // Every reachable broker answers a lookup, after it has announced its streams.
+    let _ = client.durable_handle(&format!("{}{table}", Storage::PREFIX)).await;
+    has_joined
 }
 
 fn read_all(mut reader: impl Read) -> io::Result<Vec<u8>> {
@@ -289,16 +315,9 @@ impl Config {
             // The broker's policy for slow subscribers may disconnect a table during a burst.
             let session = enroute_node::Options { software, reconnect: true, ..Default::default() };
             let client = node.client_with(session).await.context("cannot connect a table to the broker")?;
-            let (mut storage, node) = (table.storage(), Arc::clone(node));
-            let needs_network = self.joins_network && options.since.is_some() && !stored.contains(&&*name);
+            let joining = self.joins_network.then(|| Arc::downgrade(node));
+            let storage = table.storage(joined(joining, client.clone(), name.clone()), self.reads_retained);
             tasks.spawn(async move {
-                if let Some(storage) = storage.as_mut().filter(|_| needs_network) {
-                    storage.is_isolated = tokio::time::timeout(JOIN_TIMEOUT, node.joined(1)).await.is_err();
-                    tokio::time::sleep(DISCOVERY_TIME).await; // sleep: nothing signals that all brokers are known
-                    // Every reachable broker answers a lookup, after it has announced its streams.
-                    let _ = client.durable_handle(&format!("{}{name}", Storage::PREFIX)).await;
-                }
-                drop(node);
                 let table = serve(&client, &name, options, storage).await;
                 drop(starting);
                 match table {

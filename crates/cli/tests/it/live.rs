@@ -231,3 +231,13 @@ fn http_and_mqtt_clients_get_no_pages_under_a_rule_that_names_no_table() {
     assert!(first.contains(r#""attributes":{"k":2}"#), "{first}");
     assert_eq!(device.receive().unwrap().message().unwrap(), Message::new("all", r#"{"k":2}"#));
 }
+
+#[test]
+fn an_offline_leaf_reports_its_gap_once() {
+    let hub = Broker::start(&[]);
+    let leaf = Broker::start(&["--leaf", &hub.address]);
+    let snapshot = || leaf.run(&["live", "k > 0", "--key", "k", "--since", "1h", "--exit-when-ready"], "").stdout;
+    until("the uplink", snapshot, |output| !output.contains("lost"));
+    hub.running.kill();
+    assert_eq!(until("the gap", snapshot, |output| output.contains("lost")), "{\"lost\":1}\n{\"ready\":true}\n");
+}

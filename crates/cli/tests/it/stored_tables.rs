@@ -104,7 +104,7 @@ fn a_debezium_stream_gives_its_source_table_on_the_second_day() {
         wait_until_saved(&broker);
         broker.running.kill();
     }
-    let accepting = format!("{CUSTOMERS}accept_losses_until = '{}'", enroute_filter::Timestamp::now());
+    let accepting = format!("{CUSTOMERS}accept_losses_until = {}", enroute_filter::Timestamp::now());
     assert_eq!(snapshot(&start(&scratch, "backup", &accepting)), source.rows);
     start(&scratch, "second", &accepting).run(&SNAPSHOT, "").fails("the result is incomplete");
 }
@@ -123,13 +123,17 @@ fn only_a_stored_table_keeps_its_rows_and_others_cannot_take_its_events() {
     broker.running.kill();
     for (config, count) in [(&*stored, 1), (plain, 0), (&stored, 0)] {
         let broker = start(&scratch, "data", config);
-        let result = broker.run(&SNAPSHOT, "").succeeds();
+        let result = broker.run(&SNAPSHOT, "");
+        // A restarted table without storage has always given the exit code 0.
+        let result = if count == 1 || config == plain { result.succeeds() } else { result.fails("is incomplete") };
         assert_eq!((rows(&result.stdout).len(), result.stderr.contains("lacks the keys")), (count, count == 0));
         if config == plain {
             broker.run(&["durable", "delete", "enroute.table.t"], "").succeeds();
         }
         broker.running.kill();
     }
+    let accepting = format!("{stored}\naccept_losses_until = '{}'", enroute_filter::Timestamp::now());
+    start(&scratch, "data", &accepting).run(&SNAPSHOT, "").succeeds();
     run(&["run", "--listen", "127.0.0.1:0", "--config", &scratch.path("enroute.toml")], "")
         .fails("needs a data directory");
 }
@@ -163,4 +167,60 @@ fn a_cleared_topic_leaves_although_the_scope_tests_the_payload() {
     let far = start(&scratch, "far", &format!("peers = ['{}']\n{table}", broker.address));
     let snapshot = || rows(&far.run(&["live", "--table", "far", "--exit-when-ready"], "").stdout);
     until("the history of another broker", snapshot, |rows| rows.keys().eq(&[3]));
+}
+
+const KEYS: &str = "[[table]]\nname = 't'\nscope = 'k > 0'\nkey = 'k'\nstore = true\n";
+
+#[test]
+fn a_new_table_gets_the_history_of_a_broker_that_joins_later() {
+    for (table_role, late_role) in [("peers", "peers"), ("peers", "leaf"), ("leaf", "peers")] {
+        let scratch = TempDir::new("stored-late");
+        let late = start(&scratch, "late", "");
+        late.run(&["pub", "--durable"], r#"{"k":1}"#).succeeds();
+        let hub = Broker::start(&[]);
+        let home = start(&scratch, "home", &format!("{table_role} = ['{}']\n{KEYS}since = 2020-01-01", hub.address));
+        assert!(rows(&home.run(&SNAPSHOT, "").succeeds().stdout).is_empty());
+        late.run(&["pub", "--durable"], r#"{"k":2}"#).succeeds();
+        late.running.kill();
+        let _late = start(&scratch, "late", &format!("{late_role} = ['{}']", hub.address));
+        let snapshot = || rows(&home.run(&SNAPSHOT, "").succeeds().stdout);
+        let rows = until("the later event", snapshot, |rows| rows.contains_key(&2));
+        assert!(rows.contains_key(&1), "{table_role}, {late_role}");
+    }
+}
+
+/// The gateway's broker has no log, so no replay can bring its messages.
+#[cfg(feature = "gateway")]
+#[test]
+fn a_new_table_has_the_retained_messages_and_no_clearing_is_too_early() {
+    use crate::support::{DEADLINE, Running};
+    use enroute_testkit::mqtt::{Client, Connect, Kind, Message};
+
+    let scratch = TempDir::new("stored-early");
+    let mut gateway = Broker::start(&["--mqtt", "127.0.0.1:0"]);
+    let mut device = Client::open(gateway.running.line().split_once("://").unwrap().1, DEADLINE).unwrap();
+    device.connect(&Connect::new("a")).unwrap();
+    let mut retain = |messages: &[(&str, &str)]| {
+        for (id, (topic, payload)) in (1..).zip(messages) {
+            device.send_message(&Message { qos: 1, id, retain: true, ..Message::new(topic, *payload) }).unwrap();
+        }
+        for _ in messages {
+            device.expect(Kind::PubAck).unwrap();
+        }
+    };
+    retain(&[("old/1", r#"{"k":1}"#)]);
+    let home = start(&scratch, "data", &format!("peers = ['{}']\n{KEYS}", gateway.address));
+    let snapshot = |name| rows(&home.run(&["live", "--table", name, "--exit-when-ready"], "").succeeds().stdout);
+    assert!(snapshot("t").keys().eq(&[1]));
+
+    let _tables = [("plain", &[][..]), ("replayed", &["--since", "1h"])].map(|(name, more)| {
+        let table =
+            Running::start(&[&["table", name, "k > 0", "--key", "k", "--broker", &home.address], more].concat());
+        assert!(snapshot(name).is_empty());
+        table
+    });
+    retain(&[("old/1", ""), ("doors/2", r#"{"k":2}"#), ("doors/2", ""), ("doors/3", r#"{"k":3}"#)]);
+    for name in ["t", "plain", "replayed"] {
+        until(name, || snapshot(name), |rows| rows.keys().eq(&[3]));
+    }
 }

@@ -6,6 +6,7 @@
 //! | payload | its fields, see [`payload`] |
 //! | user properties | their own names, unless these are taken |
 //! | QoS above 0, retain | `mqtt.qos`, `mqtt.retain` |
+//! | retain with an empty payload | `mqtt.clear` |
 //! | expiry interval | `enroute.ttl`, in seconds |
 //! | arrival time, if it is retained or expires | `mqtt.at`, in microseconds since 1970 |
 //! | all other properties, and the user properties in order | `mqtt.properties`, as JSON |
@@ -22,7 +23,7 @@ use data_encoding::BASE64;
 use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
 use enroute_protocol::attribute::{MQTT_AT, MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
 use enroute_session::TraceContext;
-use enroute_session::conversion::{MessageOptions, is_empty_message, is_reserved};
+use enroute_session::conversion::{MessageOptions, clearing_mark, is_empty_message, is_reserved};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::num::NonZeroU32;
@@ -79,6 +80,7 @@ impl MessageConverter {
         let expiry = publish.properties.as_ref().and_then(|properties| properties.message_expiry_interval);
         let options = MessageOptions { qos: publish.qos.value(), is_retained: publish.retain, expiry };
         attributes.extend(options.attributes(self.age));
+        attributes.extend(clearing_mark(publish.retain, &publish.payload));
         attributes.extend(self.client.map(|client| (MQTT_CLIENT.to_owned(), client.into())));
         if let Some(properties) = &publish.properties {
             add_properties(properties, &mut attributes)?;

@@ -1,7 +1,7 @@
 //! The behaviour that the random schedules do not cover: values, limits, timers and malformed messages.
 
 use enroute_filter::{Event, Filter, Limits};
-use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, Table, TableOptions, Warning};
+use enroute_live::{Block, Change, Query, Reader, ReaderId, Reply, Request, Table, TableOptions, Warning};
 use enroute_protocol::{BrokerId, EventId};
 use enroute_testkit::Random;
 use std::collections::BTreeMap;
@@ -350,6 +350,84 @@ fn a_cleared_topic_leaves_in_any_order_of_arrival() {
         let scope = pair.table.take_wider_scope().unwrap();
         assert!(scope.matches(&events[2]) && !scope.matches(&message("c").build().unwrap()));
     }
+}
+
+/// A retained message with a key, or one that clears its topic.
+fn retained(topic: &str, key: Option<i64>, at: i64) -> Event {
+    let event = Event::builder().attribute("mqtt.retain", true).attribute("mqtt.at", at);
+    let event = event.attribute("topic", topic).attribute("topic.l1", topic);
+    let event = match key {
+        Some(key) => event.attribute("k", key).payload("on"),
+        None => event.attribute("mqtt.clear", true),
+    };
+    event.build().unwrap()
+}
+
+fn id(sequence: u64) -> EventId {
+    EventId { origin: BrokerId(1), incarnation: 1, sequence }
+}
+
+#[test]
+fn a_cleared_topic_takes_all_its_retained_keys_except_those_that_have_moved_or_are_later() {
+    let events = [("a", Some(1)), ("a", Some(2)), ("a", Some(3)), ("b", Some(2)), ("a", None), ("a", Some(4))];
+    for arrivals in [[0, 1, 2, 3, 4, 5], [5, 2, 1, 0, 3, 4], [4, 5, 3, 2, 1, 0]] {
+        let mut pair = Pair::new(options(), Query::new("k IN (1, 3)".parse().unwrap()));
+        for index in arrivals {
+            pair.table.put(id(index as u64), &retained(events[index].0, events[index].1, 0), Duration::ZERO);
+        }
+        assert_eq!((pair.changes_after(0), pair.table.stats().rows), (vec![Change::Ready], 2));
+    }
+}
+
+#[test]
+fn unrelated_topics_cost_a_table_little() {
+    let scoped = || TableOptions::new("v > 0".parse().unwrap(), "k");
+    let clearings = scoped().clearings().unwrap();
+    assert!(clearings.matches(&retained("a", None, 0)) && !clearings.matches(&retained("a", Some(1), 0)));
+    assert_eq!(TableOptions::new("topic.l1 = 'a'".parse().unwrap(), "k").clearings(), None);
+    for options in [scoped(), scoped().max_rows(1)] {
+        let mut pair = Pair::new(options, Query::default());
+        for topic in 0..5_000 {
+            pair.table.put(id(topic), &retained(&topic.to_string(), None, 0), Duration::ZERO);
+        }
+        assert!(pair.lines() == [READY] && pair.table.stats().bytes < 250_000);
+    }
+}
+
+fn stored(options: TableOptions, blocks: &[Block], accepted_until: Option<Duration>) -> Pair {
+    let mut table = Table::stored(options.clone(), 1, Duration::ZERO);
+    blocks.iter().try_for_each(|block| table.load(block.number, &block.bytes)).unwrap();
+    table.finish_loading(accepted_until);
+    table.set_gaps(0, Duration::ZERO);
+    table.set_caught_up();
+    Pair { table, ..Pair::new(options, Query::new(Filter::never())) }
+}
+
+#[test]
+fn forgotten_deletions_are_reported_until_they_are_accepted() {
+    let options = || options().max_rows(1).delete_when("gone".parse().unwrap());
+    let mut pair = stored(options(), &[], None);
+    pair.put(r#"{"k":1,"gone":true}"#);
+    assert_eq!(pair.lines(), [READY]);
+    pair.put(r#"{"k":2}"#);
+    assert_eq!(pair.changes_after(0), [Change::Warning(Warning::ForgottenDeletions)]);
+    pair.table.set_gaps(0, Duration::ZERO);
+    let blocks = pair.table.take_blocks();
+    assert_eq!(stored(options(), &blocks, None).lines(), [r#"{"lost":1}"#, READY]);
+    assert_eq!(stored(options(), &blocks, Some(Duration::ZERO)).lines(), [READY]);
+}
+
+#[test]
+fn a_message_from_the_map_ranks_by_its_stated_time_and_is_stored_or_missed() {
+    let mut pair = stored(options(), &[], None);
+    pair.table.put_retained(&retained("a", Some(1), 5), Duration::from_secs(9));
+    let blocks = pair.table.take_blocks();
+    assert_eq!([&blocks[..1], &blocks].map(|blocks| stored(options(), blocks, None).table.stats().lost), [1, 0]);
+    for (key, at, rows) in [(Some(1), 3, 1), (None, 4, 1), (None, 6, 0)] {
+        pair.table.put(id(at), &retained("a", key, at as i64), Duration::ZERO);
+        assert_eq!(pair.table.stats().rows, rows, "{at}");
+    }
+    assert_eq!(pair.lines(), [READY]);
 }
 
 #[test]

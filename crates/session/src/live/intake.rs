@@ -7,7 +7,7 @@ use crate::{Client, ClientError, ConnectionStatus, Response};
 use enroute_filter::{Event, Filter};
 use enroute_live::{Table, TableOptions};
 use enroute_protocol::{CommandExt, EventId, ReplyExt};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -76,13 +76,16 @@ impl Intake {
     ) -> Result<Intake, ClientError> {
         let ((age, has_earlier_runs), started) = (broker_age(client).await?, Instant::now());
         let mut table = Table::stored(options.clone(), rand::random(), age);
-        let (feed, is_new) = StoredFeed::open(client, name, &options, storage, &mut table).await?;
+        let (mut feed, is_new) = StoredFeed::open(client, name, &options, storage, &mut table, started).await?;
         let since = options.since.unwrap_or_default();
-        if is_new && storage.is_isolated {
-            table.set_horizon(Duration::ZERO);
-        } else if is_new && has_earlier_runs && since < age {
+        if is_new && has_earlier_runs && since < age {
             table.set_horizon(since);
         }
+        if is_new {
+            // Already the first block must say whether the table is partial.
+            table.set_gaps(0, UNIX_EPOCH.elapsed().unwrap_or_default());
+        }
+        feed.save(&mut table);
         let covered = (is_new && !since.is_zero() && since < ALL_HISTORY).then_some((since, age));
         if table.has_rows_of_others(client.broker()) {
             table.set_interrupted();

@@ -25,6 +25,7 @@
 mod channel;
 mod intake;
 mod query;
+mod retained;
 mod served;
 mod stored;
 mod subscription;

@@ -4,6 +4,7 @@
 //! event is therefore in the blocks, is delivered again, or is counted among the subscription's gaps.
 
 use super::intake::{Arrival, EVENTS_PER_TURN};
+use super::retained::read_retained;
 use super::wake_after;
 use crate::client::expect_stored;
 use crate::connection::request_queue::session_ended;
@@ -11,13 +12,13 @@ use crate::consume::handle::mismatch;
 use crate::consumer::{AckHandle, Consumer, Message};
 use crate::{Client, ClientError, DurableHandle, Response};
 use bytes::Bytes;
-use enroute_filter::{Filter, Test};
+use enroute_filter::{Filter, Limits, Test};
 use enroute_live::{Block, Table, TableOptions};
 use enroute_protocol::{
     ASK_ATTRIBUTE, CommandExt, DurableInfo, DurableOptions, Refusal, ReplyExt, StartPosition, StateBytes, StateCommand,
     TABLE_ATTRIBUTE, guard_tables,
 };
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::{BoxFuture, OptionFuture, Shared};
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
@@ -39,12 +40,14 @@ const FULL_BYTES: u64 = 448 << 20;
 const SMALL_TABLE_BYTES: usize = 4 << 20;
 
 /// How a table is stored. This is internal to Enroute's crates.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Storage {
     /// The time since 1970 up to which losses are no longer reported.
     pub accepted_until: Option<Duration>,
-    /// Whether the broker has failed to join its network, so that a new table misses the history of others.
-    pub is_isolated: bool,
+    /// Waits until the broker has joined its network, and returns false if that takes too long.
+    pub joined: Shared<BoxFuture<'static, bool>>,
+    /// Whether a new table starts with the retained messages, which makes its broker keep them.
+    pub reads_retained: bool,
     /// Compresses a block. The program supplies this, so that clients need no such library.
     pub compress: fn(&[u8]) -> io::Result<Vec<u8>>,
     /// The inverse.
@@ -61,6 +64,8 @@ impl Storage {
 struct Store {
     handle: DurableHandle,
     storage: Storage,
+    /// See [`TableOptions::clearings`].
+    clearings: Option<Filter>,
 }
 
 /// The result of a save.
@@ -75,7 +80,7 @@ struct Saved {
 
 pub(super) struct StoredFeed {
     store: Store,
-    /// The filter of the subscription.
+    /// The filter of the subscription, without the marked clearings.
     scope: Filter,
     /// `None` until a save has attached a new one.
     consumer: Option<Consumer>,
@@ -109,22 +114,37 @@ impl StoredFeed {
         options: &TableOptions,
         storage: Storage,
         table: &mut Table,
+        started: Instant,
     ) -> Result<(StoredFeed, bool), ClientError> {
         let handle = client.durable_handle_here(&format!("{}{name}", Storage::PREFIX)).await?.force(true);
-        let store = Store { handle, storage };
+        let store = Store { handle, storage, clearings: options.clearings() };
         let (exists, is_new) = match store.load(table).await {
             Err(ClientError::Refused(Refusal::UnknownName { .. })) => (false, true),
             loaded => (true, !loaded?),
         };
-        table.finish_loading(storage.accepted_until);
-        let scope = table.take_wider_scope().unwrap_or_else(|| options.scope.clone());
+        table.finish_loading(store.storage.accepted_until);
         // Unlike `Start`, this position reports a gap for the events that retention has deleted.
         let history = options.since.filter(|_| is_new).map(StartPosition::Ago);
+        let mut is_complete = history.is_none() || store.storage.joined.clone().await;
         if !exists {
-            store.handle.create(without_pages(&scope), history.unwrap_or_default(), DurableOptions::default()).await?;
+            store
+                .handle
+                .create(store.filter(&options.scope), history.unwrap_or_default(), DurableOptions::default())
+                .await?;
         }
-        let (consumer, now) = (Some(store.attach(&scope, history.filter(|_| exists)).await?), Instant::now());
-        let mut feed = StoredFeed {
+        // The subscription exists by now, so it gets the messages that replace these.
+        if is_new && store.storage.reads_retained {
+            is_complete &= store.storage.joined.clone().await;
+            is_complete &= read_retained(client, &options.scope, table, started).await?;
+        }
+        if !is_complete {
+            table.set_horizon(Duration::ZERO);
+        }
+        let wider = table.take_wider_scope();
+        let seek = history.filter(|_| exists || wider.is_some());
+        let scope = wider.unwrap_or_else(|| options.scope.clone());
+        let (consumer, now) = (Some(store.attach(&scope, seek).await?), Instant::now());
+        let feed = StoredFeed {
             store,
             scope,
             consumer,
@@ -144,7 +164,6 @@ impl StoredFeed {
             counted_gaps: 0,
             is_full: false,
         };
-        feed.save(table);
         Ok((feed, is_new))
     }
 
@@ -206,7 +225,7 @@ impl StoredFeed {
             .then(|| if is_urgent { Duration::ZERO } else { SAVE_INTERVAL.saturating_sub(self.last_save.elapsed()) })
     }
 
-    fn save(&mut self, table: &mut Table) {
+    pub(super) fn save(&mut self, table: &mut Table) {
         let scope = table.take_wider_scope().or_else(|| self.consumer.is_none().then(|| self.scope.clone()));
         if let Some(scope) = &scope {
             self.scope = scope.clone();
@@ -251,6 +270,12 @@ fn without_pages(scope: &Filter) -> Filter {
 }
 
 impl Store {
+    /// The filter of the subscription for a scope.
+    fn filter(&self, scope: &Filter) -> Filter {
+        let all = [scope].into_iter().chain(&self.clearings).flat_map(|it| it.conjunctions().iter().cloned());
+        without_pages(Filter::any_of(all, &Limits::default()).as_ref().unwrap_or(scope))
+    }
+
     async fn send(&self, command: StateCommand) -> Result<Response, ClientError> {
         self.handle.client().command_ext(CommandExt::State(self.handle.name().into(), command)).await
     }
@@ -274,7 +299,7 @@ impl Store {
     }
 
     async fn attach(&self, scope: &Filter, history: Option<StartPosition>) -> Result<Consumer, ClientError> {
-        let filter = without_pages(scope);
+        let filter = self.filter(scope);
         // Only a client that uses the state may attach.
         self.send(StateCommand::Read(u64::MAX)).await?;
         // Unlike an attachment with a filter, an update returns only when the backlog is counted.

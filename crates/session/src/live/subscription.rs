@@ -8,7 +8,9 @@ use crate::consumer::{Consumer, ConsumerBuilder, Message};
 use crate::{Client, ClientError, ConnectionStatus, ResumeToken, WhenFull};
 use enroute_filter::Filter;
 use enroute_live::{Table, TableOptions};
-use futures::future::{BoxFuture, OptionFuture};
+use enroute_protocol::{EventId, Refusal};
+use futures::future::{BoxFuture, OptionFuture, join};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -18,6 +20,13 @@ const TOKEN_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct SubscriptionFeed {
     consumer: Consumer,
+    /// Receives the marked clearings that the scope misses. It is separate because access rules may refuse or end it.
+    clearings: Option<Consumer>,
+    /// Its messages, which wait for the earlier events of the scope.
+    cleared: Vec<Arrival>,
+    /// Two replays report a common gap twice. These are the ends of the gaps that have come once, and the repeats.
+    single_gaps: BTreeSet<EventId>,
+    repeated_gaps: u64,
     /// A consumer with a wider filter, which replaces this one when it has started. The table ignores duplicates.
     successor: Option<BoxFuture<'static, Result<Consumer, ClientError>>>,
     /// The position at which a successor resumes, which is before the row that needs it, and the time of that copy.
@@ -56,8 +65,22 @@ fn from_start(builder: ConsumerBuilder, since: Option<Duration>) -> ConsumerBuil
 impl SubscriptionFeed {
     pub(super) async fn start(client: &Client, options: &TableOptions) -> Result<SubscriptionFeed, ClientError> {
         let (scope, since, earlier) = (options.scope.clone(), options.since, losses(&client.connection()));
+        let subscribe = |filter, since| from_start(builder(client, filter), since).into_future();
+        // The clearings are requested first, so that they are in effect for the first row.
+        let clearings = async { subscribe(options.clearings()?, since.map(|_| Duration::ZERO)).await.ok() };
+        let (clearings, consumer) = match join(clearings, subscribe(scope.clone(), since)).await {
+            (Some(clearings), Err(ClientError::Refused(Refusal::Limit { .. }))) => {
+                drop(clearings);
+                (None, subscribe(scope.clone(), since).await)
+            }
+            started => started,
+        };
         Ok(SubscriptionFeed {
-            consumer: from_start(builder(client, scope.clone()), since).await?,
+            consumer: consumer?,
+            clearings,
+            cleared: Vec::new(),
+            single_gaps: BTreeSet::new(),
+            repeated_gaps: 0,
             successor: None,
             token: None,
             scope,
@@ -80,6 +103,10 @@ impl SubscriptionFeed {
                 Some(Ok(message)) => self.accept(message),
                 None if !self.is_caught_up && self.consumer.is_caught_up() => self.is_caught_up = true,
                 _ => return Err(self.consumer.ended().unwrap_or_else(session_ended)),
+            },
+            Some(next) = OptionFuture::from(self.clearings.as_mut().map(Consumer::next)) => match next {
+                Some(Ok(message)) => self.cleared.push(self.arrival(message)),
+                _ => self.clearings = None,
             },
             Some(started) = OptionFuture::from(self.successor.as_mut()) => self.replace(started, table),
         }
@@ -112,12 +139,20 @@ impl SubscriptionFeed {
         // Only a durable event advances the token.
         let is_durable = self.consumer.resume_token().is_some_and(|token| token.last.get(&id.origin) == Some(&id));
         self.has_volatile_events |= !is_durable;
+        self.events.push(self.arrival(message));
+    }
+
+    fn arrival(&self, message: Message) -> Arrival {
         let age = if self.since.is_some() { message.age() } else { Duration::ZERO };
-        self.events.push((id, message.split().0.event, age));
+        (message.id(), message.split().0.event, age)
     }
 
     pub(super) fn take_events(&mut self) -> Vec<Arrival> {
         self.read(EVENTS_PER_TURN);
+        if self.is_caught_up && !self.cleared.is_empty() {
+            self.read(self.consumer.buffered_len());
+            self.events.append(&mut self.cleared);
+        }
         std::mem::take(&mut self.events)
     }
 
@@ -129,7 +164,14 @@ impl SubscriptionFeed {
     ) -> Option<Filter> {
         let (lost, interruptions) = losses(connection);
         let (lost, interruptions) = (lost.saturating_sub(self.earlier.0), interruptions.saturating_sub(self.earlier.1));
-        table.set_lost(lost + if self.has_volatile_events { interruptions } else { 0 });
+        for gap in self.clearings.iter_mut().flat_map(Consumer::take_gaps) {
+            if !self.single_gaps.insert(gap.until) {
+                self.single_gaps.remove(&gap.until);
+                self.repeated_gaps += 1;
+            }
+        }
+        let lost = lost.saturating_sub(self.repeated_gaps) + if self.has_volatile_events { interruptions } else { 0 };
+        table.set_lost(lost.max(table.stats().lost));
         if interruptions > 0 && !self.has_volatile_events {
             table.set_interrupted();
         }

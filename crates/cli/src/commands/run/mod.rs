@@ -208,6 +208,7 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
     }
     config.data_dir = options.data_dir.or(config.data_dir.take());
     tables.joins_network = !config.peers.is_empty() || !config.leaf.is_empty();
+    let is_core = config.leaf.is_empty();
     if config.data_dir.is_none() {
         tables.check_without_log()?;
     }
@@ -217,6 +218,7 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
     options.membership.apply(settings);
     let gateway = loaded.gateway.with(&options.gateway);
     loaded.settings.expects_mqtt = gateway.serves_mqtt();
+    loaded.tables.reads_retained = is_core || gateway.serves_mqtt();
     Ok(Configuration { gateway, replicas: options.replicas.or(loaded.replicas), ..loaded })
 }
 

@@ -24,6 +24,7 @@ use axum::response::Response;
 use batch::Batch;
 use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, Limit};
 use enroute_protocol::attribute::{MQTT_AT, MQTT_QOS, MQTT_RETAIN};
+use enroute_session::conversion::clearing_mark;
 use enroute_session::{Mode, chain_digest};
 use records::{Record, Records};
 use std::fmt::Display;
@@ -101,6 +102,7 @@ pub(crate) async fn publish_to_topic(
     let sessions = app.sessions(&caller).await?;
     let batch = Batch::new(&sessions.publisher, caller, mode, &parameters, &headers)?;
     let body = read_payload(body).await?;
+    attributes.extend(clearing_mark(retain, &body));
     // The event of a retained message has the time of this attempt.
     let digest = retain.then(|| chain_digest(chain_digest(qos.into(), topic.as_bytes()), &body));
     publish_one(batch, payload::event(attributes, body)?, digest).await
