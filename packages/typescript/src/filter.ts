@@ -102,11 +102,12 @@ export function wireFilter(filter: string | Filter, params?: Params): WireFilter
   return parts.length === 1 && parts[0] ? parts[0] : { all_of: parts };
 }
 
-/** Returns the fields `filter` and `params` of a body, in the form of release 0.1.2 if possible. */
+/** Returns the fields `filter` and `params` of a body, and `narrowed_by` only if it is needed. */
 export function filterFields(filter: string | Filter | undefined, params: Params | undefined): object {
   if (filter == null) return { params: params && wireParams(params) };
   const wire = wireFilter(filter, params);
-  return "text" in wire ? { filter: wire.text, params: wire.params } : { filter: wire };
+  const [first, ...others] = "text" in wire ? [wire] : wire.all_of;
+  return { filter: first?.text, params: first?.params, narrowed_by: others.length > 0 ? others : undefined };
 }
 
 /** Returns filters as a query of release 0.1.2, unless they need more or their parameters conflict. */

@@ -5,7 +5,7 @@
 //! of its own.
 
 use super::consumers::{Consumers, Prefetched};
-use super::filters::{BoundFilter, FilterJson, Params};
+use super::filters::{BoundFilter, Params, PartJson};
 use super::input::{Count, check_name, check_range, count, duration, parse_duration, read_options};
 use super::json;
 use super::output::{Content, encode};
@@ -46,8 +46,9 @@ pub(crate) struct Target {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Definition {
-    filter: Option<FilterJson>,
+    filter: Option<String>,
     params: Option<Params>,
+    narrowed_by: Option<Vec<PartJson>>,
     pub(super) from: Option<String>,
     key: Option<String>,
     max_attempts: Option<Count>,
@@ -170,7 +171,7 @@ pub(super) fn stored_filter(caller: &Caller, requested: Filter) -> Result<Filter
 
 impl Definition {
     pub(super) fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
-        let filter = BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())?;
+        let filter = BoundFilter::of_fields(self.filter.as_deref(), self.params.as_ref(), self.narrowed_by.as_deref())?;
         filter.map(|filter| stored_filter(caller, filter.parse()?)).transpose()
     }
 

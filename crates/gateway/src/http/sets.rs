@@ -1,7 +1,7 @@
 //! `/v1/sets`: edits filter sets. Their queues are consumed and administered as durable subscriptions.
 
 use super::durable::{Definition, Target, authorize_change, show_if_exists};
-use super::filters::{BoundFilter, FilterJson, Params};
+use super::filters::{BoundFilter, Params, PartJson};
 use super::input::{Object, check_range, read_options};
 use super::{json, output, publish};
 use crate::access::Caller;
@@ -33,13 +33,15 @@ struct Entry {
     name: String,
     filter: Option<Box<RawValue>>,
     params: Option<Box<RawValue>>,
+    narrowed_by: Option<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Single {
-    filter: FilterJson,
+    filter: String,
     params: Option<Params>,
+    narrowed_by: Option<Vec<PartJson>>,
 }
 
 fn field<T: DeserializeOwned>(json: Option<&RawValue>) -> Result<Option<T>, Problem> {
@@ -47,19 +49,20 @@ fn field<T: DeserializeOwned>(json: Option<&RawValue>) -> Result<Option<T>, Prob
     value.map_err(|error| Problem::bad("options", error.to_string()))
 }
 
-/// Returns the filter to store for the caller, and the warnings about it.
-fn prepare(
-    caller: &Caller,
-    filter: Option<FilterJson>,
-    params: Option<Params>,
-) -> Result<(Filter, Vec<String>), Problem> {
-    let bound = BoundFilter::of_fields(filter.as_ref(), params.as_ref())?.ok_or_else(Problem::no_filter)?;
-    Ok((caller.authorize_exclusive(bound.parse()?)?, bound.warnings()))
+impl Single {
+    /// Returns the filter to store for the caller, and the warnings about it.
+    fn prepare(&self, caller: &Caller) -> Result<(Filter, Vec<String>), Problem> {
+        let bound = BoundFilter::of_fields(Some(&self.filter), self.params.as_ref(), self.narrowed_by.as_deref())?;
+        let bound = bound.ok_or_else(Problem::no_filter)?;
+        Ok((caller.authorize_exclusive(bound.parse()?)?, bound.warnings()))
+    }
 }
 
 impl Entry {
     fn prepare(&self, caller: &Caller) -> Result<(Filter, Vec<String>), Problem> {
-        prepare(caller, field(self.filter.as_deref())?, field(self.params.as_deref())?)
+        let filter = field(self.filter.as_deref())?.ok_or_else(Problem::no_filter)?;
+        let (params, narrowed_by) = (field(self.params.as_deref())?, field(self.narrowed_by.as_deref())?);
+        Single { filter, params, narrowed_by }.prepare(caller)
     }
 }
 
@@ -112,8 +115,8 @@ pub(super) async fn create(target: Target, headers: HeaderMap, body: Body) -> Re
 
 pub(super) async fn put(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
     let name = filter_name(&target)?;
-    let Single { filter, params } = read_options(&headers, body).await?;
-    let (filter, warnings) = prepare(&target.caller, Some(filter), params)?;
+    let single: Single = read_options(&headers, body).await?;
+    let (filter, warnings) = single.prepare(&target.caller)?;
     let subscribed = open_to_put(&target).await?.put(name, filter).await?;
     Ok(json(&json!({ "missing": output::missing([subscribed]), "warnings": warnings })))
 }

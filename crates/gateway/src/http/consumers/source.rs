@@ -2,7 +2,7 @@
 
 use crate::access::Caller;
 use crate::http::durable;
-use crate::http::filters::{BoundFilter, FilterJson, Params};
+use crate::http::filters::{BoundFilter, Params, PartJson};
 use crate::http::input::{Count, check_name, count, duration};
 use crate::problem::Problem;
 use enroute_filter::Filter;
@@ -23,8 +23,9 @@ const MAX_GROUP_BYTES: usize = 200;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Definition {
-    filter: Option<FilterJson>,
+    filter: Option<String>,
     params: Option<Params>,
+    narrowed_by: Option<Vec<PartJson>>,
     pub(super) durable: Option<String>,
     group: Option<String>,
     shared: Option<bool>,
@@ -82,7 +83,7 @@ impl Definition {
 
     /// Returns the filter, and the warnings about likely mistakes in it.
     pub(super) fn filter(&self) -> Result<(Option<Filter>, Vec<String>), Problem> {
-        match BoundFilter::of_fields(self.filter.as_ref(), self.params.as_ref())? {
+        match BoundFilter::of_fields(self.filter.as_deref(), self.params.as_ref(), self.narrowed_by.as_deref())? {
             Some(bound) => Ok((Some(bound.parse()?), bound.warnings())),
             None => Ok((None, Vec::new())),
         }

@@ -20,7 +20,7 @@ const MAX_BODY_BYTES: usize = 256 << 10;
 const MAX_FILTERS: usize = 100;
 const MAX_PARTS: usize = 16;
 
-/// A filter in a body.
+/// A filter in the body of a stream or an explanation.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = r#"a filter must be a string, {"text": …, "params": {…}} or {"all_of": […]}"#)]
 pub(super) enum FilterJson {
@@ -29,7 +29,7 @@ pub(super) enum FilterJson {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = r#"a part of a filter must be a string or {"text": …, "params": {…}}"#)]
 pub(super) enum PartJson {
     Text(String),
     WithParams(Object<WithParams>),
@@ -98,16 +98,21 @@ impl BoundFilter {
         Ok(BoundFilter { first: Part::of(first)?, others: others.iter().map(Part::of).collect::<Result<_, _>>()? })
     }
 
-    /// Reads the fields `filter` and `params` of a body, which may omit the filter unless it binds values.
-    pub(super) fn of_fields(json: Option<&FilterJson>, params: Option<&Params>) -> Result<Option<Self>, Problem> {
-        let bindings = params::of_json(params)?;
-        match json {
-            Some(FilterJson::One(PartJson::Text(text))) => Ok(Some(BoundFilter::new(text, bindings.into()))),
-            json if bindings.is_empty() => json.map(BoundFilter::of).transpose(),
-            Some(_) => Err(Problem::bad("invalid_argument", "params applies only to a filter that is a string")
-                .hint("move the values into the filter's own params")),
-            None => Err(Problem::no_filter()),
+    /// Reads the fields `filter`, `params` and `narrowed_by` of a body. The last two need the first.
+    pub(super) fn of_fields(
+        text: Option<&str>,
+        params: Option<&Params>,
+        narrowed_by: Option<&[PartJson]>,
+    ) -> Result<Option<Self>, Problem> {
+        let (bindings, others) = (params::of_json(params)?, narrowed_by.unwrap_or_default());
+        if others.len() >= MAX_PARTS {
+            return Err(Problem::bad("options", format!("narrowed_by must have fewer than {MAX_PARTS} filters")));
         }
+        let Some(text) = text else {
+            return if bindings.is_empty() && others.is_empty() { Ok(None) } else { Err(Problem::no_filter()) };
+        };
+        let others = others.iter().map(Part::of).collect::<Result<_, _>>()?;
+        Ok(Some(BoundFilter { others, ..BoundFilter::new(text, bindings.into()) }))
     }
 
     /// Returns the filters in the query parameter `name`, and then those from the body.

@@ -30,7 +30,9 @@ async fn invalid_filters_in_bodies_are_refused() {
         ("subscribe", json!({}), "400 no_filter"),
         ("live?table=t", json!({ "filters": ["TRUE"] }), "400 invalid_argument"),
         ("live?table=t&where=a", json!({ "where": "b" }), "400 parameter_value"),
-        ("consumers", json!({ "filter": { "text": "a = :a" }, "params": { "a": 1 } }), "400 invalid_argument"),
+        ("consumers", json!({ "filter": { "text": "TRUE" } }), "400 options"),
+        ("consumers", json!({ "filter": "TRUE", "narrowed_by": vec!["TRUE"; 16] }), "400 options"),
+        ("consumers", json!({ "durable": "d", "narrowed_by": ["TRUE"] }), "400 no_filter"),
     ] {
         assert_eq!(Api::new(&site).error(&format!("POST /v1/{path}"), body.clone()).await, error, "{body}");
     }
@@ -45,4 +47,21 @@ async fn a_list_that_is_too_long_for_a_durable_subscription_fits_a_set() {
     assert_eq!(api.error("PUT /v1/durable/long", body.clone()).await, "400 limit_tokens");
     body["durable"] = "long".into();
     assert_eq!(api.error("POST /v1/consumers", body).await, "400 limit_tokens");
+}
+
+#[tokio::test]
+async fn further_parts_only_narrow_a_stored_filter() {
+    let site = site("narrowed", "").await;
+    let api = Api::new(&site);
+    let parts = json!(["b = 1 OR TRUE", { "text": "c = :x", "params": { "x": 2 } }]);
+    let mut body = json!({ "filter": "a = :x", "params": { "x": 1 }, "narrowed_by": parts });
+    for line in ["PUT /v1/durable/d", "PATCH /v1/durable/d", "PUT /v1/sets/s"] {
+        assert_eq!(api.ok(line, body.clone()).await["filter"], "a = 1 AND c = 2", "{line}");
+    }
+    // The set would refuse a wider filter.
+    api.ok("PUT /v1/sets/s/filters?name=one", body.clone()).await;
+    body["name"] = "two".into();
+    assert_eq!(api.ok("POST /v1/sets/s/filters", json!({ "filters": [body] })).await["stored"], 1);
+    let borrowing = json!({ "filter": "a = :x", "params": { "x": 1 }, "narrowed_by": ["b = :x"] });
+    assert_eq!(api.send("PUT /v1/durable/e", borrowing).await.json()["filter"], "b = :x");
 }
