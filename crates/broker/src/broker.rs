@@ -167,6 +167,12 @@ impl Broker {
         self.streams.has_replay(&(client, name.clone()))
     }
 
+    /// Whether this broker stores a filter set of this name. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn has_filter_set(&self, name: &str) -> bool {
+        self.streams.journal.is_set(name)
+    }
+
     /// The longest time between two records of the running time while nothing is appended, or `None` if they must be
     /// frequent. Only this project's driver uses it, and it may change.
     #[doc(hidden)]

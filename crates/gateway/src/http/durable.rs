@@ -287,6 +287,10 @@ pub(crate) async fn peek(target: Target) -> Result<Response, Problem> {
     let count = check_range("count", parameters.number("count")?.unwrap_or(DEFAULT_PEEK_COUNT), 1..=MAX_PEEK_COUNT)?;
     let as_documents = parameters.flag("document")?;
     let waiting = target.connect(false).await?.peek(count as u32).await?;
+    // The names of a set's filters are as private as the filters.
+    if waiting.iter().any(|it| !it.matched.is_empty()) {
+        authorize_change(caller, &target.name)?;
+    }
     let events = waiting.iter().filter(|it| caller.may_read(&it.event)).map(|it| {
         let content = Content::new(&it.event, as_documents);
         encode(&Peeked { id: it.id.to_string(), age_ms: it.age.as_millis(), matched: &it.matched, content })

@@ -130,6 +130,30 @@ async fn a_user_has_only_the_rights_that_its_issuer_grants() {
 }
 
 #[tokio::test]
+async fn an_end_user_or_a_reader_neither_sees_nor_changes_the_alerts_of_others() {
+    let reader = user("reader", "reader") + "publish = 'FALSE'\n";
+    let settings = reader + &settings("sets", OLD, "subscribe = 'TRUE'\nmax_queues = 1");
+    let site = Site::of(Node::builder().data_dir(TempDir::for_test("jwt-sets-data")), &settings).await;
+    for (line, body) in [
+        ("PUT /v1/sets/alerts", r#"{"filter":"n > 0"}"#),
+        ("PUT /v1/sets/alerts/filters?name=bob", r#"{"filter":"n = 1"}"#),
+        ("POST /v1/sets/alerts/filters", r#"{"filters":[]}"#),
+        ("GET /v1/sets/alerts/filters", ""),
+        ("POST /v1/sets/alerts/match", r#"{"n":1}"#),
+        ("POST /v1/events?durable", r#"{"n":1}"#),
+        ("GET /v1/durable/alerts/events", ""),
+        ("POST /v1/consumers", r#"{"durable":"alerts","shared":true}"#),
+        ("DELETE /v1/sets/alerts/filters?name=bob", ""),
+        ("DELETE /v1/durable/alerts", ""),
+    ] {
+        for token in [&token(OLD, json!({})), "reader"] {
+            assert_eq!(site.call(line, &bearer(token), body).await.status, 403, "{line}");
+        }
+        assert!(site.call(line, BACKEND, body).await.status < 300, "{line}");
+    }
+}
+
+#[tokio::test]
 async fn a_private_table_has_the_size_that_the_issuer_allows() {
     let site = Site::with(&settings("table", OLD, "subscribe = 'TRUE'\nmax_table_size = 10000")).await;
     let mut live = Stream::open(&site, "/v1/live?filter=TRUE&key=n", &bearer(&token(OLD, json!({})))).await;

@@ -123,6 +123,8 @@ pub(crate) struct ExtensionRequest {
     pub(crate) command: CommandExt,
     /// The events that the client may read, or `None` for all.
     pub(crate) readable: Option<Filter>,
+    /// The command's durable subscription, if the client may use it only as long as it is not a filter set.
+    pub(crate) unless_set: Option<Arc<str>>,
 }
 
 /// A client's request, validated and authorized.

@@ -175,7 +175,7 @@ impl EventLoop {
     }
 
     /// Applies `push` to a client's outbox, and schedules a wake-up of its writer if that returns true.
-    fn enqueue(&mut self, client: ClientId, push: impl FnOnce(&Outbox) -> bool) {
+    pub(super) fn enqueue(&mut self, client: ClientId, push: impl FnOnce(&Outbox) -> bool) {
         if self.outbox(client).is_some_and(push) {
             self.to_wake.push(Endpoint::Client(client));
         }

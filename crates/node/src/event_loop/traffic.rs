@@ -9,7 +9,8 @@
 use super::{Endpoint, EventLoop, WAKE_INTERVAL, has_several_workers};
 use crate::channels::event_loop::{ClientRequest, ExtensionRequest, Traffic};
 use crate::queues::batches::BatchSizer;
-use enroute_broker::{Broker, ClientId, CommandExt, Input, InputExt};
+use crate::security::access::foreign_set;
+use enroute_broker::{Broker, ClientId, CommandExt, Input, InputExt, Reply};
 use futures::future::BoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -196,8 +197,14 @@ impl EventLoop {
                 self.release_source(permit);
             }
             Traffic::Extension { client, request, permit } => {
-                let ExtensionRequest { request, command, readable } = *request;
-                self.handle_ext(InputExt::Command { client, request, command, readable });
+                let ExtensionRequest { request, command, readable, unless_set } = *request;
+                match unless_set.filter(|name| !cfg!(enroute_bare_leaf) && self.broker.has_filter_set(name)) {
+                    Some(name) => {
+                        self.enqueue(client, |outbox| outbox.reply(request, Reply::Refused(foreign_set(&name))));
+                        self.flush_notifications();
+                    }
+                    None => self.handle_ext(InputExt::Command { client, request, command, readable }),
+                }
                 self.release_source(permit);
             }
             Traffic::LinkEnded(link) => self.on_link_ended(link),

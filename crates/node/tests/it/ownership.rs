@@ -145,6 +145,7 @@ async fn a_dead_letter_of_a_forbidden_event_is_withheld_everywhere() {
 #[tokio::test]
 async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
     let rules = RULES.replace("narrow = true", "narrow = true\nlimits = { subscriptions = 2 }");
+    let rules = rules.replace(r#"["orders"]"#, r#"["orders", "wide"]"#);
     let node = Rules::new(&rules).node("filter-sets").await;
     let (other, restricted) = (user(&node, "bob").await, user(&node, "positive").await);
     let own = restricted.filter_set("orders").await.unwrap();
@@ -158,15 +159,25 @@ async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
     let message = within("a message", worker.next()).await.unwrap().unwrap();
     assert_eq!((number(message.event()), message.matched()), (1, &["narrowed".into()][..]));
 
-    other.filter_set("wide").await.unwrap().put("a", filter("n = 1")).await.unwrap();
-    for (client, name) in [(&other, "orders"), (&restricted, "wide")] {
+    let admin = client(&node).await;
+    for name in ["wide", "unclaimed"] {
+        admin.filter_set(name).await.unwrap().put("a", filter("n = 1")).await.unwrap();
+    }
+    for (client, name) in [(&other, "orders"), (&restricted, "wide"), (&other, "unclaimed")] {
         let set = client.filter_set(name).await.unwrap();
         assert_not_owner(set.put("b", filter("n = 2")).await);
         assert_not_owner(set.remove("a").await);
         assert_not_owner(set.list("", None, 10).await);
         assert_not_owner(set.matches(&event(1)).await);
         assert_not_owner(set.queue().consumer(None).await);
+        assert_not_owner(set.queue().peek(1).await);
+        // The attempt to attach would let a client delete an ordinary subscription, with either command.
+        assert_not_owner(call(client, name, DurableCommand::Attach(Attachment::default())).await);
+        assert_not_owner(call(client, name, DurableCommand::Delete).await);
+        assert_not_owner(call(client, name, DurableCommand::Attach(Attachment::default())).await);
+        assert_not_owner(client.delete_durable(name).await);
     }
+    call(&user(&node, "admin").await, "unclaimed", DurableCommand::Delete).await.unwrap();
 }
 
 #[tokio::test]

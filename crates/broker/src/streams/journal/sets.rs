@@ -91,6 +91,10 @@ impl Ledger {
 }
 
 impl Journal {
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.ledger().is_set(name)
+    }
+
     /// Checks that the log's format has entries for sets.
     pub(crate) fn check_format_for_sets(&self) -> Result<(), Refusal> {
         let message = "filter sets need log format 2, which begins shortly after the broker and all of its \

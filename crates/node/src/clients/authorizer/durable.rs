@@ -42,7 +42,19 @@ impl ClientAuthorizer {
             self.send(ServerFrameExt::Reply { request, reply }.into());
             return None;
         }
-        Some(Authorized::Extension(Box::new(ExtensionRequest { request, command, readable })))
+        Some(self.extension(request, command, readable))
+    }
+
+    fn extension(&self, request: RequestId, command: CommandExt, readable: Option<Filter>) -> Authorized {
+        let unless_set = match &command {
+            CommandExt::Durable { name, .. } if self.is_barred_from_set(name) => Some(name.clone()),
+            _ => None,
+        };
+        Authorized::Extension(Box::new(ExtensionRequest { request, command, readable, unless_set }))
+    }
+
+    fn is_barred_from_set(&self, name: &str) -> bool {
+        !cfg!(enroute_bare_leaf) && !self.permit.may_use_set(name)
     }
 
     /// The owner of this client's idempotency keys. It is not the peer id, which may change when a client restarts.
@@ -61,18 +73,17 @@ impl ClientAuthorizer {
             Command::SubscribeDurably { name, filter, shared } => self.readable_with_filter(name).map(|readable| {
                 let mut attachment = Attachment::default();
                 (attachment.filter, attachment.shared) = (Some(filter.clone()), shared.clone());
-                (name.clone(), DurableCommand::Attach(attachment), readable)
+                (name.clone(), DurableCommand::Attach(attachment), Some(readable))
             }),
             Command::Forget { name } => {
-                self.readable_to_manage(name).map(|readable| (name.clone(), DurableCommand::Delete, readable))
+                let readable = self.readable_to_manage(name);
+                let needs_check = readable.is_some() || self.is_barred_from_set(name);
+                needs_check.then(|| (name.clone(), DurableCommand::Delete, readable))
             }
             _ => None,
         };
         match converted {
-            Some((name, command, readable)) => {
-                let command = CommandExt::Durable { name, command };
-                Authorized::Extension(Box::new(ExtensionRequest { request, command, readable: Some(readable) }))
-            }
+            Some((name, command, readable)) => self.extension(request, CommandExt::Durable { name, command }, readable),
             None => Authorized::Request(ClientRequest::Command { request, command }),
         }
     }

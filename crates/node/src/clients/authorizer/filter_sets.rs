@@ -2,6 +2,7 @@
 
 use super::ClientAuthorizer;
 use super::subscriptions::Kind;
+use crate::security::access::foreign_set;
 use enroute_broker::{FilterBatch, NamedFilter, Refusal, Right, SetCommand};
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -17,7 +18,10 @@ impl ClientAuthorizer {
         command: &mut SetCommand,
     ) -> Result<Option<Filter>, Refusal> {
         self.require(Right::Subscribe)?;
-        self.check_name(name)?;
+        if !self.permit.may_use_set(name) {
+            self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
+            return Err(foreign_set(name));
+        }
         let may_create = matches!(command, SetCommand::Create { .. } | SetCommand::Put(_));
         if may_create && !self.subscriptions.has(name, Kind::Durable) {
             self.register(Kind::Durable, name, &Filter::never())?;

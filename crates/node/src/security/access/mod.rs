@@ -11,6 +11,7 @@ mod permit;
 mod rules;
 
 pub(crate) use leaf::LeafAuthorizer;
+pub(crate) use names::foreign_set;
 pub use permit::Permit;
 pub(crate) use rules::Principal;
 pub use rules::{AccessRules, parse_who};

@@ -1,5 +1,6 @@
 //! Ownership of the names of durable subscriptions, groups and producers.
 
+use enroute_broker::{Refusal, RejectionKind};
 use serde::{Deserialize, Deserializer, de::Error};
 
 /// A name that a rule claims, or a prefix of names followed by `*`.
@@ -25,4 +26,11 @@ impl<'de> Deserialize<'de> for NamePattern {
         }
         Ok(NamePattern(text))
     }
+}
+
+/// The refusal for a client that may not use a filter set.
+pub(crate) fn foreign_set(name: &str) -> Refusal {
+    RejectionKind::NotOwner.refusal(format_args!(
+        "only its owner or an admin may use the filter set {name:?}: add the name to `owns` in this client's rule"
+    ))
 }

@@ -190,6 +190,12 @@ impl Permit {
         }
     }
 
+    /// Whether the client may use a filter set of this name. A set holds the filters of many users and its messages
+    /// name them, so the right to read its events is not enough.
+    pub(crate) fn may_use_set(&self, name: &str) -> bool {
+        self.owns(name) || self.is_unrestricted_admin()
+    }
+
     /// Checks whether the client may use the name of a durable subscription, group or producer.
     ///
     /// # Errors
