@@ -1,7 +1,7 @@
 //! Streams over one WebSocket.
 
 use crate::limits::reached_limits;
-use crate::site::{Site, soon, user};
+use crate::site::{Site, Stream, soon, user};
 use futures::{SinkExt, StreamExt};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -106,4 +106,18 @@ async fn a_socket_counts_as_a_connection_until_it_is_closed() {
         assert_eq!(socket.next(1).await, "stream 1 is open");
     };
     assert_eq!(tokio::join!(site.call("GET /healthz", "", ""), soon(violate_protocol)).0.status, 200);
+}
+
+#[tokio::test]
+async fn streams_without_a_token_share_their_quotas_with_http() {
+    const LIVE: &str = "/v1/live?filter=TRUE&key=n";
+    for (setting, path) in [("max_streams", EVENTS), ("max_streams_per_user", EVENTS), ("max_live_queries", LIVE)] {
+        let site = Site::with(&format!("[http_limits]\n{setting} = 2")).await;
+        let _over_http = Stream::open(&site, path, "").await;
+        let mut socket = Socket::connect(&site, &[]).await.unwrap();
+        assert_eq!(socket.open(1, path, json!({})).await, 200);
+        assert_eq!(socket.open(2, path, json!({})).await, 503);
+        assert_eq!(Socket::connect(&site, &[]).await.unwrap().open(1, path, json!({})).await, 503);
+        assert_eq!(reached_limits(&site).await, [format!("gateway.http_limits.{setting}")]);
+    }
 }
