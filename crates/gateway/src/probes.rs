@@ -4,7 +4,7 @@
 //! server describes the process that it runs in. It needs no token and changes nothing.
 
 use crate::GatewayError;
-use crate::http::{json, replica_metrics};
+use crate::http::{Place, json, replica_metrics};
 use crate::problem::Problem;
 use crate::quotas::Quota;
 use crate::server::{accept, connections, listen, serve_http};
@@ -49,7 +49,7 @@ impl ReplicaProbes {
         let incoming = connections(listener, enroute_session::descriptors::Kind::Replica);
         let admit = |quota: &Quota| quota.try_take(MAX_CONNECTIONS);
         let accept = accept(incoming, Quota::default(), admit, move |stream, _, permit| {
-            spawn(serve_http(stream, router.clone(), None, stopping.clone(), Some(permit)));
+            spawn(serve_http(stream, router.clone(), None, stopping.clone(), Some(Place::regular(permit))));
         });
         spawn_until(stop.clone(), accept);
         Ok(ReplicaProbes { address, _stop: stop.drop_guard() })

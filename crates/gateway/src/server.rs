@@ -6,13 +6,13 @@ use crate::config::{DEFAULT_ADDRESS, GatewayConfig, Listener, MAIN_LISTENER};
 use crate::directory::{Directory, system};
 use crate::dormant::Dormant;
 use crate::error::GatewayError;
-use crate::http::{IDLE_TIMEOUT, MAX_BUFFER_BYTES, router, websocket_router};
+use crate::http::{Connections, IDLE_TIMEOUT, MAX_BUFFER_BYTES, Place, router, serve_extra, websocket_router};
 use crate::mqtt::Mqtt;
 use crate::policy::{Policy, SharedPolicy};
-use crate::quotas::{Permit, Quota};
+use crate::quotas::Quota;
 use crate::task::spawn_until;
 use crate::tls::Bytestream;
-use axum::{Extension, Router};
+use axum::{Extension, Router, middleware};
 use enroute_protocol::Problem;
 use enroute_session::descriptors::{BUDGET, Kind};
 use enroute_session::{Client, ClientError, DeviceDirectory, Options};
@@ -38,6 +38,8 @@ use tokio_util::task::TaskTracker;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that may wait to be accepted. Devices reconnect all at once after a restart.
 pub(crate) const LISTEN_BACKLOG: u32 = 4_096;
+/// Time limit for the headers of a connection beyond the limit. A silent one takes the place of a probe.
+const EXTRA_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed accept.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -144,19 +146,23 @@ impl Gateway {
         let router =
             router.layer(Extension(mqtt)).layer(Extension(app.clone())).layer(Extension(self.connections.clone()));
         let stopping = self.stopping.clone();
-        let admit = move |quota: &Quota| app.quotas().admit_connection(quota);
-        self.accept(socket, Quota::default(), admit, move |stream, peer, permit| {
-            serve_http(stream, router.clone(), Some(peer), stopping.clone(), Some(permit))
+        let connections = Arc::new(Connections::new(app));
+        let extra_router = router.clone().layer(middleware::from_fn_with_state(Arc::clone(&connections), serve_extra));
+        let extra = connections.extra.clone();
+        let admit = move |_: &Quota| connections.admit();
+        self.accept(socket, extra, admit, move |stream, peer, place: Place| {
+            let router = if place.is_extra { &extra_router } else { &router };
+            serve_http(stream, router.clone(), Some(peer), stopping.clone(), Some(place))
         });
     }
 
     /// Spawns a task that accepts connections until shutdown, as far as `admit` allows.
-    fn accept<F: Future<Output = ()> + Send + 'static>(
+    fn accept<P: Send + 'static, F: Future<Output = ()> + Send + 'static>(
         &self,
         socket: Socket,
         quota: Quota,
-        admit: impl Fn(&Quota) -> Option<Permit> + Send + Sync + 'static,
-        serve: impl Fn(Box<dyn Bytestream>, Peer, Permit) -> F + Send + Sync + 'static,
+        admit: impl Fn(&Quota) -> Option<P> + Send + Sync + 'static,
+        serve: impl Fn(Box<dyn Bytestream>, Peer, P) -> F + Send + Sync + 'static,
     ) {
         let (connections, policy, serve) = (self.connections.clone(), self.policy.clone(), Arc::new(serve));
         let Socket { incoming, index, scheme, .. } = socket;
@@ -379,11 +385,11 @@ pub(crate) fn connections(listener: TcpListener, kind: Kind) -> Incoming {
 }
 
 /// Passes each connection to `serve`, with its permit. While one waits for that, the others wait in the listen backlog.
-pub(crate) async fn accept(
+pub(crate) async fn accept<P>(
     mut incoming: Incoming,
     quota: Quota,
-    admit: impl Fn(&Quota) -> Option<Permit>,
-    serve: impl Fn(Box<dyn Bytestream>, SocketAddr, Permit),
+    admit: impl Fn(&Quota) -> Option<P>,
+    serve: impl Fn(Box<dyn Bytestream>, SocketAddr, P),
 ) {
     while let Some((stream, peer)) = incoming.next().await {
         let permit = quota.wait_for(&admit).await;
@@ -397,23 +403,23 @@ pub(crate) async fn serve_http(
     router: Router,
     peer: Option<Peer>,
     stopping: CancellationToken,
-    permit: Option<Permit>,
+    place: Option<Place>,
 ) {
-    // A WebSocket outlives this function, and keeps the permit.
-    let permit = permit.map(Arc::new);
+    let is_extra = place.as_ref().is_some_and(|place| place.is_extra);
+    let header_timeout = if is_extra { EXTRA_HEADER_TIMEOUT } else { IDLE_TIMEOUT };
     // A layer for the peer would copy all routes for each connection.
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<_>| {
         if let Some(peer) = &peer {
             request.extensions_mut().insert(peer.clone());
         }
-        if let Some(permit) = &permit {
-            request.extensions_mut().insert(Arc::clone(permit));
+        if let Some(place) = &place {
+            request.extensions_mut().insert(place.clone());
         }
         router.call(request)
     });
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(MAX_BUFFER_BYTES);
+    http.timer(TokioTimer::new()).header_read_timeout(header_timeout).max_buf_size(MAX_BUFFER_BYTES);
     let connection = http.serve_connection(TokioIo::new(stream), service).with_upgrades();
     let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {

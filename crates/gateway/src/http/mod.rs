@@ -1,5 +1,6 @@
 //! The HTTP API: its routes and their handlers.
 
+mod connections;
 mod consumers;
 mod durable;
 mod explain;
@@ -23,6 +24,7 @@ mod stream;
 mod subscribe;
 mod trace;
 
+pub(crate) use connections::{Connections, Place, serve_extra};
 pub(crate) use metrics::replica_metrics;
 
 use crate::app::App;

@@ -90,6 +90,11 @@ impl HttpQuotas {
         self.checked(listener.try_take(limit), CONNECTIONS, limit)
     }
 
+    /// Returns the number of connections that may wait at a listener's limit. Each holds a descriptor.
+    pub(crate) fn max_waiting_connections(&self) -> usize {
+        self.limits().connections.max(MIN_CONNECTIONS) / 32
+    }
+
     pub(crate) fn admit_stream(&self, caller: &Caller, kind: StreamKind) -> Result<StreamPermit, Problem> {
         let check = |permit, setting, limit, things| {
             self.checked(permit, setting, limit).ok_or_else(|| {

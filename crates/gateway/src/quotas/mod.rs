@@ -42,7 +42,7 @@ impl Quota {
     }
 
     /// Repeats an attempt to take a unit until it succeeds.
-    pub(crate) async fn wait_for(&self, attempt: impl Fn(&Quota) -> Option<Permit>) -> Permit {
+    pub(crate) async fn wait_for<P>(&self, attempt: impl Fn(&Quota) -> Option<P>) -> P {
         loop {
             let released = self.0.released.notified();
             if let Some(permit) = attempt(self) {

@@ -105,7 +105,8 @@ async fn a_socket_counts_as_a_connection_until_it_is_closed() {
         socket.send(json!({ "type": "open", "id": 1, "path": EVENTS })).await;
         assert_eq!(socket.next(1).await, "stream 1 is open");
     };
-    assert_eq!(tokio::join!(site.call("GET /healthz", "", ""), soon(violate_protocol)).0.status, 200);
+    let (next, ()) = tokio::join!(Socket::connect(&site, &[]), soon(violate_protocol));
+    assert_eq!(next.unwrap().open(1, "/status", json!({})).await, 404);
 }
 
 #[tokio::test]

@@ -7,11 +7,10 @@ mod frame;
 mod streams;
 
 use super::stream::KEEPALIVE_INTERVAL;
-use super::{IDLE_TIMEOUT, MAX_BUFFER_BYTES};
+use super::{IDLE_TIMEOUT, MAX_BUFFER_BYTES, Place};
 use crate::access::Peer;
 use crate::app::App;
 use crate::problem::Problem;
-use crate::quotas::Permit;
 use axum::body::{Body, Bytes};
 use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
@@ -25,7 +24,6 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use std::sync::Arc;
 use streams::Streams;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
@@ -51,7 +49,7 @@ pub(super) async fn upgrade(
     State(app): State<App>,
     Extension(SocketRoutes(router)): Extension<SocketRoutes>,
     Extension(peer): Extension<Peer>,
-    Extension(permit): Extension<Arc<Permit>>,
+    Extension(place): Extension<Place>,
     headers: HeaderMap,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
 ) -> Result<Response, Problem> {
@@ -70,7 +68,7 @@ pub(super) async fn upgrade(
             send(&mut socket, Message::Close(Some(frame))).await;
         }
         // Until here, the socket counts as an HTTP connection.
-        drop(permit);
+        drop(place);
     }))
 }
 
