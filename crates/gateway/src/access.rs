@@ -28,6 +28,9 @@ const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 /// An ACL file that lets a user read this topic lets it monitor all clients.
 const CLIENT_STATISTICS: &str = "$SYS/broker/clients/connected";
 
+const NO_TOKEN_HINT: &str = "send the header Authorization: Bearer TOKEN";
+const NEW_TOKEN_HINT: &str = "get a valid token from its issuer, or from the gateway's operator";
+
 /// The party on whose behalf the gateway connects to the broker. It selects the access rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -162,11 +165,10 @@ impl Access {
     fn of_token(&self, token: Option<&str>) -> Result<Caller, Problem> {
         let ignores_tokens = !self.has_users() && self.is_open();
         match token.filter(|_| !ignores_tokens) {
-            Some(token) => self.user(token).map_err(|Rejection { detail, hint }| match hint {
-                Some(hint) => unauthorised(detail).hint(hint),
-                None => unauthorised(detail),
-            }),
-            None => self.anonymous.clone().ok_or_else(|| unauthorised("this gateway requires a token")),
+            Some(token) => self
+                .user(token)
+                .map_err(|Rejection { detail, hint }| unauthorised(detail, hint.as_deref().unwrap_or(NEW_TOKEN_HINT))),
+            None => self.anonymous.clone().ok_or_else(|| unauthorised("this gateway requires a token", NO_TOKEN_HINT)),
         }
     }
 }
@@ -175,8 +177,8 @@ fn topic_rights(acl: Option<&AclFile>, user: Option<&str>) -> Option<Arc<TopicRi
     acl.map(|acl| Arc::new(TopicRights::new(Some(acl.rules(user, None)))))
 }
 
-fn unauthorised(detail: &str) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "token", detail).hint("send the header Authorization: Bearer TOKEN")
+fn unauthorised(detail: &str, hint: &str) -> Problem {
+    Problem::new(StatusCode::UNAUTHORIZED, "token", detail).hint(hint)
 }
 
 fn forbidden(detail: &str) -> Problem {
@@ -321,7 +323,7 @@ impl Caller {
     /// Checks that the caller may publish this event.
     pub(crate) fn authorize_publish(&self, event: &Event) -> Result<(), Problem> {
         if self.revoked.is_cancelled() {
-            return Err(unauthorised(self.revocation()));
+            return Err(unauthorised(self.revocation(), NEW_TOKEN_HINT));
         }
         self.check_publish_rights(event)
     }

@@ -190,7 +190,10 @@ class BaseDelivery(Message):
 
     @property
     def attempts(self) -> int:
-        """The number of deliveries of this event, including this one. Only shared subscriptions count beyond 1."""
+        """The number of deliveries of this event, including this one. Only shared subscriptions count beyond 1.
+
+        It includes deliveries that were only prefetched, so it can exceed `max_attempts`, which limits failures.
+        """
         return self._message.redeliveries + 1
 
     @property

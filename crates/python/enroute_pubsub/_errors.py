@@ -139,6 +139,7 @@ _ERRORS: dict[str, tuple[type[EnrouteError], str, str]] = {
     "refused": (RefusedError, "the broker refused the operation", "`enroute status` shows the broker's state"),
     "not_advertised": (RefusedError, "the event is not advertised", "call advertise() with a filter that matches it"),
     "unknown_name": (RefusedError, "the name is unknown", "check its spelling, or pass a filter to create it"),
+    "unknown_set": (RefusedError, "the filter set does not exist", "check its name, or call create() or put() first"),
     "no_storage": (
         RefusedError,
         "the broker stores nothing",

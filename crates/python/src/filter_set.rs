@@ -5,7 +5,7 @@ use crate::encode;
 use crate::failure::Failure;
 use crate::filter::Filter;
 use crate::operation::Operation;
-use enroute_client::{ClientError, filter_set};
+use enroute_client::{ClientError, Refusal, filter_set};
 use pyo3::prelude::*;
 
 #[pyclass(frozen, module = "enroute_pubsub._native")]
@@ -33,10 +33,15 @@ impl FilterSet {
             let result = request(set.clone()).await;
             // After a failure, the set may not exist yet, or may have another home.
             match result {
-                Ok(_) => session.filter_sets.lock().insert(name, set),
+                Ok(_) => session.filter_sets.lock().insert(name.clone(), set),
                 Err(_) => session.filter_sets.lock().remove(&name),
             };
-            Ok(result?)
+            result.map_err(|error| match error {
+                ClientError::Refused(Refusal::UnknownName { .. }) => {
+                    Failure::new("unknown_set", format_args!("no set is named '{name}'"))
+                }
+                error => error.into(),
+            })
         }))
     }
 }

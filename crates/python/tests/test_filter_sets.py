@@ -74,3 +74,37 @@ def test_asyncio_retries_a_hit_with_its_names(broker: Broker) -> None:
                     assert (hit.matched, hit.attempts) == (["a", "b"], 2)
 
     asyncio.run(main())
+
+
+def test_an_unknown_set_is_named(client: enroute.Client) -> None:
+    alerts = client.filter_set("typo")
+    for call in lambda: list(alerts.list()), lambda: alerts.remove("a"), lambda: alerts.match({}):
+        with pytest.raises(enroute.RefusedError, match="no set is named 'typo'"):
+            call()
+
+
+@pytest.mark.parametrize("is_at_home", [True, False])
+def test_a_prefetched_hit_does_not_fail_with_its_worker(
+    start_broker: Callable[..., Broker], tmp_path: Path, is_at_home: bool
+) -> None:
+    program = """
+import sys
+import enroute_pubsub as enroute
+
+hits = enroute.connect(sys.argv[1]).filter_set("alerts").consume()
+with hits.next(30) as hit:
+    print(hit.data["user"])
+"""
+    with enroute.node(data_dir=tmp_path / "home", listen="127.0.0.1:0") as home:
+        other = start_broker("--peer", home.addresses[0])
+        home.wait_joined(1, WAIT)
+        address = home.addresses[0] if is_at_home else other.address
+        alerts = home.filter_set("alerts")
+        alerts.create(max_attempts=1)
+        alerts.put("ann/1", "n > 0")
+        for data in {"n": 1}, {"n": 2}, {"n": 3, "user": "ann"}, {"n": 4, "user": "bob"}:
+            home.publish(data, durable=True)
+        for _ in range(2):
+            with pytest.raises(AssertionError, match="KeyError"):
+                other.python("-c", program, address)
+        assert [other.python("-c", program, address).stdout for _ in range(2)] == ["ann\n", "bob\n"]

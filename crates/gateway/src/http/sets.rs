@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::Filter;
+use enroute_protocol::Refusal;
 use enroute_session::filter_set::FilterSet;
 use enroute_session::{ClientError, DurableOptions};
 use serde::Deserialize;
@@ -90,6 +91,13 @@ async fn open_to_put(target: &Target) -> Result<FilterSet, Problem> {
     Ok(set)
 }
 
+/// The broker's refusal of an unknown name speaks of subscriptions.
+fn explain(error: ClientError) -> Problem {
+    let ClientError::Refused(Refusal::UnknownName { name }) = &error else { return error.into() };
+    Problem::new(StatusCode::NOT_FOUND, "unknown_name", format!("there is no filter set named '{name}'"))
+        .hint("check the name, or create the set by putting a filter")
+}
+
 fn filter_name(target: &Target) -> Result<&str, Problem> {
     target.parameters.only(&["name"])?;
     let name = target.parameters.single("name")?;
@@ -148,7 +156,7 @@ pub(super) async fn put_many(target: Target, headers: HeaderMap, body: Body) -> 
 
 pub(super) async fn remove(target: Target) -> Result<Response, Problem> {
     let name = filter_name(&target)?;
-    let removed = open(&target, false).await?.remove(name).await?;
+    let removed = open(&target, false).await?.remove(name).await.map_err(explain)?;
     Ok(json(&json!({ "removed": removed })))
 }
 
@@ -158,13 +166,13 @@ pub(super) async fn list(target: Target) -> Result<Response, Problem> {
     let count = check_range("count", parameters.number("count")?.unwrap_or(MAX_FILTERS), 1..=MAX_FILTERS)?;
     let prefix = parameters.single("prefix")?.unwrap_or_default();
     let after = parameters.single("after")?.filter(|after| !after.is_empty());
-    let page = open(&target, false).await?.list(prefix, after, count as u32).await?;
+    let page = open(&target, false).await?.list(prefix, after, count as u32).await.map_err(explain)?;
     let filters = page.filters.iter().map(|it| json!({ "name": &*it.name, "filter": it.filter.to_string() }));
     Ok(json(&json!({ "filters": filters.collect::<Value>(), "next": page.next.as_deref() })))
 }
 
 pub(super) async fn matches(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
     let (event, warnings) = publish::read_single(&target.app, &target.parameters, &[], &headers, body).await?;
-    let matched = open(&target, false).await?.matches(&event).await?;
+    let matched = open(&target, false).await?.matches(&event).await.map_err(explain)?;
     Ok(json(&json!({ "matched": matched, "warnings": warnings })))
 }

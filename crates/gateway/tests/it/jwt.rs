@@ -88,6 +88,8 @@ async fn an_invalid_token_is_refused_with_its_reason() {
         let token = token(key, changes);
         let response = site.call("GET /v1/explain?filter=a", &bearer(&token), "").await;
         assert!(response.status == 401 && response.body.contains(reason), "{reason}: {response:?}");
+        let in_query = site.call(&format!("GET /v1/explain?filter=a&token={token}"), "", "").await;
+        assert!(in_query.body == response.body && !in_query.body.contains("header"), "{in_query:?}");
         assert_eq!(Client::connect(&site, login(&token)).await.1.reason_code, ConnectAckReason::BadUserNameOrPassword);
     }
 }

@@ -53,6 +53,10 @@ async fn a_list_that_is_too_long_for_a_durable_subscription_fits_a_set() {
 async fn further_parts_only_narrow_a_stored_filter() {
     let site = site("narrowed", "").await;
     let api = Api::new(&site);
+    assert_eq!(
+        api.send("GET /v1/sets/s/filters", Value::Null).await.json()["detail"],
+        "there is no filter set named 's'"
+    );
     let parts = json!(["b = 1 OR TRUE", { "text": "c = :x", "params": { "x": 2 } }]);
     let mut body = json!({ "filter": "a = :x", "params": { "x": 1 }, "narrowed_by": parts });
     for line in ["PUT /v1/durable/d", "PATCH /v1/durable/d", "PUT /v1/sets/s"] {
