@@ -16,7 +16,7 @@ const flights = data.toString().split("\n", 1000).map(JSON.parse).filter((record
 
 /** Returns the values that the example prints: `broker`, `worker` and `open`. */
 async function startExample(t) {
-  const command = [join(REPOSITORY, "examples/flight-alerts/run.py"), "--port=0", "--rate=0", "--token-seconds=8"];
+  const command = [join(REPOSITORY, "examples/flight-alerts/run.py"), "--port=0", "--rate=0"];
   const example = spawn("python", command, { stdio: ["ignore", "pipe", "inherit"] });
   const exit = once(example, "exit");
   t.after(async () => {
@@ -70,10 +70,12 @@ test("each user sees the matches of their own alerts", { skip }, async (t) => {
   await bob.locator("#alerts li").waitFor({ state: "detached" });
   await save(bob, { name: "Newark", condition: "origin = 'EWR'" });
   await bob.locator("#alerts li").waitFor();
-  // This stream ends when its token expires, and so after the first token of the page.
+  // The first event of a replay shows that Eve cannot read any earlier one.
+  const own = { kind: "notification", owner: "eve" };
+  execFileSync("enroute", ["pub", "--durable", "--broker", broker], { input: JSON.stringify(own) });
   const { gateway, token } = await (await fetch(`${open}/session`, { headers: { "X-User": "eve" } })).json();
-  const stream = await (await fetch(`${gateway}/v1/events?filter=TRUE&since=1h&token=${token}`)).text();
-  assert.ok(stream.includes("expired") && !stream.includes("flight"), stream);
+  const stream = await (await fetch(`${gateway}/v1/events?filter=TRUE&since=1h&count=1&token=${token}`)).text();
+  assert.ok(stream.includes('"eve"') && !stream.includes("flight"), stream);
   publish();
   await expectNotifications(ann, [...west, ...west]);
   await bob.reload();

@@ -62,6 +62,10 @@ export class Broker {
     throw new Error(`the broker did not start: ${log}`);
   }
 
+  reload() {
+    this.#process.kill("SIGHUP");
+  }
+
   async kill(signal = "SIGKILL") {
     if (this.#process?.exitCode !== null || this.#process.signalCode !== null) return;
     this.#process.kill(signal);

@@ -3,7 +3,7 @@ import { createHash, createHmac } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { Broker, numbers, scratch, take } from "./support.mjs";
+import { Broker, deferred, numbers, scratch, take } from "./support.mjs";
 
 const user = (token) =>
   `[[gateway.users]]\nname = "ann"\ntoken = "sha256:${createHash("sha256").update(token).digest("hex")}"`;
@@ -23,23 +23,48 @@ for (const transport of ["http", "websocket"]) {
 }
 
 const SECRET = "0123456789abcdef".repeat(2);
+const OLD_SECRET = SECRET.toUpperCase();
 
-function jwt(seconds, claims = {}) {
+function jwt(seconds, claims = {}, secret = SECRET) {
   const payload = { iss: "login", aud: "enroute", sub: "ann", least: 0, exp: Date.now() / 1_000 + seconds, ...claims };
   const text = [{ alg: "HS256" }, payload].map((part) => Buffer.from(JSON.stringify(part)).toString("base64url"));
-  return [...text, createHmac("sha256", SECRET).update(text.join(".")).digest("base64url")].join(".");
+  return [...text, createHmac("sha256", secret).update(text.join(".")).digest("base64url")].join(".");
 }
 
-function startWithIssuer(t) {
+/** `endOldTokens` removes the old key, which ends its tokens as their expiry would. */
+async function startWithIssuer(t) {
   const file = join(scratch(), "secret");
-  writeFileSync(file, SECRET);
+  writeFileSync(file, `${SECRET}\n${OLD_SECRET}`);
   const issuer = `issuer = "login"\naudience = "enroute"\nalgorithm = "HS256"\nkey_file = "${file}"`;
-  return Broker.start(t, `${user("a")}\n[[gateway.issuers]]\n${issuer}\nsubscribe = "n > :least"`);
+  const broker = await Broker.start(t, `${user("a")}\n[[gateway.issuers]]\n${issuer}\nsubscribe = "n > :least"`);
+  const endOldTokens = () => {
+    writeFileSync(file, SECRET);
+    broker.reload();
+  };
+  return { broker, endOldTokens };
+}
+
+/** Returns a function that fires the timers of all leases, and waits until each has been set again. */
+function controlRenewals(t) {
+  const [real, timers] = [globalThis.setTimeout, []];
+  let onSet;
+  t.mock.method(globalThis, "setTimeout", (callback, delay, ...rest) => {
+    if (!(delay > 1_800_000 && delay < 3_600_000)) return real(callback, delay, ...rest);
+    timers.push(callback);
+    onSet?.();
+  });
+  return () => {
+    const [due, [renewed, resolve]] = [timers.splice(0), deferred()];
+    onSet = () => timers.length === due.length && resolve();
+    for (const fire of due) fire();
+    return renewed;
+  };
 }
 
 test("receivers outlive their first JWT without an interruption, but only if their client renews it", async (t) => {
-  const broker = await startWithIssuer(t);
-  const [first, receivers] = [jwt(8), []];
+  const { broker, endOldTokens } = await startWithIssuer(t);
+  const renewAll = controlRenewals(t);
+  const [first, receivers] = [jwt(3_600, {}, OLD_SECRET), []];
   for (const transport of ["http", "websocket"]) {
     const tokens = [first, undefined, jwt(3_600)]; // The first renewal fails.
     const client = broker.connect({ transport, token: () => tokens.shift() });
@@ -49,7 +74,12 @@ test("receivers outlive their first JWT without an interruption, but only if the
     receivers.push(live, await client.subscribe("TRUE", options), await client.responder("TRUE", options));
   }
   const expiring = await broker.connect({ token: first }).subscribe("TRUE", { onGap: () => undefined });
-  await assert.rejects(expiring.next(), { name: "PermissionError", message: /expired/ });
+  await renewAll();
+  await renewAll();
+  endOldTokens();
+  await assert.rejects(expiring.next(), { name: "PermissionError" });
+  const expired = broker.connect({ token: jwt(-1) });
+  await assert.rejects(expired.subscribe("TRUE"), { name: "PermissionError", message: /expired/ });
   const publisher = broker.connect({ token: "a" });
   await publisher.publish({ n: 1 });
   await assert.rejects(publisher.request({ n: 1 }, { timeout: 100 }), { kind: "timeout" });
@@ -57,13 +87,14 @@ test("receivers outlive their first JWT without an interruption, but only if the
 });
 
 test("a lease needs the same user and rights, and ends with its latest token", async (t) => {
-  const { url } = await startWithIssuer(t);
-  const stream = await fetch(`${url}/v1/events?filter=TRUE&token=${jwt(3_600)}`);
-  const lease = `${url}/v1/leases/${stream.headers.get("enroute-lease")}`;
+  const { broker, endOldTokens } = await startWithIssuer(t);
+  const stream = await fetch(`${broker.url}/v1/events?filter=TRUE&token=${jwt(3_600)}`);
+  const lease = `${broker.url}/v1/leases/${stream.headers.get("enroute-lease")}`;
   const renew = async (token) => (await fetch(`${lease}?token=${token}`, { method: "POST" })).status;
   const refused = [jwt(-1), "a", jwt(3_600, { sub: "bob" }), jwt(3_600, { least: 5 })];
   assert.deepEqual(await Promise.all(refused.map(renew)), [401, 404, 404, 409]);
-  while ((await renew(jwt(0.2))) === 401);
+  assert.equal(await renew(jwt(3_600, {}, OLD_SECRET)), 200);
+  endOldTokens();
   assert.match(await stream.text(), /ended/);
   assert.equal(await renew(jwt(3_600)), 404);
 });

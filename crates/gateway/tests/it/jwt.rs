@@ -9,6 +9,7 @@ use jsonwebtoken::{EncodingKey, Header, get_current_timestamp as now};
 use rmqtt_codec::types::QoS;
 use rmqtt_codec::v5::{Connect, ConnectAckReason, Packet};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 const OLD: &str = "the first secret, of more than 32 bytes";
 const NEW: &str = "the second secret, of more than 32 bytes";
@@ -40,6 +41,13 @@ fn bearer(token: &str) -> String {
 
 fn login(token: &str) -> Connect {
     Connect { password: Some(token.to_owned().into()), clean_start: true, ..Connect::default() }
+}
+
+/// Advances the gateway's clock by the lifetime of a token.
+async fn skip_an_hour() {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(3_600)).await;
+    tokio::time::resume();
 }
 
 async fn disconnection(mqtt: &mut Client) -> String {
@@ -182,17 +190,17 @@ async fn expiry_ends_streams_and_connections_and_publishes_wills() {
     let node = Node::builder().data_dir(TempDir::for_test("jwt-expiry-data"));
     let site = Site::of(node, &format!("mqtt = '127.0.0.1:0'\n{}", settings("expiry", OLD, rights))).await;
     let mut wills = Stream::open(&site, EVENTS, BACKEND).await;
-    // Each token is signed just before its use, so that a slow machine does not let it expire sooner.
-    let brief = || token(OLD, json!({ "exp": now() + 5 }));
+    let ann = token(OLD, json!({}));
     let (mut streams, mut devices) = (Vec::new(), Vec::new());
     for path in [EVENTS, "/v1/live?filter=TRUE&key=n"] {
-        streams.push(Stream::open(&site, path, &bearer(&brief())).await);
+        streams.push(Stream::open(&site, path, &bearer(&ann)).await);
     }
     for (id, topic, delay) in [("other", "ann/immediate", 0), ("ann", "ann/delayed", 1)] {
         let (last_will, session_expiry_interval_secs) = (Some(will(topic, delay)), 60 * delay);
-        let connect = Connect { last_will, session_expiry_interval_secs, ..login(&brief()) }.client_id(id.to_owned());
+        let connect = Connect { last_will, session_expiry_interval_secs, ..login(&ann) }.client_id(id.to_owned());
         devices.push(Client::connect(&site, connect).await.0);
     }
+    skip_an_hour().await;
     for stream in &mut streams {
         soon(async { while !stream.line().await.unwrap().contains("the token has expired") {} }).await;
         assert_eq!(stream.line().await, None);
@@ -204,6 +212,19 @@ async fn expiry_ends_streams_and_connections_and_publishes_wills() {
     }
     topics.sort();
     assert_eq!(topics, ["ann/delayed", "ann/immediate"]);
+}
+
+#[tokio::test]
+async fn a_renewed_stream_expires_with_its_latest_token() {
+    let site = Site::with(&settings("renewal", OLD, "subscribe = 'TRUE'")).await;
+    let mut stream = Stream::open(&site, EVENTS, &bearer(&token(OLD, json!({})))).await;
+    let renew = format!("POST /v1/leases/{}", stream.head.headers["enroute-lease"].to_str().unwrap());
+    assert_eq!(site.call(&renew, &bearer(&token(OLD, json!({ "exp": now() + 7_200 }))), "").await.status, 200);
+    skip_an_hour().await;
+    site.call("POST /v1/events", BACKEND, r#"{"n":1}"#).await;
+    assert_eq!(stream.json().await["attributes"]["n"], 1);
+    skip_an_hour().await;
+    assert_eq!(stream.json().await["ended"], "the token has expired");
 }
 
 #[tokio::test]

@@ -160,8 +160,16 @@ impl Stream {
         id
     }
 
+    /// Returns the next object, and skips keepalives.
     pub(crate) async fn json(&mut self) -> Value {
-        serde_json::from_str(&self.line().await.unwrap()).unwrap()
+        let mut line = String::new();
+        soon(async {
+            while line.is_empty() {
+                line = self.line().await.unwrap();
+            }
+        })
+        .await;
+        serde_json::from_str(&line).unwrap()
     }
 }
 
