@@ -2,6 +2,7 @@
 
 use crate::set::{Set, eventually, request};
 use crate::support::{Broker, Running, lines, run};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Reads the lines of an at-least-once consumer until it has printed these events, and no others.
@@ -24,6 +25,25 @@ fn a_producer_and_a_durable_subscription_continue_after_a_failover() {
     set.run_until_success(&publish, &lines(1..=40));
     let waiting = set.run_until_success(&["durable", "peek", "orders", "--count", "100"], "");
     assert_eq!(waiting.stdout, lines(1..=40));
+}
+
+#[test]
+fn a_filter_set_and_its_backlog_survive_a_failover() {
+    let mut set = Set::start("filter-set");
+    let publish = ["pub", "--durable", "--producer-id", "import"];
+    set.run_until_success(&["set", "put", "alerts", "ann", "n > 1"], "");
+    set.run_until_success(&["set", "put", "alerts", "bob", "n = 3"], "");
+    set.run_until_success(&publish, &lines(1..=3));
+    set.run_until_success(&["set", "put", "alerts", "bob", "n = 5"], "");
+    let filters = set.run_until_success(&["set", "list", "alerts"], "").stdout;
+
+    set.kill_leader();
+    assert_eq!(set.run_until_success(&["set", "list", "alerts"], "").stdout, filters);
+    set.run_until_success(&publish, &lines(1..=5));
+    let waiting = set.run_until_success(&["durable", "peek", "alerts", "--count", "100"], "").stdout;
+    let messages = waiting.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let matches: Value = messages.map(|it| json!([it["attributes"]["n"], it["matched"]])).collect();
+    assert_eq!(matches, json!([[2, ["ann"]], [3, ["ann", "bob"]], [4, ["ann"]], [5, ["ann", "bob"]]]));
 }
 
 #[test]
