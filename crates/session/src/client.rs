@@ -402,13 +402,11 @@ impl Client {
     /// Ends the session for all clones, and the sessions of its durable consumers. It sends queued requests and waits
     /// up to 12 s for their replies. Dropping the last clone ends the session without waiting.
     pub async fn close(&self) {
-        for consumer in self.shared.consumers.take() {
-            consumer.close_session().await;
-        }
+        self.shared.consumers.close().await;
         self.close_session().await;
     }
 
-    async fn close_session(&self) {
+    pub(crate) async fn close_session(&self) {
         for command in self.inbox().durable.leave_commands() {
             self.command_nowait(command);
         }

@@ -1,10 +1,11 @@
 //! Finds the home of a durable subscription, which is the one broker that stores it, and connects to it.
 
 use crate::client::{Shared, expect_stored, unexpected};
-use crate::{Client, ClientError, ConnectFuture};
+use crate::{Client, ClientError, ConnectFuture, ConnectionStatus};
 use enroute_protocol::{BrokerId, Command, Home, Refusal, Reply};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
+use tokio::sync::watch;
 
 /// Opens a session that connects only to the home of a durable subscription, and finds it again if it moves.
 pub type HomeConnector = Arc<dyn Fn(HomeTarget) -> ConnectFuture + Send + Sync>;
@@ -21,23 +22,39 @@ pub struct HomeTarget {
     pub home: Option<Home>,
 }
 
-/// The sessions that a session has opened for its consumers, by subscription name.
+/// The sessions that a session has opened for its consumers.
 #[derive(Default)]
-pub(crate) struct ConsumerSessions(Mutex<Vec<(Arc<str>, Weak<Shared>)>>);
+pub(crate) struct ConsumerSessions(Mutex<Vec<ConsumerSession>>);
+
+struct ConsumerSession {
+    /// The name of the subscription.
+    name: Arc<str>,
+    shared: Weak<Shared>,
+    status: watch::Receiver<ConnectionStatus>,
+}
 
 impl ConsumerSessions {
     pub(crate) fn add(&self, name: Arc<str>, session: &Client) {
         let mut sessions = self.0.lock();
-        sessions.retain(|(_, session)| session.strong_count() > 0);
-        sessions.push((name, Arc::downgrade(&session.shared)));
+        sessions.retain(|it| it.shared.strong_count() > 0 || it.status.has_changed().is_ok());
+        sessions.push(ConsumerSession { name, shared: Arc::downgrade(&session.shared), status: session.connection() });
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Client> {
-        self.0.lock().iter().rev().find(|(known, _)| **known == *name)?.1.upgrade().map(Client::from_shared)
+        self.0.lock().iter().rev().find(|it| *it.name == *name)?.shared.upgrade().map(Client::from_shared)
     }
 
-    pub(crate) fn take(&self) -> Vec<Client> {
-        self.0.lock().drain(..).filter_map(|(_, session)| session.upgrade()).map(Client::from_shared).collect()
+    /// Closes the sessions, and waits for those of dropped consumers too. If the process exited before one had
+    /// unsubscribed, its home would count a failure for an event that was only prefetched.
+    pub(crate) async fn close(&self) {
+        let sessions = std::mem::take(&mut *self.0.lock());
+        for ConsumerSession { shared, mut status, .. } in sessions {
+            match shared.upgrade() {
+                Some(shared) => Client::from_shared(shared).close_session().await,
+                None if cfg!(enroute_bare_leaf) => {}
+                None => drop(status.wait_for(|status| !status.is_connected()).await),
+            }
+        }
     }
 }
 
