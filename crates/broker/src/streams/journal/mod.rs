@@ -61,6 +61,7 @@ use super::shared::FOREVER;
 use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::Origin;
+use crate::envelope::Stream;
 use crate::output::Output;
 use crate::{After, BrokerId, Fetched, Gap, Notice, Position, Refusal, Time};
 use enroute_filter::Event;
@@ -348,7 +349,7 @@ impl Journal {
     }
 
     /// The time since the oldest local subscription can have been created.
-    fn subscribed_since(&self, cx: &Context) -> Duration {
+    pub(super) fn subscribed_since(&self, cx: &Context) -> Duration {
         match self.has_old_subscriptions {
             true => cx.uptime().since(Time(0)) + self.ledger.downtime,
             false => cx.now.since(cx.started_at),
@@ -362,8 +363,12 @@ impl Journal {
 
     /// How far to reach back in a source that has never been read. The wall clock cannot be trusted to have measured
     /// this broker's downtime, so durable subscriptions from earlier runs ask for everything.
-    pub(super) fn first_contact_span(&self, cx: &Context) -> Duration {
-        if self.has_subscriptions_from_earlier_runs(cx) { FOREVER } else { self.interested_since(cx) }
+    pub(super) fn first_contact_span(&self, stream: Stream, cx: &Context) -> Duration {
+        match stream {
+            _ if self.has_subscriptions_from_earlier_runs(cx) => FOREVER,
+            Stream::Durable => self.interested_since(cx),
+            Stream::Reliable => self.subscribed_since(cx),
+        }
     }
 
     pub(crate) fn retained(&self) -> &RetainedMap {

@@ -171,7 +171,7 @@ impl LeafStreams {
         // only the clock keeps out events that are older than the subscriptions.
         let has_positions = readers.cursors().contains_key(&net.cx.own_stream(Stream::Durable));
         let since = if has_positions {
-            journal.first_contact_span(&net.cx)
+            journal.first_contact_span(Stream::Durable, &net.cx)
         } else {
             journal.interested_since(&net.cx).min(FOREVER)
         };

@@ -38,7 +38,7 @@ impl Readers {
         match self.cursors.get(&(source, stream)) {
             Some(it) if stream == Stream::Reliable && it.has_ended() => it.offset > head,
             Some(it) => it.prompt.incarnation <= goodbye.incarnation && goodbye.is_reached(stream, it.offset),
-            None => head == Position::default() || record.age(cx) >= journal.interested_since(cx),
+            None => head == Position::default() || record.age(cx) >= journal.subscribed_since(cx),
         }
     }
 

@@ -155,7 +155,7 @@ impl Readers {
         };
         let proxy =
             proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));
-        let since = journal.first_contact_span(&net.cx);
+        let since = journal.first_contact_span(stream, &net.cx);
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
