@@ -25,7 +25,7 @@ use crate::storage::file_writer::FileWriter;
 use enroute_broker::output::Output;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
-    Message, Recovered, RunConfig, Time, WatchId,
+    Message, Position, Recovered, RunConfig, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -109,6 +109,8 @@ pub(crate) struct EventLoop {
     interrupted: VecDeque<InterruptedSource>,
     /// The time at which publishers stop waiting for the disk's next commit.
     disk_deadline: Option<Instant>,
+    /// The position of the last commit.
+    stored: Position,
 }
 
 /// A client or a link, as a source or a receiver of events.
@@ -180,6 +182,7 @@ impl EventLoop {
             last_event: None,
             interrupted: VecDeque::new(),
             disk_deadline: None,
+            stored: Position::default(),
         };
         event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
         if let Some(recovered) = recovered {
@@ -334,7 +337,12 @@ impl EventLoop {
             ControlInput::Interested { event, answer } => _ = answer.send(self.broker.interested(&event, self.now())),
             ControlInput::Watch { filter, interest } => self.watch(filter, interest),
             ControlInput::Storage(input) => {
-                self.disk_deadline.take_if(|_| matches!(input, Input::Stored { .. }));
+                // A full disk repeats its last position, which must not make publishers wait again.
+                if let Input::Stored { upto, .. } = input
+                    && std::mem::replace(&mut self.stored, upto) != upto
+                {
+                    self.disk_deadline = None;
+                }
                 self.handle(input);
             }
             ControlInput::StorageExt(input) => self.handle_ext(input),
