@@ -577,8 +577,12 @@ impl Subscription {
         // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
         let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
         // The record of a loss follows the lost events, so it can lie in the part that was reported as unreachable.
-        let hides_loss =
-            |gap: &Gap| gap.is_unreachable() && gap.after.origin == source.broker && source.lost(event).is_some();
+        let hides_loss = |gap: &Gap| {
+            gap.is_unreachable()
+                && gap.after.origin == source.broker
+                && source.lost(event).is_some()
+                && source.records_branch_after(gap.after.into())
+        };
         if is_backfilled
             && (source.has_retired(event) || self.gaps.iter().any(|gap| event.is_in(gap) || hides_loss(gap)))
         {
