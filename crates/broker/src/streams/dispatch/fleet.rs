@@ -97,6 +97,14 @@ impl Streams {
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
             let (state, is_leaf) = (record.entry.state, record.entry.is_leaf());
+            let has_new_goodbye = before.as_ref().is_some_and(|it| it.goodbye != record.entry.goodbye);
+            let before = before.map(|it| it.state);
+            if is_leaf
+                && has_new_goodbye
+                && let Some(skipped) = self.readers.unheard_run(broker, &self.journal, &net.cx)
+            {
+                self.report_gap((broker, Stream::Reliable), skipped, local, &mut net.cx);
+            }
             self.readers.end_at_goodbye(broker, &self.journal);
             if !is_leaf {
                 self.update_followed(broker, net);

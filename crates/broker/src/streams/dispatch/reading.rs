@@ -293,7 +293,7 @@ impl Streams {
     }
 
     /// Reports lost events to the subscribers that may have wanted them.
-    fn report_gap(
+    pub(super) fn report_gap(
         &mut self,
         (origin, stream): Origin,
         Skipped { between, lost, latest }: Skipped,

@@ -4,9 +4,11 @@
 //! 2. An absent leaf with a log is awaited without a gap.
 //! 3. A source that is retired, or has been absent for seven days, is **dismissed**. It is then given up unless rule 1
 //!    applies, and replays no longer expect it. Its cursor stays, so that its return repeats nothing.
+//! 4. A leaf's goodbye is a gap if it names a reliable stream that this broker was never offered. The leaf cannot know
+//!    that, because it sees only its proxy.
 
-use super::Readers;
 use super::cursor::Ending;
+use super::{Readers, Skipped};
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -27,6 +29,18 @@ impl Readers {
             cursor.resync();
             self.by_proxy.remove(&(cursor.proxy.take().unwrap_or(source), origin));
         }
+    }
+
+    /// The reliable events before a source's goodbye, if this broker has never been prompted for their run.
+    pub(crate) fn unheard_run(&self, source: BrokerId, journal: &Journal, cx: &Context) -> Option<Skipped> {
+        let record = journal.roster_record(source)?;
+        let head = record.entry.goodbye?.heads[Stream::Reliable as usize];
+        let prompted_in = self.cursors.get(&(source, Stream::Reliable)).map(|it| it.prompted_in);
+        (head.number > 0 && prompted_in < Some(head.incarnation)).then(|| Skipped {
+            between: [Position { number: 0, ..head }, head],
+            lost: None,
+            latest: cx.latest_publish_time(record.age(cx)),
+        })
     }
 
     /// Whether a source has said goodbye, and this broker needs no more of one of its streams.

@@ -42,8 +42,8 @@ pub(crate) struct Roster {
     /// The time at which each duplicate key was last confirmed.
     duplicates: BTreeMap<BrokerId, Time>,
     pub(super) exchange: Exchange,
-    /// The brokers whose entries have changed during the current input, each with its previous state.
-    changes: Vec<(BrokerId, Option<RosterState>)>,
+    /// The brokers whose entries have changed during the current input, each with its previous entry.
+    changes: Vec<(BrokerId, Option<RosterEntry>)>,
 }
 
 /// Whether this broker keeps a roster.
@@ -136,7 +136,7 @@ pub(super) fn release_sessions(home: BrokerId, journal: &mut Journal, net: &mut 
 impl Roster {
     /// Stores an entry, and passes it on to the neighbours but the one that it came from.
     fn put(&mut self, entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
-        let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.state));
+        let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.clone()));
         if journal.put_roster_entry(entry, &mut net.cx) {
             self.changes.push((id, before));
             self.exchange.queue(id, from, net);
@@ -148,7 +148,7 @@ impl Roster {
         !self.changes.is_empty()
     }
 
-    pub(super) fn take_changes(&mut self) -> Vec<(BrokerId, Option<RosterState>)> {
+    pub(super) fn take_changes(&mut self) -> Vec<(BrokerId, Option<RosterEntry>)> {
         std::mem::take(&mut self.changes)
     }
 
