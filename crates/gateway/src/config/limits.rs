@@ -10,8 +10,8 @@ use std::time::Duration;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct HttpLimits {
-    /// Maximum connections. Some further ones wait, and probes are always served. Default: derived from the open-file
-    /// limit, and at least 2,048.
+    /// Maximum connections. Further ones wait, except for probes. Default: derived from the open-file limit, and at
+    /// least 2,048.
     pub max_connections: Option<NonZeroUsize>,
     /// Maximum streams, including live queries. Default: three quarters of `max_connections` if that is set, or else
     /// derived from the open-file limit, and at least 1,000.

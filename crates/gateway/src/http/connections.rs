@@ -1,16 +1,15 @@
 //! The limit on the connections of one HTTP listener.
 //!
 //! A probe must not wait at that limit, and only its request tells it from other clients. So some *extra* connections
-//! are accepted beyond the limit, for one request each. At most half of them may wait for a regular place, which keeps
-//! the others free for probes.
+//! are accepted beyond the limit, for one request each. Other requests than probes then wait for a regular place. When
+//! all extra connections are taken, further ones wait in the listen backlog.
 
-use super::publish::discard;
 use crate::app::App;
 use crate::problem::Problem;
 use crate::quotas::{Permit, Quota};
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::header::{CONNECTION, EXPECT};
+use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -21,7 +20,7 @@ pub(crate) struct Connections {
     app: App,
     regular: Quota,
     pub(crate) extra: Quota,
-    waiting: Quota,
+
     /// Waiting connections queue for this lock, so that they are served in order.
     turn: tokio::sync::Mutex<()>,
 }
@@ -42,8 +41,8 @@ impl Place {
 
 impl Connections {
     pub(crate) fn new(app: App) -> Connections {
-        let (regular, extra, waiting, turn) = Default::default();
-        Connections { app, regular, extra, waiting, turn }
+        let (regular, extra, turn) = Default::default();
+        Connections { app, regular, extra, turn }
     }
 
     pub(crate) fn admit(&self) -> Option<Place> {
@@ -51,17 +50,14 @@ impl Connections {
         if let Some(permit) = self.turn.try_lock().ok().and_then(|_| quotas.admit_connection(&self.regular)) {
             return Some(Place::regular(permit));
         }
-        let permit = self.extra.try_take(2 * quotas.max_waiting_connections())?;
+        let permit = self.extra.try_take(quotas.max_waiting_connections())?;
         Some(Place { is_extra: true, ..Place::regular(permit) })
     }
 
-    /// Waits until an extra connection has a regular place. Fails if too many others wait.
+    /// Waits until an extra connection has a regular place.
     async fn promote(&self, place: &Place) -> Result<(), Problem> {
         let (quotas, stopping) = (self.app.quotas(), self.app.stopping());
-        let _waiting = self.waiting.try_take(quotas.max_waiting_connections()).ok_or_else(|| {
-            Problem::new(StatusCode::SERVICE_UNAVAILABLE, "limit_connections", "too many connections")
-                .hint("try again later, or use another broker")
-        })?;
+
         let admitted = async {
             let _turn = self.turn.lock().await;
             self.regular.wait_for(|regular| quotas.admit_connection(regular)).await
@@ -81,9 +77,6 @@ pub(crate) async fn serve_extra(
 ) -> Response {
     let is_probe = ["/healthz", "/readyz"].contains(&request.uri().path());
     let mut response = if !is_probe && let Err(problem) = connections.promote(&place).await {
-        if !request.headers().contains_key(EXPECT) {
-            discard(request.into_body()).await;
-        }
         problem.into_response()
     } else {
         next.run(request).await

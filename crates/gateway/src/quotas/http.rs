@@ -92,7 +92,7 @@ impl HttpQuotas {
 
     /// Returns the number of connections that may wait at a listener's limit. Each holds a descriptor.
     pub(crate) fn max_waiting_connections(&self) -> usize {
-        self.limits().connections.max(MIN_CONNECTIONS) / 32
+        self.limits().connections.max(MIN_CONNECTIONS) / 16
     }
 
     pub(crate) fn admit_stream(&self, caller: &Caller, kind: StreamKind) -> Result<StreamPermit, Problem> {

@@ -1,8 +1,7 @@
 //! The limits on streams, consumers and connections.
 
 use crate::site::{Site, Stream, soon, user};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::future::join_all;
 
 const EVENTS: &str = "/v1/events?filter=TRUE";
 const LIVE: &str = "/v1/live?filter=TRUE&key=n";
@@ -54,17 +53,15 @@ async fn a_connection_beyond_the_limit_waits_for_another_to_end() {
 }
 
 #[tokio::test]
-async fn probes_are_answered_however_many_requests_wait_at_the_limit() {
+async fn probes_are_answered_at_the_limit_and_no_request_is_refused() {
     let site = Site::with("[http_limits]\nmax_connections = 1").await;
     let first = Stream::open(&site, EVENTS, "").await;
-    let mut crowd: FuturesUnordered<_> = (0..150).map(|_| site.call("POST /v1/events", "", r#"{"n":1}"#)).collect();
-    for _ in 64..150 {
-        assert_eq!(crowd.next().await.unwrap().problem(), "limit_connections");
-    }
+
     for line in ["GET /healthz", "GET /readyz"] {
         let response = site.call(line, "", "").await;
         assert!(response.status == 200 && response.headers["connection"] == "close", "{response:?}");
     }
-    drop(first);
-    assert_eq!(crowd.map(|response| response.status).collect::<Vec<_>>().await, [200; 64]);
+    let crowd = join_all((0..150).map(|_| site.call("POST /v1/events", "", r#"{"n":1}"#)));
+    let (responses, ()) = tokio::join!(biased; crowd, async { drop(first) });
+    assert!(responses.iter().all(|response| response.status == 200));
 }
