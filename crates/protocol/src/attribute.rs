@@ -16,8 +16,6 @@ pub const FAILED: &str = "enroute.failed";
 pub const REASON: &str = "enroute.reason";
 /// The id of a dead letter's original event.
 pub const EVENT: &str = "enroute.event";
-/// The array of the filters that had matched, in a dead letter of a filter set.
-pub const MATCHED: &str = "enroute.matched[]";
 /// Prefixes the original attributes of a dead letter, so that the original subscribers do not match it.
 pub const ORIGINAL_PREFIX: &str = "failed.";
 

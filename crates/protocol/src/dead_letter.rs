@@ -5,13 +5,13 @@
 //! as `confidential IS NULL`, matches all of them, including those of excluded events. [`guard_dead_letters`] closes
 //! that hole.
 
-use crate::attribute::{ENROUTE_PREFIX, EVENT, FAILED, MATCHED, ORIGINAL_PREFIX, REASON};
+use crate::attribute::{ENROUTE_PREFIX, EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use enroute_filter::{Conjunction, Constraint, Event, Filter, Limit, Limits, Test};
 
 /// Narrows a read permission, so that it matches a dead letter only if it also permits the original event.
 ///
-/// Conditions on `enroute.failed`, `enroute.reason`, `enroute.event`, `enroute.matched` and `failed.*` are written for
-/// dead letters and keep their meaning. A permission that needs no guard is returned unchanged.
+/// Conditions on `enroute.failed`, `enroute.reason`, `enroute.event` and `failed.*` are written for dead letters and
+/// keep their meaning. A permission that needs no guard is returned unchanged.
 pub fn guard_dead_letters(permission: &Filter) -> Filter {
     let all = permission.conjunctions();
     let is_exposed = |conjunction: &Conjunction| {
@@ -62,7 +62,7 @@ fn may_be_in_dead_letter(attribute: &str) -> bool {
 }
 
 fn describes_dead_letter(attribute: &str) -> bool {
-    attribute.starts_with(ORIGINAL_PREFIX) || [FAILED, REASON, EVENT, MATCHED].contains(&attribute)
+    attribute.starts_with(ORIGINAL_PREFIX) || [FAILED, REASON, EVENT].contains(&attribute)
 }
 
 /// Whether an expression reads the original event. `COALESCE` and `NOT EXISTS a.*` can pass when their attributes are

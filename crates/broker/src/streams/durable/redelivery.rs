@@ -8,7 +8,7 @@ use super::{Durables, Lower};
 use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::max_event_bytes;
-use crate::envelope::reserved::attribute::{EVENT, FAILED, MATCHED, ORIGINAL_PREFIX, REASON};
+use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::{ClientId, EventId, Position, Refusal, Reply, RequestId, Time};
@@ -17,8 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const MAX_REASON_BYTES: usize = 256;
-/// The names in one dead letter take about half of the room for attributes. Further ones go into further letters.
-const NAME_ARRAY_BYTES: usize = 32 << 10;
 
 /// The delay before another attempt to read or write the log.
 pub(super) const DISK_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -126,8 +124,8 @@ impl Durables {
         let (id, matched, reason) = (open.id, open.matched.clone(), open.reason.clone().unwrap_or_default());
         consumer.given_up += 1;
         net.cx.counters.given_up += 1;
-        for array in name_arrays(&matched).iter().filter(|_| event.get(FAILED).is_none()) {
-            let letter = dead_letter_of(name, id, event, &reason, array.as_deref(), &net.cx.config.limits);
+        if event.get(FAILED).is_none() {
+            let letter = dead_letter_of(name, id, event, &reason, &net.cx.config.limits);
             // The scope did not include dead letters, so other brokers have not announced their filters for them.
             if !std::mem::replace(&mut self.has_dead_letters, true) {
                 net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
@@ -169,46 +167,14 @@ impl Durables {
     }
 }
 
-/// The JSON array of matched names for each dead letter. An ordinary subscription has one letter, without an array.
-fn name_arrays(names: &[Arc<str>]) -> Vec<Option<String>> {
-    if IS_BARE_LEAF || names.is_empty() {
-        return vec![None];
-    }
-    let (mut arrays, mut list) = (Vec::new(), String::new());
-    for (index, name) in names.iter().enumerate() {
-        list.push_str(if list.is_empty() { "\"" } else { ",\"" });
-        for character in name.chars() {
-            match character {
-                '"' | '\\' | '\0'..' ' => list.push_str(&format!("\\u{:04x}", u32::from(character))),
-                _ => list.push(character),
-            }
-        }
-        list.push('"');
-        if list.len() >= NAME_ARRAY_BYTES || index + 1 == names.len() {
-            // The reader gives each string the one spelling by which filters find it.
-            let document = Event::from_document(&format!(r#"{{"names":[{}]}}"#, std::mem::take(&mut list)));
-            arrays.push(document.ok().and_then(|it| it.array("names").map(str::to_owned)));
-        }
-    }
-    arrays
-}
-
 /// The dead letter of an event. If the original is as large as an event may be, the dead letter only names it.
-fn dead_letter_of(
-    name: &str,
-    id: EventId,
-    event: &Event,
-    reason: &str,
-    matched: Option<&str>,
-    limits: &Limits,
-) -> Event {
+fn dead_letter_of(name: &str, id: EventId, event: &Event, reason: &str, limits: &Limits) -> Event {
     let about = || {
         let about = Event::builder().attribute(FAILED, name).attribute(REASON, reason);
-        let about = matched.into_iter().fold(about, |about, names| about.attribute(MATCHED, names));
         about.attribute(EVENT, id.to_string())
     };
     let own = event.attributes().map(|(name, value)| (format!("{ORIGINAL_PREFIX}{name}"), value.to_value()));
     let whole = own.fold(about(), |builder, (name, value)| builder.attribute(name, value)).payload(event.payload());
     let whole = whole.build_with(limits).ok().filter(|event| event.as_bytes().len() <= max_event_bytes());
-    whole.unwrap_or_else(|| about().build().expect("these attributes are within all limits"))
+    whole.unwrap_or_else(|| about().build().expect("three short attributes are within all limits"))
 }

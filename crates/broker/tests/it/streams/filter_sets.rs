@@ -291,21 +291,19 @@ fn a_reboot_loses_no_match() {
 }
 
 #[test]
-fn dead_letters_list_all_matched_names() {
+fn a_dead_letter_reveals_no_matched_name() {
     let (mut home, mut options) = (Home::new(), DurableOptions::default());
     options.max_attempts = Some(1);
     _ = home.call(SetCommand::Create { within: None, options });
-    let names: Vec<_> = (0..250).map(|number| format!("{number:0250}")).chain(["é\"\\\n".into()]).collect();
+    let names = ["ann/private".to_owned()];
     home.put(&names, "x > 0");
     home.world.await_command(home.id, 5, durable_subscription("all", "failed.x = 1"));
-    home.world.await_command(home.id, 6, durable_subscription("one", &format!("'{}' IN enroute.matched", names[0])));
+
     home.publish(1);
     home.consume(1);
     home.world.disconnect(home.id, 1);
     home.consume(2);
-    let [all, one] = [5, 6].map(|client| &home.world.inboxes[&(home.id, ClientId(client))].durable);
-    let arrays: String =
-        all.iter().map(|(_, it)| decode(&it.event).array("enroute.matched").unwrap().to_owned()).collect();
-    assert_eq!(arrays.replace("][", ","), format!("{names:?}").replace(' ', ""));
-    assert_eq!((all.len(), one.len(), home.show().dead_letters), (2, 1, 1));
+    let [(_, letter)] = &home.world.inboxes[&(home.id, ClientId(5))].durable[..] else { panic!("not one letter") };
+    assert!(!format!("{:?}", decode(&letter.event)).contains(&names[0]));
+    assert_eq!(home.show().dead_letters, 1);
 }
