@@ -5,6 +5,7 @@
 
 use super::intake::{Arrival, EVENTS_PER_TURN};
 use super::retained::read_retained;
+use super::subscription::with_clearings;
 use super::wake_after;
 use crate::client::expect_stored;
 use crate::connection::request_queue::session_ended;
@@ -272,8 +273,7 @@ fn without_pages(scope: &Filter) -> Filter {
 impl Store {
     /// The filter of the subscription for a scope.
     fn filter(&self, scope: &Filter) -> Filter {
-        let all = [scope].into_iter().chain(&self.clearings).flat_map(|it| it.conjunctions().iter().cloned());
-        without_pages(Filter::any_of(all, &Limits::default()).as_ref().unwrap_or(scope))
+        without_pages(with_clearings(scope, self.clearings.as_ref()).as_ref().unwrap_or(scope))
     }
 
     async fn send(&self, command: StateCommand) -> Result<Response, ClientError> {

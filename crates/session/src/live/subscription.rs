@@ -6,11 +6,9 @@ use crate::connection::request_queue::session_ended;
 use crate::consume::handle::covers;
 use crate::consumer::{Consumer, ConsumerBuilder, Message};
 use crate::{Client, ClientError, ConnectionStatus, ResumeToken, WhenFull};
-use enroute_filter::Filter;
+use enroute_filter::{Filter, Limits};
 use enroute_live::{Table, TableOptions};
-use enroute_protocol::{EventId, Refusal};
-use futures::future::{BoxFuture, OptionFuture, join};
-use std::collections::BTreeSet;
+use futures::future::{BoxFuture, OptionFuture};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,18 +18,13 @@ const TOKEN_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct SubscriptionFeed {
     consumer: Consumer,
-    /// Receives the marked clearings that the scope misses. It is separate because access rules may refuse or end it.
-    clearings: Option<Consumer>,
-    /// Its messages, which wait for the earlier events of the scope.
-    cleared: Vec<Arrival>,
-    /// Two replays report a common gap twice. These are the ends of the gaps that have come once, and the repeats.
-    single_gaps: BTreeSet<EventId>,
-    repeated_gaps: u64,
     /// A consumer with a wider filter, which replaces this one when it has started. The table ignores duplicates.
     successor: Option<BoxFuture<'static, Result<Consumer, ClientError>>>,
     /// The position at which a successor resumes, which is before the row that needs it, and the time of that copy.
     token: Option<(ResumeToken, Instant)>,
     scope: Filter,
+    /// The marked clearings that the scope misses.
+    clearings: Option<Filter>,
     since: Option<Duration>,
     /// The events that the table has yet to take in.
     events: Vec<Arrival>,
@@ -62,25 +55,31 @@ fn from_start(builder: ConsumerBuilder, since: Option<Duration>) -> ConsumerBuil
     }
 }
 
+pub(super) fn with_clearings(filter: &Filter, clearings: Option<&Filter>) -> Option<Filter> {
+    Filter::any_of(filter.conjunctions().iter().chain(clearings?.conjunctions()).cloned(), &Limits::default()).ok()
+}
+
+/// Subscribes to the scope and its clearings. If the broker does not grant the whole scope that way, it judges the
+/// scope alone, so that the clearings neither cause nor hide a refusal.
+async fn subscribe(client: &Client, options: &TableOptions) -> Result<Consumer, ClientError> {
+    if let Some(filter) = with_clearings(&options.scope, options.clearings().as_ref()) {
+        match from_start(builder(client, filter), options.since).await {
+            Ok(consumer) if client.narrowed(consumer.name()).is_none_or(|it| covers(&it, &options.scope)) => {
+                return Ok(consumer);
+            }
+            Ok(_) | Err(ClientError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    from_start(builder(client, options.scope.clone()), options.since).await
+}
+
 impl SubscriptionFeed {
     pub(super) async fn start(client: &Client, options: &TableOptions) -> Result<SubscriptionFeed, ClientError> {
         let (scope, since, earlier) = (options.scope.clone(), options.since, losses(&client.connection()));
-        let subscribe = |filter, since| from_start(builder(client, filter), since).into_future();
-        // The clearings are requested first, so that they are in effect for the first row.
-        let clearings = async { subscribe(options.clearings()?, since.map(|_| Duration::ZERO)).await.ok() };
-        let (clearings, consumer) = match join(clearings, subscribe(scope.clone(), since)).await {
-            (Some(clearings), Err(ClientError::Refused(Refusal::Limit { .. }))) => {
-                drop(clearings);
-                (None, subscribe(scope.clone(), since).await)
-            }
-            started => started,
-        };
         Ok(SubscriptionFeed {
-            consumer: consumer?,
-            clearings,
-            cleared: Vec::new(),
-            single_gaps: BTreeSet::new(),
-            repeated_gaps: 0,
+            consumer: subscribe(client, options).await?,
+            clearings: options.clearings(),
             successor: None,
             token: None,
             scope,
@@ -103,10 +102,6 @@ impl SubscriptionFeed {
                 Some(Ok(message)) => self.accept(message),
                 None if !self.is_caught_up && self.consumer.is_caught_up() => self.is_caught_up = true,
                 _ => return Err(self.consumer.ended().unwrap_or_else(session_ended)),
-            },
-            Some(next) = OptionFuture::from(self.clearings.as_mut().map(Consumer::next)) => match next {
-                Some(Ok(message)) => self.cleared.push(self.arrival(message)),
-                _ => self.clearings = None,
             },
             Some(started) = OptionFuture::from(self.successor.as_mut()) => self.replace(started, table),
         }
@@ -139,20 +134,12 @@ impl SubscriptionFeed {
         // Only a durable event advances the token.
         let is_durable = self.consumer.resume_token().is_some_and(|token| token.last.get(&id.origin) == Some(&id));
         self.has_volatile_events |= !is_durable;
-        self.events.push(self.arrival(message));
-    }
-
-    fn arrival(&self, message: Message) -> Arrival {
         let age = if self.since.is_some() { message.age() } else { Duration::ZERO };
-        (message.id(), message.split().0.event, age)
+        self.events.push((id, message.split().0.event, age));
     }
 
     pub(super) fn take_events(&mut self) -> Vec<Arrival> {
         self.read(EVENTS_PER_TURN);
-        if self.is_caught_up && !self.cleared.is_empty() {
-            self.read(self.consumer.buffered_len());
-            self.events.append(&mut self.cleared);
-        }
         std::mem::take(&mut self.events)
     }
 
@@ -164,14 +151,7 @@ impl SubscriptionFeed {
     ) -> Option<Filter> {
         let (lost, interruptions) = losses(connection);
         let (lost, interruptions) = (lost.saturating_sub(self.earlier.0), interruptions.saturating_sub(self.earlier.1));
-        for gap in self.clearings.iter_mut().flat_map(Consumer::take_gaps) {
-            if !self.single_gaps.insert(gap.until) {
-                self.single_gaps.remove(&gap.until);
-                self.repeated_gaps += 1;
-            }
-        }
-        let lost = lost.saturating_sub(self.repeated_gaps) + if self.has_volatile_events { interruptions } else { 0 };
-        table.set_lost(lost.max(table.stats().lost));
+        table.set_lost(lost + if self.has_volatile_events { interruptions } else { 0 });
         if interruptions > 0 && !self.has_volatile_events {
             table.set_interrupted();
         }
@@ -195,6 +175,7 @@ impl SubscriptionFeed {
     }
 
     fn widen(&mut self, filter: Filter) {
+        let filter = with_clearings(&filter, self.clearings.as_ref()).unwrap_or(filter);
         let client = self.consumer.client().clone();
         let successor = match &self.token {
             Some((token, _)) => builder(&client, filter).resume(token.clone()),
