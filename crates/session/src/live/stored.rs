@@ -13,7 +13,7 @@ use crate::consume::handle::mismatch;
 use crate::consumer::{AckHandle, Consumer, Message};
 use crate::{Client, ClientError, DurableHandle, Response};
 use bytes::Bytes;
-use enroute_filter::{Filter, Limits, Test};
+use enroute_filter::{Filter, Test};
 use enroute_live::{Block, Table, TableOptions};
 use enroute_protocol::{
     ASK_ATTRIBUTE, CommandExt, DurableInfo, DurableOptions, Refusal, ReplyExt, StartPosition, StateBytes, StateCommand,
