@@ -43,6 +43,7 @@ fn health_warns_while_stored_rows_crowd_the_log() {
     let mut home = Home::new();
     home.world.config_ext.retention_size = Some(4_000);
     home.restart();
+    home.world.input_ext(home.id, InputExt::LogFormat(LOG_FORMAT));
     home.create("n > 0");
     for (number, bytes, problems) in [(1, 1_001, &["tables_shorten_retention"][..]), (2, 1_000, &[])] {
         let block = StateBytes(vec![0; bytes].into());
