@@ -107,8 +107,9 @@ function classify({ status, kind, span }: Problem): [typeof EnrouteError, string
 
 export function errorOf(problem: Problem): EnrouteError {
   const [ErrorClass, hint] = classify(problem);
-  // The broker's usual hint about a token names a header, which this package sets.
-  const brokerHint = problem.status === 401 && problem.hint?.includes("Authorization") ? undefined : problem.hint;
+  // The broker's general hints about a token do not say where this package takes one.
+  const isGeneral = problem.status === 401 && /Authorization|a valid token/.test(problem.hint ?? "");
+  const brokerHint = isGeneral ? undefined : problem.hint;
   const error = new ErrorClass(problem.kind, problem.detail, brokerHint ?? hint, problem);
   error.status = problem.status;
   if (typeof problem["published"] === "number") error.published = problem["published"];
