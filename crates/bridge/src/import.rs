@@ -96,6 +96,7 @@ async fn forward<S: Source>(
     route: &mut Route<'_>,
     connect: impl AsyncFn() -> Result<S, Failure>,
 ) -> Result<Infallible, Failure> {
+    route.await_exports().await?;
     let mut source = route.connect(&connect).await?;
     route.log("ready");
     let mut hidden = HiddenValues::default();

@@ -81,7 +81,8 @@ async fn run(config: Config) -> Result<(), Failure> {
     let signal = stop_signal()?;
     let client = config.enroute.connect().await.context("cannot use the broker's address")?;
     let stop = CancellationToken::new();
-    let route = |name, direction| Route::new(name, direction, &client, &stop);
+    let start = tokio::sync::watch::Sender::new(());
+    let route = |name, direction| Route::new(name, direction, &client, &stop, &start);
     let mut routes = FuturesUnordered::new();
     for hook in &config.webhooks {
         let connect = async move || Ok(hook.exporter());

@@ -4,10 +4,14 @@ use crate::failure::{Failure, log};
 use enroute_client::Client;
 use std::fmt::Display;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The longest time for which an export that cannot subscribe delays the imports.
+const EXPORTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One direction of a bridge.
 pub(crate) struct Route<'a> {
@@ -15,14 +19,23 @@ pub(crate) struct Route<'a> {
     pub(crate) client: &'a Client,
     direction: &'static str,
     stop: &'a CancellationToken,
+    /// Each route holds a receiver of this channel until the imports may start.
+    start: (watch::Sender<()>, Option<watch::Receiver<()>>),
     /// The last logged failure, while the route is retrying.
     outage: Option<String>,
     retry_delay: Duration,
 }
 
 impl<'a> Route<'a> {
-    pub(crate) fn new(name: &'a str, direction: &'static str, client: &'a Client, stop: &'a CancellationToken) -> Self {
-        Route { name, client, direction, stop, outage: None, retry_delay: INITIAL_RETRY_DELAY }
+    pub(crate) fn new(
+        name: &'a str,
+        direction: &'static str,
+        client: &'a Client,
+        stop: &'a CancellationToken,
+        start: &watch::Sender<()>,
+    ) -> Self {
+        let start = (start.clone(), Some(start.subscribe()));
+        Route { name, client, direction, stop, start, outage: None, retry_delay: INITIAL_RETRY_DELAY }
     }
 
     /// The name of the bridge's durable subscription, and of its dead letters.
@@ -36,6 +49,19 @@ impl<'a> Route<'a> {
 
     pub(crate) fn log(&self, text: impl Display) {
         log(self.label(), text);
+    }
+
+    pub(crate) fn allow_imports(&mut self) {
+        self.start.1 = None;
+    }
+
+    /// Waits until the exports have subscribed. A new one would miss the messages that were imported earlier.
+    pub(crate) async fn await_exports(&mut self) -> Result<(), Failure> {
+        self.allow_imports();
+        if self.unless_stopped(tokio::time::timeout(EXPORTS_TIMEOUT, self.start.0.closed())).await?.is_err() {
+            self.log("warning: starting before all exports have subscribed, so a new export may miss messages");
+        }
+        Ok(())
     }
 
     /// Waits until the program is stopping.

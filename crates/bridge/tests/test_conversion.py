@@ -23,6 +23,16 @@ class Conversion(Case):
         first = run("mosquitto_sub", *server.client, "-t", "out/cleared", "-t", "out/kept", "-v", "-C", "1")
         self.assertEqual(first, "out/kept on\n")
 
+    def test_a_new_export_gets_the_retained_messages_of_the_first_import(self) -> None:
+        server = Mosquitto(self)
+        messages = server.subscribe("out/#")
+        server.publish("in/early", b"on", retain=True)
+        export = """export = { filter = "topic.l1 = 'in'", topic = 'out/{{topic.l2}}' }"""
+        tables = self.table("a", server, "import = { topics = ['in/#'], retain = true }")
+        bridge = Bridge(self, tables + self.table("b", server, export)).ready(2)
+        bridge.wait_for(lambda: len(messages()) == 1, "the message")
+        self.assertEqual([(it[0], it[2]) for it in messages()], [("out/early", b"on")])
+
     def test_overlapping_topics_import_each_message_once(self) -> None:
         server, events = Mosquitto(self), self.broker.subscribe("all", "topic.l1 = 'in'")
         bridge = Bridge(self, self.table("a", server, "import.topics = ['in/#', '+/a', 'in/a']")).ready()

@@ -110,6 +110,7 @@ impl<D: Destination> Forwarder<'_, D> {
     async fn run(&mut self, connect: impl AsyncFn() -> Result<D, Failure>) -> Result<Infallible, Failure> {
         // Subscribing comes first, so that the broker stores events even if the destination is down from the start.
         let mut consumer = self.subscribe().await?;
+        self.route.allow_imports();
         self.destination = Some(self.route.connect(&connect).await?);
         self.route.log("ready");
         loop {
