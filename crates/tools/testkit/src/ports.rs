@@ -1,7 +1,8 @@
 //! Ports for servers that cannot choose one themselves, or that must keep theirs across restarts.
 
+use socket2::{Domain, Socket, Type};
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 
 /// The system assigns only higher ports to outgoing connections and to listeners on port 0.
@@ -18,9 +19,9 @@ pub fn reserve_port() -> io::Result<u16> {
     // Processes start at different ports, so that one rarely gets a port that another has just released.
     let first = std::process::id() as usize * 61 % PORTS.len();
     for port in PORTS.cycle().skip(first).take(PORTS.len()) {
-        let address = (Ipv4Addr::LOCALHOST, port);
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         if let Ok(reservation) = UdpSocket::bind(address)
-            && TcpListener::bind(address).is_ok()
+            && probe(address).is_ok()
         {
             std::mem::forget(reservation);
             return Ok(port);
@@ -29,10 +30,19 @@ pub fn reserve_port() -> io::Result<u16> {
     Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no port in {PORTS:?} is free")))
 }
 
+/// Binds a TCP port without listening. A listener would block the port while a child that another thread has just forked
+/// holds a copy of it.
+fn probe(address: SocketAddr) -> io::Result<()> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(cfg!(unix))?;
+    socket.bind(&address.into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
+    use std::net::TcpListener;
 
     #[test]
     fn reserved_ports_differ_and_can_be_bound() {
