@@ -10,7 +10,8 @@ use crate::streams::journal::{FilterTable, Journal, LogRecord, SetMessage, Stage
 use crate::subscribers::ANY_TIME;
 use crate::{EventId, Position, Time};
 use enroute_filter::Event;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 
 /// Follows the recovered entries, and finds the last event unless an edit has come after it.
@@ -93,22 +94,35 @@ impl Durables {
 }
 
 /// Adds a stored set to the index and to the local interest. Returns `None` if a filter is unreadable.
+///
+/// Both take about the same time, so a second thread fills the index. The result does not depend on their timing.
 fn index_table(index: &mut SetIndex, set: &Arc<str>, table: &FilterTable, net: &mut Network) -> Option<()> {
     index.add_set(set, net.cx.config.leaf);
-    let mut rows = table.rows().peekable();
-    while rows.peek().is_some() {
-        let decode = |(name, filter)| {
-            let (name, (filter, since)) = (str::from_utf8(name).ok()?.into(), SetClock::read(&net.cx).decode(filter)?);
-            Some(Member { name, filter: filter.into(), id: net.cx.new_subscription_id(), since })
-        };
-        let members: Vec<Member> = rows.by_ref().take(PREFETCH_BATCH).map(decode).collect::<Option<_>>()?;
-        index.prefetch(members.iter().map(|it| &*it.filter));
-        net.interest.prefetch(&members.iter().filter_map(|it| it.filter.conjunctions().first()).collect::<Vec<_>>());
-        let added: Vec<_> = members.iter().map(|it| (it.id, it.filter.clone())).collect();
-        net.interest.replace_subscriptions(&added, &[], &mut net.router, &mut net.cx);
-        for member in members {
-            index.insert(set, member);
+    let ids: Vec<_> = (0..table.len()).map(|_| net.cx.new_subscription_id()).collect();
+    let clock = SetClock::read(&net.cx);
+    let decode = move |((name, filter), id)| {
+        let (name, (filter, since)) = (str::from_utf8(name).ok()?.into(), clock.decode(filter)?);
+        Some(Member { name, filter: filter.into(), id, since })
+    };
+    let (sender, batches) = mpsc::channel::<Vec<_>>();
+    let fill_index = move || {
+        let mut rows = table.rows().zip(ids).peekable();
+        while rows.peek().is_some() {
+            let members: Vec<Member> = rows.by_ref().take(PREFETCH_BATCH).map(decode).collect::<Option<_>>()?;
+            sender.send(members.iter().map(|it| (it.id, it.filter.clone())).collect()).ok()?;
+            index.prefetch(members.iter().map(|it| &*it.filter));
+            for member in members {
+                index.insert(set, member);
+            }
         }
-    }
-    Some(())
+        Some(())
+    };
+    thread::scope(|scope| {
+        let indexer = scope.spawn(fill_index);
+        for added in batches {
+            net.interest.prefetch(&added.iter().filter_map(|(_, it)| it.conjunctions().first()).collect::<Vec<_>>());
+            net.interest.replace_subscriptions(&added, &[], &mut net.router, &mut net.cx);
+        }
+        indexer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
