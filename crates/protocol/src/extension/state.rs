@@ -15,7 +15,7 @@ pub enum StateCommand {
     /// Buffers a part of the next block, at this offset. The reply is `Stored`.
     Write(usize, StateBytes),
     /// Stores the buffer as the block with the first number, and deletes the blocks before the second. The reply is
-    /// `ReplyExt::Count`, with the bytes of all states of the broker.
+    /// `ReplyExt::Count`, with the bytes by which the broker's states may still grow.
     Commit(u64, u64),
 }
 

@@ -35,9 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const STUCK_TIME: Duration = Duration::from_secs(15);
 /// A starting table waits for the backlogs of other brokers until no event has arrived for this long.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(3);
-/// The tables of a broker stop growing at this many stored bytes. The broker's limit leaves room for outdated blocks.
-const FULL_BYTES: u64 = 448 << 20;
-/// Any table may grow to this size even then.
+/// Any table may grow to this size, even if the broker's space for tables is full.
 const SMALL_TABLE_BYTES: usize = 4 << 20;
 
 /// How a table is stored. This is internal to Enroute's crates.
@@ -322,7 +320,7 @@ impl Store {
     ) -> Saved {
         let mut is_full = None;
         for block in blocks {
-            is_full = Some(self.retry(|| self.write(&block)).await >= FULL_BYTES);
+            is_full = Some(self.retry(|| self.write(&block)).await == 0);
         }
         // A failed acknowledgement only repeats events.
         if let Some(Ok(Some(confirmation))) = last.map(AckHandle::ack) {
@@ -335,7 +333,7 @@ impl Store {
         Saved { info: self.retry(|| self.handle.show()).await, is_full, consumer }
     }
 
-    /// Stores a block, and returns the stored bytes of all the broker's tables.
+    /// Stores a block, and returns the bytes by which the broker's tables may still grow.
     async fn write(&self, block: &Block) -> Result<u64, ClientError> {
         let bytes = Bytes::from((self.storage.compress)(&block.bytes).map_err(ClientError::invalid)?);
         for (index, part) in bytes.chunks(PART_BYTES).enumerate() {
@@ -345,7 +343,7 @@ impl Store {
             }
         }
         match self.send(StateCommand::Commit(block.number, block.keep_from)).await? {
-            Response::Data(ReplyExt::Count(total)) => Ok(total),
+            Response::Data(ReplyExt::Count(room)) => Ok(room),
             response => Err(mismatch(response)),
         }
     }

@@ -8,10 +8,19 @@ use crate::{ClientId, Problem, Refusal, RejectionKind, Reply, ReplyExt, StateByt
 
 /// A reply ends with the block that reaches this size.
 const PAGE_BYTES: usize = 256 << 10;
-/// The most bytes of all states. They are part of each checkpoint, which is limited to 1 GiB.
-const MAX_BYTES: usize = 768 << 20;
+/// The part of a checkpoint's 1 GiB that retained messages, sessions, filter sets and states share.
+const CHECKPOINT_BYTES: usize = 992 << 20;
+/// Tables stop growing at this percentage of their space. The rest is for outdated blocks.
+const FULL_PERCENT: u64 = 60;
 /// Each segment starts with all states and grows to at least twice their size, and a log needs two segments.
 const LOG_BYTES_PER_BYTE: u64 = 4;
+
+/// The bytes by which sessions, sets and states may grow together. Retained messages always keep their whole limit.
+pub(super) fn checkpoint_room(session_bytes: usize, journal: &Journal, cx: &Context) -> usize {
+    let ledger = journal.ledger();
+    let shared = CHECKPOINT_BYTES.saturating_sub(cx.config_ext.retained.max_bytes.max(ledger.retained.bytes()));
+    shared.saturating_sub(session_bytes + ledger.set_bytes + ledger.states.bytes())
+}
 
 /// Reports states that leave too little of the log for events.
 pub(super) fn crowding_problem(journal: &Journal, cx: &Context) -> Option<Problem> {
@@ -62,12 +71,16 @@ impl Durables {
                     let message = "the log has the format of an earlier release until all replicas are upgraded";
                     return Err(RejectionKind::Unsupported.refusal(message));
                 }
-                let total = states.bytes() + buffer.len();
-                if total > MAX_BYTES {
-                    return Err(Refusal::Limit { what: "bytes of stored tables".into(), limit: MAX_BYTES as u64 });
+                let deleted = states.of(&name).into_iter().flat_map(|blocks| blocks.range(..keep_from));
+                let total =
+                    (states.bytes() + buffer.len() - deleted.map(|(_, block)| block.len()).sum::<usize>()) as u64;
+                let limit = (states.bytes() + checkpoint_room(self.sessions.bytes(), journal, cx)) as u64;
+                if total > limit {
+                    return Err(Refusal::Limit { what: "bytes of stored tables".into(), limit });
                 }
+                let until_full = (limit * FULL_PERCENT / 100).saturating_sub(total);
                 let record = StateRecord { name, number, keep_from, block: std::mem::take(buffer).into() };
-                let reply = OnCommit::ReplyExt(client, request, ReplyExt::Count(total as u64));
+                let reply = OnCommit::ReplyExt(client, request, ReplyExt::Count(until_full));
                 journal.append(&LogRecord::State(record), None, reply, cx);
             }
             _ => return Err(RejectionKind::InvalidArgument.refusal("an earlier part of the block is missing")),

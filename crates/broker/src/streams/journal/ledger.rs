@@ -293,6 +293,9 @@ pub(crate) struct Ledger {
     pub(crate) retained: RetainedMap,
     #[serde(skip)]
     pub(crate) states: States,
+    /// The size of the filters of all sets.
+    #[serde(skip)]
+    pub(crate) set_bytes: usize,
     #[serde(skip)]
     pub(super) keys: KeyTable,
     #[serde(skip)]
@@ -352,6 +355,7 @@ impl Ledger {
                     let (name, pages);
                     ((name, pages), rest) = decode::<(Arc<str>, usize)>(section)?;
                     let table = FilterTable::from_pages(blocks.by_ref().take(pages));
+                    ledger.set_bytes += table.bytes();
                     ledger.subscriptions.get_mut(&name)?.set = Some(Box::new(table));
                 }
                 ROSTER_SECTION => (ledger.roster, rest) = decode(section)?,
@@ -468,7 +472,7 @@ impl Ledger {
                 }
             }
             LogRecord::Deleted { name } => {
-                self.subscriptions.remove(name);
+                self.set_bytes -= self.subscriptions.remove(name).and_then(|it| it.set).map_or(0, |set| set.bytes());
                 self.states.remove(name);
             }
             // A bare leaf has no log, and so neither sets nor stored tables.
@@ -511,9 +515,11 @@ impl Ledger {
             }
             LogRecord::SetEdited { name, edits } => {
                 if let Some(table) = self.subscriptions.get_mut(name).and_then(|it| it.set.as_mut()) {
+                    self.set_bytes -= table.bytes();
                     for (name, filter) in edits {
                         table.set(name.as_bytes(), filter.as_deref());
                     }
+                    self.set_bytes += table.bytes();
                 }
             }
             LogRecord::SetMessage(SetMessage { stage: Stage::New { .. }, .. }) | LogRecord::SetCutoff { .. } => {}

@@ -292,3 +292,40 @@ fn a_change_is_confirmed_only_when_it_is_stored() {
     let second = change(|it| it.put.push(("second".into(), SessionEntry::value("2"))));
     assert_eq!(holder.call(&mut world, SessionCommand::Update(second)), None);
 }
+
+#[test]
+fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
+    let mut world = new_world();
+    let [home] = cores(&mut world);
+    world.input_ext(home, InputExt::LogFormat(LOG_FORMAT));
+    let filters = vec![NamedFilter::new("a", parse(&format!("x = '{}'", "a".repeat(2_000))))];
+    world
+        .call(home, 1, CommandExt::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() })
+        .unwrap();
+    let command = DurableCommand::Create {
+        filter: parse("x = 1"),
+        start: StartPosition::End,
+        options: DurableOptions::default(),
+    };
+    _ = world.call(home, 1, CommandExt::Durable { name: "table".into(), command });
+    world.kill(home);
+    world.config_ext.retained.max_bytes = (992 << 20) - 10_000;
+    let [home] = cores(&mut world);
+    world.input_ext(home, InputExt::LogFormat(LOG_FORMAT));
+
+    let holder = Holder::resume(&mut world, home, "s");
+    let value = |bytes| change(|it| it.put.push(("a".into(), SessionEntry::value(vec![0; bytes]))));
+    let replace_rows = |world: &mut World, number, bytes| {
+        let mut call = |command| world.call(home, 2, CommandExt::State("table".into(), command));
+        _ = call(StateCommand::Write(0, StateBytes(vec![0; bytes].into())));
+        call(StateCommand::Commit(number, number))
+    };
+    holder.update(&mut world, value(2_000));
+    assert!(matches!(replace_rows(&mut world, 1, 6_000), Err(Reply::Refused(Refusal::Limit { .. }))));
+    assert!(matches!(replace_rows(&mut world, 1, 3_000), Ok(ReplyExt::Count(1..600))));
+    assert_eq!(replace_rows(&mut world, 2, 5_000), Ok(ReplyExt::Count(0)));
+    let reply = holder.call(&mut world, SessionCommand::Update(value(3_000)));
+    assert!(matches!(reply, Some(Reply::Refused(Refusal::Limit { .. }))), "{reply:?}");
+    _ = world.call(home, 1, CommandExt::Durable { name: "set".into(), command: DurableCommand::Delete });
+    holder.update(&mut world, value(3_000));
+}

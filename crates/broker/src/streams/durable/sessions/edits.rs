@@ -20,7 +20,7 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> Result<(), Refusal> {
-        self.sessions.check_limits(name, edit, journal)?;
+        self.sessions.check_limits(name, edit, journal, cx)?;
         if let Some(event) = &edit.publish {
             if event.as_bytes().len() > max_event_bytes() {
                 return Err(Refusal::Limit {

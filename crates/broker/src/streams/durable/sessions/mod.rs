@@ -13,6 +13,7 @@ mod queue;
 
 pub(crate) use queue::Body;
 
+use super::state::checkpoint_room;
 use crate::common::FilterIndex;
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
@@ -61,6 +62,10 @@ pub(crate) struct SessionStore {
 }
 
 impl SessionStore {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn has_filters(&self) -> bool {
         self.filter_count > 0
     }
@@ -130,7 +135,7 @@ impl SessionStore {
     }
 
     /// Refuses an edit that exceeds a limit of the sessions.
-    fn check_limits(&self, name: &str, edit: &Edit, journal: &Journal) -> Result<(), Refusal> {
+    fn check_limits(&self, name: &str, edit: &Edit, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
         let limit = |what: &str, limit: u64| Err(Refusal::Limit { what: what.into(), limit });
         let (session, Change { put, remove, .. }) = (journal.session(name), &edit.change);
         if session.is_none() && journal.ledger().sessions.sessions.len() >= MAX_SESSIONS {
@@ -160,8 +165,13 @@ impl SessionStore {
         if bytes > MAX_SESSION_BYTES {
             return limit("bytes of a session's state", MAX_SESSION_BYTES as u64);
         }
-        if bytes > before.0 && self.bytes + (bytes - before.0) > MAX_TOTAL_SESSION_BYTES {
-            return limit("bytes of the state of all sessions of this broker", MAX_TOTAL_SESSION_BYTES as u64);
+        // Only stored tables can take a part of the sessions' share.
+        let max_bytes = match journal.ledger().states.bytes() {
+            0 => MAX_TOTAL_SESSION_BYTES,
+            _ => MAX_TOTAL_SESSION_BYTES.min(self.bytes + checkpoint_room(self.bytes, journal, cx)),
+        };
+        if bytes > before.0 && self.bytes + (bytes - before.0) > max_bytes {
+            return limit("bytes of the state of all sessions of this broker", max_bytes as u64);
         }
         if let Some(most) = edit.max_subscriptions.filter(|most| subscriptions > before.1.max(*most)) {
             return limit("subscriptions of a session", most);

@@ -7,6 +7,7 @@ use crate::envelope::has_reserved_constraint;
 use crate::interest::Network;
 use crate::streams::durable::admin::{unsupported, with_options};
 use crate::streams::durable::inspect::Caller;
+use crate::streams::durable::state::checkpoint_room;
 use crate::streams::durable::subscriptions::{check_readable, check_room_for};
 use crate::streams::durable::{Durables, Lower, announce_home};
 use crate::streams::journal::{Journal, LogRecord, OnCommit, Settings, row_size};
@@ -110,7 +111,7 @@ impl Durables {
         }
         lower.journal.check_format_for_sets()?;
         check_room_for(name, lower.journal, &net.cx)?;
-        if self.sets.set_names().len() >= MAX_SETS {
+        if self.sets.set_count() >= MAX_SETS {
             return Err(limit("filter sets of this broker", MAX_SETS));
         }
         let settings = with_options(&Settings::default(), options)?;
@@ -134,7 +135,7 @@ impl Durables {
         net: &mut Network,
     ) -> Vec<RefusedFilter> {
         let FilterBatch { filters, mut refused, max_filters, .. } = batch;
-        let mut room = Room::new(&self.sets, max_filters, lower.journal, &net.cx);
+        let mut room = Room::new(self.sessions.bytes(), max_filters, lower.journal, &net.cx);
         let (mut edits, mut added, mut removed) = (Vec::new(), BTreeMap::new(), Vec::new());
         let clock = SetClock::read(&net.cx);
         for named in filters {
@@ -209,15 +210,16 @@ struct Room {
 }
 
 impl Room {
-    fn new(index: &SetIndex, max_filters: Option<usize>, journal: &Journal, cx: &Context) -> Room {
-        let tables = index.set_names().filter_map(|name| journal.ledger().subscriptions.get(name)?.set.as_ref());
+    fn new(session_bytes: usize, max_filters: Option<usize>, journal: &Journal, cx: &Context) -> Room {
+        let bytes = journal.ledger().set_bytes;
+        let share = CHECKPOINT_SHARE_BYTES.saturating_sub(cx.config_ext.retained.max_bytes);
         // A sealed segment and the next checkpoint take three times the size of the sets, and must not be due at once.
         let log_share =
             cx.config_ext.retention_size.map_or(MAX_BYTES, |bytes| (bytes / 4).min(MAX_BYTES as u64) as usize);
         Room {
             clock: SetClock::read(cx),
-            bytes: tables.map(|table| table.bytes()).sum(),
-            max_bytes: CHECKPOINT_SHARE_BYTES.saturating_sub(cx.config_ext.retained.max_bytes).min(log_share),
+            bytes,
+            max_bytes: share.min(log_share).min(bytes + checkpoint_room(session_bytes, journal, cx)),
             max_filters: max_filters.unwrap_or(usize::MAX),
         }
     }

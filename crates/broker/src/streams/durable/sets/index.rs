@@ -76,8 +76,8 @@ impl SetIndex {
         self.sets.is_empty()
     }
 
-    pub(super) fn set_names(&self) -> impl ExactSizeIterator<Item = &Arc<str>> {
-        self.sets.keys()
+    pub(super) fn set_count(&self) -> usize {
+        self.sets.len()
     }
 
     /// The sum of [`clauses_of`] over all filters.
