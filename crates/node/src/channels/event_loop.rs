@@ -110,9 +110,27 @@ pub(crate) struct KnownBroker {
 
 /// The ordered traffic of links and clients. Dropping a batch's permit lets its source send another.
 pub(crate) enum Traffic {
-    Events { link: LinkId, frames: Vec<EventFrame>, permit: OwnedSemaphorePermit },
-    Requests { client: ClientId, requests: Vec<ClientRequest>, permit: OwnedSemaphorePermit },
-    Extension { client: ClientId, request: Box<ExtensionRequest>, permit: OwnedSemaphorePermit },
+    Events {
+        link: LinkId,
+        frames: Vec<EventFrame>,
+        permit: OwnedSemaphorePermit,
+    },
+    Requests {
+        client: ClientId,
+        requests: Vec<ClientRequest>,
+        permit: OwnedSemaphorePermit,
+    },
+    Extension {
+        client: ClientId,
+        request: Box<ExtensionRequest>,
+        permit: OwnedSemaphorePermit,
+    },
+    /// Asks which of these durable subscriptions are filter sets, after the client's earlier requests.
+    FindSets {
+        client: ClientId,
+        names: Vec<Arc<str>>,
+        reply: oneshot::Sender<Vec<Arc<str>>>,
+    },
     LinkEnded(LinkId),
     ClientEnded(ClientId),
 }

@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncRead;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 /// A replicated broker expects heartbeats no more often than this. Its clients ask for a shorter interval to notice its
 /// silence, which must not make a short stall of their own fatal.
@@ -175,6 +175,14 @@ impl<'a> RequestReader<'a> {
                 Some(Authorized::Extension(request)) => {
                     // Earlier requests go first.
                     self.submit(std::mem::take(batch)).await?;
+                    if !cfg!(enroute_bare_leaf)
+                        && let Some(name) = &request.unless_set
+                    {
+                        // The event loop refuses the request itself, because the set may appear after this answer.
+                        for set in Box::pin(self.find_sets(vec![name.clone()])).await? {
+                            self.authorizer.deny_set(&set);
+                        }
+                    }
                     self.send(|client, permit| Traffic::Extension { client, request, permit }).await?;
                 }
                 None => {}
@@ -191,8 +199,20 @@ impl<'a> RequestReader<'a> {
 
     /// Checks some subscriptions against reloaded access rules, and sends the resulting commands to the core.
     async fn apply_new_rules(&mut self) -> Result<(), ConnectionEnd> {
-        let commands = self.authorizer.recheck_subscriptions();
+        let mut unowned = Vec::new();
+        let mut commands = self.authorizer.recheck_subscriptions(&mut unowned);
+        if !cfg!(enroute_bare_leaf) && !unowned.is_empty() {
+            for set in Box::pin(self.find_sets(unowned)).await? {
+                commands.extend(self.authorizer.detach_from_set(&set));
+            }
+        }
         self.submit(commands).await
+    }
+
+    async fn find_sets(&mut self, names: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, ConnectionEnd> {
+        let (reply, sets) = oneshot::channel();
+        self.send(|client, _| Traffic::FindSets { client, names, reply }).await?;
+        sets.await.map_err(stopped)
     }
 
     /// Passes a batch to the event loop, unless it is empty.

@@ -266,7 +266,9 @@ impl EventLoop {
     fn knows_source(&self, item: &Traffic) -> bool {
         match item {
             Traffic::Events { link, .. } => self.links.contains_key(link),
-            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } => self.clients.contains_key(client),
+            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } | Traffic::FindSets { client, .. } => {
+                self.clients.contains_key(client)
+            }
             Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
         }
     }
@@ -622,7 +624,10 @@ impl EventLoop {
         match item {
             Traffic::LinkEnded(link) => drop(self.closing.remove(&link)),
             Traffic::ClientEnded(client) => drop(self.clients.remove(&client)),
-            Traffic::Events { .. } | Traffic::Requests { .. } | Traffic::Extension { .. } => {}
+            Traffic::Events { .. }
+            | Traffic::Requests { .. }
+            | Traffic::Extension { .. }
+            | Traffic::FindSets { .. } => {}
         }
     }
 }

@@ -72,16 +72,19 @@ impl Traffic {
         match self {
             Traffic::Requests { requests, .. } => requests.iter().any(|it| matches!(it, ClientRequest::Publish { .. })),
             Traffic::Extension { request, .. } => matches!(request.command, CommandExt::PublishOnce(_)),
-            Traffic::Events { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => false,
+            Traffic::Events { .. } | Traffic::FindSets { .. } | Traffic::LinkEnded(_) | Traffic::ClientEnded(_) => {
+                false
+            }
         }
     }
 
     fn source(&self) -> Endpoint {
         match *self {
             Traffic::Events { link, .. } | Traffic::LinkEnded(link) => Endpoint::Link(link),
-            Traffic::Requests { client, .. } | Traffic::Extension { client, .. } | Traffic::ClientEnded(client) => {
-                Endpoint::Client(client)
-            }
+            Traffic::Requests { client, .. }
+            | Traffic::Extension { client, .. }
+            | Traffic::FindSets { client, .. }
+            | Traffic::ClientEnded(client) => Endpoint::Client(client),
         }
     }
 }
@@ -206,6 +209,11 @@ impl EventLoop {
                     None => self.handle_ext(InputExt::Command { client, request, command, readable }),
                 }
                 self.release_source(permit);
+            }
+            Traffic::FindSets { .. } if cfg!(enroute_bare_leaf) => {}
+            Traffic::FindSets { mut names, reply, .. } => {
+                names.retain(|name| self.broker.has_filter_set(name));
+                let _ = reply.send(names);
             }
             Traffic::LinkEnded(link) => self.on_link_ended(link),
             Traffic::ClientEnded(client) => {

@@ -101,6 +101,26 @@ async fn a_reload_takes_a_name_from_its_previous_users() {
 }
 
 #[tokio::test]
+async fn a_reload_that_leaves_a_set_unclaimed_ends_only_its_worker_and_frees_its_quota() {
+    let limited = RULES.replace(r#"["billing-*"]"#, "['billing-*']\nlimits = { subscriptions = 2 }");
+    let rules = Rules::new(&limited);
+    let node = rules.node("unclaimed-later").await;
+    let billing = user(&node, "billing").await;
+    let set = billing.filter_set("billing-set").await.unwrap();
+    set.put("a", filter("n = 1")).await.unwrap();
+    let mut worker = set.consumer().await.unwrap();
+    let mut ordinary = within("attach", billing.durable("billing-1", filter("n = 1"))).await.unwrap();
+    rules.set(&limited.replace("billing-*", "ledger"));
+    node.reload_access().unwrap();
+    assert!(!matches!(within("the end", worker.next()).await, Some(Ok(_))));
+    assert!(worker.ended().unwrap().to_string().contains("only its owner"));
+    within("publish", billing.publish_as(Mode::Durable, event(1))).await.unwrap();
+    assert!(within("an event", ordinary.next()).await.is_some());
+    assert_not_owner(call(&billing, "billing-set", DurableCommand::Attach(Attachment::default())).await);
+    create(&billing, "ledger", "TRUE").await;
+}
+
+#[tokio::test]
 async fn a_restricted_client_takes_nothing_from_a_wider_subscription() {
     let node = Rules::new(RULES).node("restricted").await;
     let (own, restricted) = (client(&node).await, user(&node, "positive").await);

@@ -53,7 +53,7 @@ impl ClientAuthorizer {
         Authorized::Extension(Box::new(ExtensionRequest { request, command, readable, unless_set }))
     }
 
-    fn is_barred_from_set(&self, name: &str) -> bool {
+    pub(super) fn is_barred_from_set(&self, name: &str) -> bool {
         !cfg!(enroute_bare_leaf) && !self.permit.may_use_set(name)
     }
 

@@ -2,8 +2,10 @@
 
 use super::ClientAuthorizer;
 use super::subscriptions::Kind;
+use crate::channels::event_loop::ClientRequest;
+use crate::queues::outbox::INTERNAL_REQUEST;
 use crate::security::access::foreign_set;
-use enroute_broker::{FilterBatch, NamedFilter, Refusal, Right, SetCommand};
+use enroute_broker::{Command, FilterBatch, NamedFilter, Refusal, Right, SetCommand};
 use enroute_filter::Filter;
 use std::sync::Arc;
 
@@ -19,21 +21,42 @@ impl ClientAuthorizer {
     ) -> Result<Option<Filter>, Refusal> {
         self.require(Right::Subscribe)?;
         if !self.permit.may_use_set(name) {
-            self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
-            return Err(foreign_set(name));
+            return Err(self.audit_foreign_set(name));
+        }
+        if let SetCommand::Create { within: Some(within), .. } = command {
+            self.permitted(self.permit.subscribe_exact(within), Some(within))?;
         }
         let may_create = matches!(command, SetCommand::Create { .. } | SetCommand::Put(_));
         if may_create && !self.subscriptions.has(name, Kind::Durable) {
             self.register(Kind::Durable, name, &Filter::never())?;
         }
-        match command {
-            SetCommand::Create { within: Some(within), .. } => {
-                self.permitted(self.permit.subscribe_exact(within), Some(within))?;
-            }
-            SetCommand::Put(batch) => self.authorize_batch(batch),
-            _ => {}
+        if let SetCommand::Put(batch) = command {
+            self.authorize_batch(batch);
         }
         Ok(self.permit.readable())
+    }
+
+    fn audit_foreign_set(&self, name: &str) -> Refusal {
+        self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
+        foreign_set(name)
+    }
+
+    /// Audits a refused command on a set, which does not count as one of the client's subscriptions.
+    pub(crate) fn deny_set(&mut self, name: &Arc<str>) {
+        self.audit_foreign_set(name);
+        self.subscriptions.remove_kind(name, Kind::Durable);
+    }
+
+    /// Ends the client's use of a set that a reload has taken from it. Returns the commands for the core.
+    pub(crate) fn detach_from_set(&mut self, name: &Arc<str>) -> Vec<ClientRequest> {
+        let end = |_| ClientRequest::Command {
+            request: INTERNAL_REQUEST,
+            command: Command::Unsubscribe { name: name.clone() },
+        };
+        let commands = self.subscriptions.of(name).into_iter().map(end).collect();
+        self.subscriptions.remove_all(name);
+        self.notify_filter_change(name, Err(self.audit_foreign_set(name)), true);
+        commands
     }
 
     /// Grants, narrows or refuses each filter like that of a subscription.

@@ -170,7 +170,8 @@ impl ClientAuthorizer {
     }
 
     /// Applies the current rules to as many subscriptions as fit one time slice. Returns the commands for the core.
-    pub(crate) fn recheck_subscriptions(&mut self) -> Vec<ClientRequest> {
+    /// `unowned` gets the durable subscriptions that have to end if they are filter sets.
+    pub(crate) fn recheck_subscriptions(&mut self, unowned: &mut Vec<Arc<str>>) -> Vec<ClientRequest> {
         if self.rules.has_changed().unwrap_or(false) {
             self.permit = current_permit(&mut self.rules, &self.principal, self.bound.as_ref());
             self.rate_limiter.per_second = self.permit.limits().events_per_second;
@@ -186,6 +187,9 @@ impl ClientAuthorizer {
             (self.next, self.unchecked) = (number + 1, self.unchecked - 1);
             if let Some(name) = self.subscriptions.name(number) {
                 self.recheck(&name, &mut commands);
+                if self.is_barred_from_set(&name) && self.subscriptions.has(&name, Kind::Durable) {
+                    unowned.push(name);
+                }
             }
             if begun.get_or_insert_with(Instant::now).elapsed() >= RECHECK_TIME_SLICE {
                 break;
