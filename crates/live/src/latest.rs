@@ -118,11 +118,21 @@ impl Latest {
         if slot.is_none() && !is_watched && !options.scope.matches(&clearing.event) {
             self.unrelated.push_back(Key::encoded(&key));
         }
-        if self.unrelated.len() > MAX_UNRELATED_TOPICS
-            && let Some(oldest) = self.unrelated.pop_front().filter(|key| !self.is_needed(key))
-        {
+        if self.unrelated.len() > MAX_UNRELATED_TOPICS {
+            self.forget_unrelated();
+        }
+    }
+
+    fn forget_unrelated(&mut self) {
+        if let Some(oldest) = self.unrelated.pop_front().filter(|key| !self.is_needed(key)) {
             self.remove(oldest.as_bytes(), LeaveReason::Evicted);
         }
+    }
+
+    /// Finds the unrelated topics among loaded tombstones.
+    pub(crate) fn find_unrelated(&mut self) {
+        self.unrelated =
+            self.tombstones.iter().map(|(key, _)| key).filter(|key| !self.is_needed(key)).cloned().collect();
     }
 
     /// Whether a tombstone is that of a deleted key, or of a topic near the table's retained rows.
@@ -173,8 +183,11 @@ impl Latest {
         self.rows.len() + self.tombstones.len() > options.max_rows || self.bytes() > options.max_bytes
     }
 
-    /// Evicts tombstones and then rows, least recently updated first, until the rest is within the limits.
+    /// Evicts unrelated topics, other tombstones and then rows, oldest first, until the rest is within the limits.
     pub(crate) fn evict(&mut self, options: &TableOptions) {
+        while !self.unrelated.is_empty() && self.is_overfull(options) {
+            self.forget_unrelated();
+        }
         while self.is_overfull(options)
             && let Some(oldest) = self.tombstones.oldest().or_else(|| self.rows.oldest())
         {

@@ -334,6 +334,7 @@ impl Table {
         }
         latest.rows.order_by_time();
         latest.tombstones.order_by_time();
+        latest.find_unrelated();
         self.make_room();
     }
 

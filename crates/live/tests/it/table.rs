@@ -404,6 +404,20 @@ fn stored(options: TableOptions, blocks: &[Block], accepted_until: Option<Durati
 }
 
 #[test]
+fn unrelated_topics_displace_no_deleted_key_also_after_a_restart() {
+    let options = || TableOptions::new("v > 0".parse().unwrap(), "k").delete_when("gone".parse().unwrap());
+    let mut pair = stored(options().max_rows(3), &[], None);
+    pair.put(r#"{"k":1,"v":1,"gone":true}"#);
+    assert_eq!(pair.lines(), [READY]);
+    assert_eq!(pair.changes_after(1_000), []);
+    for topic in 10..20 {
+        pair.table.put(id(topic), &retained(&topic.to_string(), None, 0), Duration::ZERO);
+    }
+    assert_eq!(pair.changes_after(0), []);
+    assert_eq!(stored(options().max_rows(1), &pair.table.take_blocks(), None).lines(), [READY]);
+}
+
+#[test]
 fn forgotten_deletions_are_reported_until_they_are_accepted() {
     let options = || options().max_rows(1).delete_when("gone".parse().unwrap());
     let mut pair = stored(options(), &[], None);
