@@ -311,6 +311,10 @@ impl Streams {
             self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
         }
         self.auditor.queue_gap(stream, gap, latest);
-        self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);
+        if stream == Stream::Durable && self.journal.is_only_table_history(latest, cx) {
+            self.durables.store_gap_for_tables(gap, &self.readers, &mut self.journal, cx);
+        } else {
+            self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);
+        }
     }
 }

@@ -343,6 +343,11 @@ impl Journal {
         self.table_history = self.table_history.max(since.unwrap_or(FOREVER).min(FOREVER));
     }
 
+    /// Whether only the history of a new stored table reaches back to a time.
+    pub(super) fn is_only_table_history(&self, time: Time, cx: &Context) -> bool {
+        !IS_BARE_LEAF && !self.table_history.is_zero() && !self.has_old_subscriptions && time <= cx.started_at
+    }
+
     /// The age of the oldest event that a local subscription can want.
     pub(super) fn interested_since(&self, cx: &Context) -> Duration {
         if IS_BARE_LEAF { self.subscribed_since(cx) } else { self.subscribed_since(cx) + self.table_history }

@@ -96,3 +96,25 @@ fn a_deleted_segment_is_a_gap_only_if_it_had_an_unread_event() {
         assert_eq!((world.consumed(reader, 1), world.gaps(reader, 1).len()), (vec![1, 3], unread));
     }
 }
+
+#[test]
+fn an_old_loss_in_a_tables_history_is_no_gap_for_other_subscriptions() {
+    let mut world = new_world();
+    let late = start(&mut world, "late");
+    world.publish_in(Mode::Durable, late, 1);
+    let upto = seal(&mut world, late);
+    evict(&mut world, late, upto);
+    world.publish_in(Mode::Durable, late, 2);
+    world.advance(HOUR);
+    let home = start(&mut world, "home");
+    let table = |command| CommandExt::Durable { name: "table".into(), command };
+    _ = world.call(home, 2, CommandExt::State("table".into(), StateCommand::Read(0)));
+    let (filter, start) = (parse("x > 0"), StartPosition::Ago(2 * HOUR));
+    _ = world.call(home, 2, table(DurableCommand::Create { filter, start, options: Default::default() }));
+    world.subscribe_durably(home, 1);
+    world.advance(SETTLE_TIME);
+    world.link(home, late);
+    world.advance(SETTLE_TIME);
+    let Ok(ReplyExt::Durable(info)) = world.call(home, 2, table(DurableCommand::Show)) else { panic!("no table") };
+    assert_eq!((info.gaps, info.waiting, world.gaps(home, 1).len()), (1, 1, 0));
+}
