@@ -59,6 +59,8 @@ pub(crate) struct RosterEntry {
     pub(crate) is_archiving: bool,
     /// Its last goodbye, which may be from an earlier incarnation.
     pub(crate) goodbye: Option<Goodbye>,
+    /// The end of a leaf's last reliable stream that had events and a goodbye, or 0.0.
+    pub(crate) reliable_end: Position,
     /// The time since the last contact, when the entry was sent or stored.
     pub(crate) age: Duration,
 }
@@ -75,6 +77,7 @@ impl RosterEntry {
             is_transient: false,
             is_archiving: false,
             goodbye: None,
+            reliable_end: Position::default(),
             age: Duration::ZERO,
         }
     }

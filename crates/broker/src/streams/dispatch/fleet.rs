@@ -97,7 +97,11 @@ impl Streams {
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
             let (state, is_leaf) = (record.entry.state, record.entry.is_leaf());
-            let has_new_goodbye = before.as_ref().is_some_and(|it| it.goodbye != record.entry.goodbye);
+            // Only while the leaf is stopped does the age of an entry show whether its run was before this broker's time.
+            let has_new_goodbye = match &before {
+                Some(before) => before.reliable_end != record.entry.reliable_end,
+                None => state == RosterState::Stopped && record.age(&net.cx) < self.journal.subscribed_since(&net.cx),
+            };
             let before = before.map(|it| it.state);
             if is_leaf
                 && has_new_goodbye

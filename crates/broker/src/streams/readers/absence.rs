@@ -34,9 +34,10 @@ impl Readers {
     /// The reliable events before a source's goodbye, if this broker has never been prompted for their run.
     pub(crate) fn unheard_run(&self, source: BrokerId, journal: &Journal, cx: &Context) -> Option<Skipped> {
         let record = journal.roster_record(source)?;
-        let head = record.entry.goodbye?.heads[Stream::Reliable as usize];
+        let head = record.entry.reliable_end;
+        let is_wanted = record.age(cx) < journal.first_contact_span(Stream::Reliable, cx);
         let prompted_in = self.cursors.get(&(source, Stream::Reliable)).map(|it| it.prompted_in);
-        (head.number > 0 && prompted_in < Some(head.incarnation)).then(|| Skipped {
+        (is_wanted && head.number > 0 && prompted_in < Some(head.incarnation)).then(|| Skipped {
             between: [Position { number: 0, ..head }, head],
             lost: None,
             latest: cx.latest_publish_time(record.age(cx)),

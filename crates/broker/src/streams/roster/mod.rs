@@ -287,7 +287,9 @@ impl Roster {
             RosterMessage::Goodbye(goodbye) if goodbye.incarnation >= incarnation => {
                 self.leaves.remove(&leaf);
                 let entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
-                self.put(RosterEntry { hub, goodbye: Some(goodbye), ..entry }, None, journal, net);
+                let head = goodbye.heads[Stream::Reliable as usize];
+                let reliable_end = if head.number > 0 { head } else { entry.reliable_end };
+                self.put(RosterEntry { hub, goodbye: Some(goodbye), reliable_end, ..entry }, None, journal, net);
             }
             RosterMessage::DuplicateKey => {
                 self.note_duplicate(leaf, &mut net.cx);

@@ -382,3 +382,20 @@ fn a_second_leaf_with_the_same_key_is_reported_but_a_restart_is_not() {
         }
     }
 }
+
+#[test]
+fn a_new_leafs_reliable_run_is_a_gap_only_where_subscribers_were_cut_off() {
+    let mut fleet = Fleet::new(Place::Leaf);
+    fleet.cut("far");
+    fleet.start("new");
+    fleet.world.publish_in(Mode::Reliable, id("new"), 2);
+    fleet.world.advance(SETTLE_TIME);
+    fleet.stop("new");
+    fleet.connect("far");
+    let later = fleet.world.start_with_log("later");
+    fleet.world.input_ext(later, InputExt::LogFormat(LOG_FORMAT));
+    fleet.world.subscribe_durably(later, CONSUMER);
+    fleet.world.link(later, id("hub"));
+    fleet.world.advance(SETTLE_TIME);
+    assert_eq!(["hub", "far", "later"].map(|name| fleet.world.gaps(id(name), CONSUMER).len()), [0, 1, 0]);
+}
