@@ -326,7 +326,11 @@ impl Auditor {
     fn check_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) -> Option<AuditFetch> {
         let fetch = self.fetches.get_mut(&number)?;
         let cursor = base.readers.cursors().get(&fetch.origin);
-        if let Some(next) = cursor.and_then(|it| it.after_ended_run(fetch.scanned, fetch.audit.start())) {
+        // After a restart, only the roster knows where the source's last reliable run has ended.
+        let end = base.journal.roster_record(fetch.origin.0).map(|it| it.entry.reliable_end);
+        let end = end.filter(|end| fetch.origin.1 == Stream::Reliable && end.number > 0 && *end == fetch.scanned);
+        let after_end = end.map(|end| Position { incarnation: end.incarnation.saturating_add(1), number: 0 });
+        if let Some(next) = cursor.and_then(|it| it.after_ended_run(fetch.scanned, fetch.audit.start())).or(after_end) {
             (fetch.after, fetch.scanned) = (next, next);
         }
         let (delay, fetch) = (fetch.retry.advance().max(RESPONSE_SILENCE), fetch.clone());

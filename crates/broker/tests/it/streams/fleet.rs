@@ -399,3 +399,16 @@ fn a_new_leafs_reliable_run_is_a_gap_only_where_subscribers_were_cut_off() {
     fleet.world.advance(SETTLE_TIME);
     assert_eq!(["hub", "far", "later"].map(|name| fleet.world.gaps(id(name), CONSUMER).len()), [0, 1, 0]);
 }
+
+#[test]
+fn a_restarted_hub_knows_that_a_leaf_has_read_a_sleepers_whole_reliable_run() {
+    let mut fleet = Fleet::new(Place::Leaf);
+    fleet.publish(Mode::Reliable, 2);
+    fleet.stop("van");
+    fleet.stop("hub");
+    fleet.start("hub");
+    fleet.connect("shop");
+    fleet.start("van");
+    fleet.publish(Mode::Reliable, 3);
+    assert_eq!((fleet.gaps()[2], &fleet.consumed()[2][..]), ([0, 0], &[1, 2, 3][..]));
+}
