@@ -60,7 +60,7 @@ impl Broker {
                 self.streams.on_stored(upto, is_full, &mut self.local, &mut self.net);
                 self.finish_fenced_jump(upto);
             }
-            Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.net),
+            Input::Fetched { read, fetched } => self.streams.on_fetched(read, fetched, &mut self.local, &mut self.net),
             Input::StorageFailed { reason } => self.streams.on_storage_failed(reason, &mut self.local, &mut self.net),
             Input::PeersTried => {
                 self.net.router.on_peers_tried();
@@ -171,6 +171,8 @@ impl Broker {
             | Timer::SendRoster(..)
             | Timer::PromptFollower(_)
             | Timer::SettleArchive
+            | Timer::StandIn
+            | Timer::ReportRetired(_)
             | Timer::SendBookmarks
             | Timer::StoreOffsets
             | Timer::LookupDeadline

@@ -85,6 +85,10 @@ pub(crate) enum Timer {
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.
     SettleArchive,
+    /// The archive reads more events of absent leaves.
+    StandIn,
+    /// The archive has had time to bring the last events of this retired leaf.
+    ReportRetired(BrokerId),
     /// The idle readers of the archive get their bookmarks.
     SendBookmarks,
     /// The offsets in other brokers' durable streams are stored.

@@ -22,6 +22,8 @@ pub(super) struct Following {
     /// The round of the page that is arriving, and its bytes so far.
     partial: (Position, Vec<u8>),
     pub(super) has_caught_up: bool,
+    /// Whether the last page has left entries for another.
+    pub(super) has_more: bool,
     /// The last missing range that the other hub has reported.
     lost: Option<(Position, Age)>,
     /// The ends that the other archive has had, each after the entry of this one that completes its copy.
@@ -140,6 +142,7 @@ impl Archive {
             journal.append(&LogRecord::Followed { hub, at: Some(page.until) }, None, OnCommit::Nothing, cx);
         }
         journal.note_followed(hub, page.until);
+        following.has_more = !page.is_end;
         if page.is_end {
             following.has_caught_up = true;
             following.ends.push_back([journal.archive().entries.last, page.until]);

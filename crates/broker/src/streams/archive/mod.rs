@@ -13,8 +13,10 @@
 mod follow;
 mod health;
 mod serve;
+mod stand_in;
 
 use super::journal::{Entry, Journal, LogRecord, OnCommit};
+use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, ArchiveEntry, EntryKind};
 use crate::interest::Network;
@@ -23,6 +25,7 @@ use enroute_filter::Event;
 use follow::Following;
 use health::Growth;
 use serve::Follower;
+use stand_in::StandIn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -50,6 +53,7 @@ pub(crate) struct Archive {
     /// The number of pages sent.
     rounds: u64,
     growth: Growth,
+    pub(crate) stand_in: StandIn,
 }
 
 /// Another hub with an archive.
@@ -115,12 +119,19 @@ impl Archive {
 
     pub(super) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
         (self.is_active, self.unsettled_since) = (is_active, is_active.then_some(cx.now));
-        self.growth = Growth::since(cx.now);
+        (self.growth, self.stand_in) = (Growth::since(cx.now), StandIn::default());
         cx.timers.set(Timer::SettleArchive, Some(cx.now));
     }
 
     pub(super) fn is_settled(&self) -> bool {
         self.unsettled_since.is_none()
+    }
+
+    /// Whether archived events may be on their way to this hub's own subscriptions.
+    pub(super) fn is_catching_up(&self, net: &Network) -> bool {
+        let is_copying =
+            |(id, hub): (&BrokerId, &Hub)| hub.following.has_more && net.router.topology().route(*id).is_some();
+        !IS_BARE_LEAF && (!self.is_settled() || self.stand_in.is_busy() || self.hubs.iter().any(is_copying))
     }
 
     /// Settles the archive, or schedules the next attempt. Returns whether it is settled.

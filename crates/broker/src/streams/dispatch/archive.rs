@@ -23,6 +23,7 @@ impl Streams {
         let known = self.readers.durable_sources(&self.sources, &self.journal, &net.cx);
         for source in known.chain(self.journal.archive().heads.keys().copied()).collect::<Vec<_>>() {
             self.replays.reclassify(source, base!(self), net);
+            self.check_stand_in(source, net);
         }
     }
 
@@ -66,6 +67,7 @@ impl Streams {
         if is_new {
             self.journal.note_source(entry.source, &mut net.cx);
         }
+        self.check_stand_in(entry.source, net);
     }
 
     pub(super) fn on_audit_request(

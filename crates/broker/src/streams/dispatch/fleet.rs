@@ -110,6 +110,7 @@ impl Streams {
                 self.report_gap((broker, Stream::Reliable), skipped, local, &mut net.cx);
             }
             self.readers.end_at_goodbye(broker, &self.journal);
+            self.check_stand_in(broker, net);
             if !is_leaf {
                 self.update_followed(broker, net);
             }
@@ -126,10 +127,17 @@ impl Streams {
         }
     }
 
-    /// Releases a retired broker's names, and reports what may be missing of its events.
+    /// Releases a retired broker's names, and reports its events now or later.
     fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         release_sessions(broker, &mut self.journal, net);
         self.durables.forget_home(broker);
+        if !self.postpone_retirement(broker, net) {
+            self.report_retired(broker, was_listed, local, net);
+        }
+    }
+
+    /// Reports what may be missing of a retired broker's events.
+    pub(super) fn report_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         self.replays.archive_absence(broker, &base!(owned self));
         let origins = Stream::ALL.map(|stream| (broker, stream));
         for origin in origins {

@@ -1,6 +1,7 @@
 //! The driver's reports about the log: recovery, commits and reads.
 
 use super::{Streams, lower, outlets};
+use crate::common::IS_BARE_LEAF;
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -101,7 +102,7 @@ impl Streams {
     }
 
     /// Handles the result of a read.
-    pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, net: &mut Network) {
+    pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, local: &mut Recipients, net: &mut Network) {
         match self.sources.take_reading_response(read) {
             Some(response) => {
                 let found = self.journal.decode_read(fetched, &mut net.cx);
@@ -114,6 +115,10 @@ impl Streams {
             None if let Some(hub) = self.replays.archive.follower_of_read(read) => {
                 let found = self.journal.decode_read(fetched, &mut net.cx);
                 self.replays.archive.on_read_for_follower(hub, found, &mut self.pacer, &self.journal, net);
+            }
+            None if !IS_BARE_LEAF && self.replays.archive.stand_in.has_read(read) => {
+                let found = self.journal.decode_read(fetched, &mut net.cx);
+                self.on_read_for_stand_in(found, local, net);
             }
             None => self.durables.on_read(read, fetched, lower!(self), net),
         }

@@ -7,6 +7,7 @@ mod leaves;
 mod log;
 mod publish;
 mod reading;
+mod stand_in;
 #[cfg(test)]
 mod tests;
 
@@ -104,6 +105,8 @@ impl Streams {
             | Timer::RecordContacts
             | Timer::PromptFollower(_)
             | Timer::SendBookmarks
+            | Timer::StandIn
+            | Timer::ReportRetired(_)
                 if IS_BARE_LEAF => {}
             Timer::RetryFetch(broker, stream) => {
                 self.readers.on_fetch_due((broker, stream), &mut self.pacer, &self.journal, net)
@@ -119,6 +122,8 @@ impl Streams {
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
+            Timer::StandIn => self.on_stand_in_due(net),
+            Timer::ReportRetired(leaf) => self.on_retirement_due(leaf, local, net),
             Timer::SendBookmarks => {
                 self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net)
             }
@@ -200,6 +205,7 @@ impl Streams {
                     self.replays.archive_last_position(theirs.0, &base!(owned self));
                     self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);
+                    self.check_stand_in(theirs.0, net);
                 }
             }
             StreamMessage::Signal(signal) => self.on_signal(from, [requested, theirs], signal, local, net),

@@ -208,6 +208,7 @@ impl Streams {
         if IS_BARE_LEAF {
             return;
         }
+        self.check_stand_in(origin.0, net);
         if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
             && self.report_given_up(origin, given_up, local, net)
         {
@@ -248,7 +249,7 @@ impl Streams {
     /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
     /// broker's start goes only to durable subscriptions, unless it is very recent: leaf brokers may have received it
     /// before, and their duplicate detection is short. A live event has no `age`.
-    fn deliver_fetched(
+    pub(super) fn deliver_fetched(
         &mut self,
         id: EventId,
         stream: Stream,

@@ -65,7 +65,7 @@ impl Durables {
             }
             CommandExt::ListDurable { after } => {
                 let mut page = self.durable_page(after.as_deref(), readable, lower.journal, &net.cx);
-                let is_catching_up = lower.leaf_streams.is_catching_up(lower.readers, lower.sources, lower.pacer, net);
+                let is_catching_up = lower.is_catching_up(net);
                 for info in &mut page.subscriptions {
                     info.is_catching_up = is_catching_up;
                 }
@@ -128,7 +128,7 @@ impl Durables {
                 let subscription = lower.journal.ledger().subscriptions.get(&name);
                 let mut info =
                     self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
-                info.is_catching_up = lower.leaf_streams.is_catching_up(lower.readers, lower.sources, lower.pacer, net);
+                info.is_catching_up = lower.is_catching_up(net);
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
             }
             DurableCommand::Update { filter, options, change } => {

@@ -113,6 +113,14 @@ pub(crate) struct Lower<'a> {
     pub(crate) leaf_streams: &'a mut LeafStreams,
 }
 
+impl Lower<'_> {
+    /// Whether a backlog of durable events is known to be on its way.
+    fn is_catching_up(&self, net: &Network) -> bool {
+        self.leaf_streams.is_catching_up(self.readers, self.sources, self.pacer, net)
+            || self.replays.archive.is_catching_up(net)
+    }
+}
+
 /// A client's use of the log.
 #[derive(Debug, Default)]
 struct ClientState {

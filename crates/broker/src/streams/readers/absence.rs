@@ -7,7 +7,7 @@
 //! 4. A leaf's goodbye is a gap if it names a reliable stream that this broker was never offered. The leaf cannot know
 //!    that, because it sees only its proxy.
 
-use super::cursor::Ending;
+use super::cursor::{Cursor, Ending};
 use super::{Readers, Skipped};
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Stream};
@@ -15,6 +15,7 @@ use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position};
+use std::collections::btree_map::Entry;
 
 impl Readers {
     /// Ends a reliable stream without a gap, if it has been read up to the goodbye of its incarnation.
@@ -96,6 +97,37 @@ impl Readers {
     pub(crate) fn reinstate(&mut self, origin: Origin, sources: &Sources, net: &Network) -> bool {
         self.is_source_reachable(origin, sources, net)
             && self.cursors.get_mut(&origin).is_some_and(|it| std::mem::take(&mut it.is_dismissed))
+    }
+
+    /// Creates a cursor for an absent source's durable stream, unless there is one.
+    pub(crate) fn expect_source(&mut self, source: BrokerId, net: &mut Network) {
+        if let Entry::Vacant(entry) = self.cursors.entry((source, Stream::Durable)) {
+            entry.insert(Cursor::after(Position::default()));
+            self.watch_source((source, Stream::Durable), net);
+        }
+    }
+
+    /// Moves the cursor of an absent source to the archive's next entry, unless a restore has led it back from there.
+    pub(crate) fn accept_archived(
+        &mut self,
+        source: BrokerId,
+        at: Position,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> bool {
+        self.expect_source(source, net);
+        let Some(cursor) = self.cursors.get_mut(&(source, Stream::Durable)) else { return false };
+        let stored = journal.positions(&net.cx).lineage.trails.get(&source);
+        if let Some(stored) = stored.filter(|_| cursor.trail.is_empty() && cursor.offset != Position::default()) {
+            cursor.trail = stored.clone();
+        }
+        if cursor.trail.has_passed(at) {
+            return false;
+        }
+        if cursor.move_to(at, net.cx.now) {
+            self.store_cursor_trail((source, Stream::Durable), journal, &mut net.cx);
+        }
+        true
     }
 
     /// Stores the positions in one source's streams, so that a restart does not make them look unread.

@@ -300,3 +300,44 @@ fn retention_is_no_gap_for_a_leaf_that_has_been_idle() {
     fleet.world.attach(id("shop"), id("a"));
     assert_eq!(fleet.backlog(), (vec![], 0));
 }
+
+#[test]
+fn a_returning_hubs_subscription_gets_a_parked_leafs_events_from_the_archive() {
+    for (is_known, retires, crashes) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
+        let mut fleet = Fleet::new(true);
+        let backlog = |fleet: &mut Fleet| fleet.receive("b", CONSUMER, durable_subscription("all", "x > 0"));
+        backlog(&mut fleet);
+        let leave =
+            |fleet: &mut Fleet| if crashes { fleet.world.kill(id("b")) } else { fleet.world.cut(id("a"), id("b")) };
+        if !is_known {
+            leave(&mut fleet);
+        }
+        fleet.start_leaf("van", "a");
+        // A crash loses the position after the unwanted events, so the scan has to reach back to them.
+        for x in [1, -1, -1, -1] {
+            fleet.publish("van", x);
+        }
+        if is_known {
+            leave(&mut fleet);
+        }
+        for x in [2, 3, -1] {
+            fleet.publish("van", x);
+        }
+        fleet.stop("van");
+        if retires {
+            fleet.world.call(id("a"), 9, CommandExt::RetireBroker { broker: id("van").to_string().into() }).unwrap();
+        }
+        if crashes {
+            fleet.start_hub("b")
+        } else {
+            fleet.world.link(id("a"), id("b"))
+        }
+        assert_eq!(backlog(&mut fleet), (vec![1, 2, 3], 0), "{is_known} {retires} {crashes}");
+        fleet.stop("b");
+        fleet.start_hub("b");
+        fleet.world.advance(HOUR);
+        fleet.start_leaf("van", "a");
+        fleet.publish("van", 4);
+        assert_eq!(backlog(&mut fleet), (vec![1, 2, 3, 4], 0), "{is_known} {retires} {crashes}");
+    }
+}

@@ -1,0 +1,129 @@
+//! Gives a hub's own subscriptions the archived events of absent leaves.
+//!
+//! 1. An entry moves the cursor as a fetched event does, so the leaf's return repeats nothing.
+//! 2. The cursor stops before a gap or a missing range, which only the leaf can judge.
+//! 3. The report on a retired leaf waits for the events that the archive has, or is about to copy.
+
+use super::Streams;
+use crate::common::IS_BARE_LEAF;
+use crate::context::Timer;
+use crate::envelope::{ArchiveEntry, EntryKind, Stream};
+use crate::interest::Network;
+use crate::recipients::Recipients;
+use crate::streams::archive::Item;
+use crate::streams::journal::ReadResult;
+use crate::streams::shared::event_id;
+use crate::{BrokerId, Position};
+use std::time::Duration;
+
+/// Leaves gather for one pass during this time, and a paused pass resumes after it.
+const STEP: Duration = Duration::from_millis(250);
+/// The time for the first page of a hub that has more of a retired leaf.
+const COPY_TIME: Duration = Duration::from_secs(5);
+
+impl Streams {
+    fn durable_offset(&self, leaf: BrokerId) -> Position {
+        self.readers.cursors().get(&(leaf, Stream::Durable)).map(|it| it.offset()).unwrap_or_default()
+    }
+
+    /// Whether the archive has entries of an absent leaf that durable subscriptions may lack.
+    fn needs_stand_in(&self, leaf: BrokerId, net: &Network) -> bool {
+        let (archive, journal, offset) = (&self.replays.archive, &self.journal, self.durable_offset(leaf));
+        archive.covers(leaf)
+            && offset < archive.stored_head(leaf, journal)
+            && self.durables.has_durable_subscriptions()
+            && journal.ledger().evicted_upto < journal.archive().head(leaf).last
+            && !self.readers.is_source_reachable((leaf, Stream::Durable), &self.sources, net)
+            && journal.roster_record(leaf).is_some_and(|record| {
+                let is_recent = record.age(&net.cx) < journal.interested_since(&net.cx);
+                !record.is_online(net) && (is_recent || offset != Position::default())
+            })
+    }
+
+    /// Schedules a scan if a source needs one, and returns whether it does.
+    pub(super) fn check_stand_in(&mut self, source: BrokerId, net: &mut Network) -> bool {
+        let is_needed = !IS_BARE_LEAF && self.needs_stand_in(source, net);
+        if is_needed {
+            self.replays.archive.stand_in.add(source);
+            net.cx.timers.start(Timer::StandIn, net.cx.now + STEP);
+        }
+        is_needed
+    }
+
+    pub(super) fn on_stand_in_due(&mut self, net: &mut Network) {
+        let (last, archive) = (self.replays.archive.last(), &mut self.replays.archive);
+        if archive.is_settled() && !self.journal.is_disk_behind(&net.cx) {
+            archive.stand_in.read(last, &mut self.journal, &mut net.cx);
+        }
+        net.cx.timers.set(Timer::StandIn, archive.stand_in.is_busy().then_some(net.cx.now + STEP));
+    }
+
+    pub(super) fn on_read_for_stand_in(&mut self, found: ReadResult, local: &mut Recipients, net: &mut Network) {
+        let Some(items) = self.replays.archive.stand_in.on_read(found) else { return };
+        for item in items {
+            let leaf = item.entry.source;
+            if self.replays.archive.stand_in.is_scanning(leaf)
+                && !(self.needs_stand_in(leaf, net) && self.stand_in(item, local, net))
+            {
+                self.replays.archive.stand_in.remove(leaf);
+                self.readers.store_cursors_of(leaf, &mut self.journal, &mut net.cx);
+            }
+        }
+        self.on_stand_in_due(net);
+    }
+
+    /// Delivers an entry if it is the next of its stream. Returns whether the pass can have further ones.
+    fn stand_in(&mut self, item: Item, local: &mut Recipients, net: &mut Network) -> bool {
+        let ArchiveEntry { source, previous, at, kind, .. } = item.entry;
+        let (offset, age) = (self.durable_offset(source), item.age(&self.journal, &net.cx));
+        if at <= offset {
+            return true;
+        }
+        let precedes_first_fetch =
+            offset == Position::default() && age.running > self.journal.first_contact_span(Stream::Durable, &net.cx);
+        if offset < previous && !precedes_first_fetch {
+            self.replays.archive.stand_in.reach_back(source);
+            return false;
+        }
+        let is_step = kind == EntryKind::Step || precedes_first_fetch;
+        if !is_step || !self.readers.accept_archived(source, at, &mut self.journal, net) {
+            return false;
+        }
+        if let Some(event) = item.event {
+            self.deliver_fetched(
+                event_id(source, at),
+                Stream::Durable,
+                event.as_bytes().clone(),
+                Some(age),
+                local,
+                net,
+            );
+        }
+        at < self.journal.archive().head(source).at
+    }
+
+    /// Schedules the report on a leaf that has just been retired, if the archive may still bring its events.
+    pub(super) fn postpone_retirement(&mut self, leaf: BrokerId, net: &mut Network) -> bool {
+        let (archive, head) = (&self.replays.archive, self.journal.archive().head(leaf).at);
+        let is_elsewhere =
+            self.journal.roster_record(leaf).is_some_and(|it| it.entry.is_leaf() && archive.follows(it.entry.hub))
+                && self.journal.goodbye_of(leaf).is_some_and(|it| head < it.heads[Stream::Durable as usize]);
+        let is_postponed =
+            (self.check_stand_in(leaf, net) || is_elsewhere) && !self.readers.has_drained(leaf, &self.journal, &net.cx);
+        if is_postponed {
+            // With a stored cursor, the next run reports the leaf if this one ends first.
+            self.readers.expect_source(leaf, net);
+            self.readers.store_cursors_of(leaf, &mut self.journal, &mut net.cx);
+            net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + COPY_TIME));
+        }
+        is_postponed
+    }
+
+    pub(super) fn on_retirement_due(&mut self, leaf: BrokerId, local: &Recipients, net: &mut Network) {
+        if self.replays.archive.is_catching_up(net) {
+            net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + COPY_TIME));
+        } else if self.journal.is_retired(leaf) {
+            self.report_retired(leaf, true, local, net);
+        }
+    }
+}
