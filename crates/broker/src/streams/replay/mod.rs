@@ -575,6 +575,11 @@ impl Replays {
             Target::Audit(_) => false,
         };
         keys.retain(|key| replays.get(key).is_some_and(|replay| takes(replay.target)));
+        if stream == Some(Stream::Reliable) {
+            // A reliable event is not history. The client may have had an earlier one before it reconnected.
+            let latest = net.cx.latest_publish_time(age.running);
+            keys.retain(|key| key.0 == RETAINED_CLIENT || replays[key].created <= latest);
+        }
         let (mut late, unsent_before) = (Vec::new(), self.unsent.len());
         for key in &keys {
             let Some(replay) = self.replays.get_mut(key) else { continue };

@@ -1,6 +1,6 @@
 //! Brokers that sleep, vanish, retire or share a key.
 
-use crate::support::{HOUR, SECOND, SETTLE_TIME, World, identity, replay_command};
+use crate::support::{HOUR, SECOND, SETTLE_TIME, World, identity, int, replay_command};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -411,4 +411,18 @@ fn a_restarted_hub_knows_that_a_leaf_has_read_a_sleepers_whole_reliable_run() {
     fleet.start("van");
     fleet.publish(Mode::Reliable, 3);
     assert_eq!((fleet.gaps()[2], &fleet.consumed()[2][..]), ([0, 0], &[1, 2, 3][..]));
+}
+
+#[test]
+fn a_replay_gets_a_delayed_reliable_event_only_if_that_is_newer() {
+    let mut fleet = Fleet::new(Place::Core);
+    fleet.cut("van");
+    fleet.publish(Mode::Reliable, 2);
+    fleet.world.command(id("hub"), REPLAYER, replay_command(HOUR, Vec::new()));
+    fleet.publish(Mode::Reliable, 3);
+    fleet.connect("van");
+    let mut received = fleet.world.consumed(id("hub"), REPLAYER);
+    received.extend(fleet.world.deliveries(id("hub"), REPLAYER).iter().map(|it| int(&it.1, "x")));
+    received.sort_unstable();
+    assert_eq!(received, [1, 3]);
 }
