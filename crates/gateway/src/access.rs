@@ -10,7 +10,7 @@ use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
-use enroute_protocol::rights::{granted_rows, guard_publish, guard_unseen, may_publish};
+use enroute_protocol::rights::{granted_rows, guard_publish, guard_read, guard_unseen, may_publish};
 use enroute_protocol::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
     page_filter,
@@ -72,6 +72,8 @@ pub(crate) struct Caller {
     /// The user's `subscribe` filter without objects and hidden values that would count as absent. Most subscriptions
     /// are not narrowed this far, because the names of stored MQTT queues depend on their filters.
     readable: Option<Arc<Filter>>,
+    /// The alternatives of that filter that grant rows of named tables, with the same guards.
+    row_grants: Option<Arc<Filter>>,
     /// The rules of the ACL file. An MQTT connection always has them, because a reload can add such a file.
     topics: Option<Arc<TopicRights>>,
     address: Option<IpAddr>,
@@ -205,11 +207,12 @@ impl Caller {
 
     /// Returns a user with the rights of an entry.
     pub(crate) fn of_user(mut user: User, acl: Option<&AclFile>) -> Caller {
+        let row_grants = user.row_grants().map(|grants| Arc::new(guard_read(grants)));
         user.publish = user.publish.map(|right| guard_publish(&right));
         user.subscribe = user.subscribe.map(|right| guard_dead_letters(&guard_tables(&guard_arrays(&right))));
         let readable = user.subscribe.as_ref().map(|right| Arc::new(guard_unseen(right)));
         let (topics, named) = (topic_rights(acl, Some(&user.name)), Caller::named(user.name.as_str().into()));
-        Caller { user: Some(Arc::new(user)), readable, topics, ..named }
+        Caller { user: Some(Arc::new(user)), readable, row_grants, topics, ..named }
     }
 
     pub(crate) fn with_grant(self, grant: Grant) -> Caller {
@@ -258,7 +261,7 @@ impl Caller {
     pub(crate) fn has_same_rights(&self, other: &Caller) -> bool {
         let [own, others] = [self, other].map(|caller| {
             let (user, grant) = caller.user.as_ref().zip(caller.grant())?;
-            Some((&user.name, &user.publish, &user.subscribe, &grant.issuer))
+            Some((&user.name, &user.publish, &user.subscribe, &caller.row_grants, &grant.issuer))
         });
         own.is_some() && own == others
     }
@@ -412,7 +415,8 @@ impl Caller {
         if self.may_read(&page) && self.authorize_publish(&ask).is_ok() {
             return Ok(Filter::always());
         }
-        if let Some(rows) = self.readable.as_ref().and_then(|right| granted_rows(right, name)) {
+        let grants = self.row_grants.as_ref().or(self.readable.as_ref());
+        if let Some(rows) = grants.and_then(|right| granted_rows(right, name)) {
             return Ok(guard_dead_letters(&rows));
         }
         let (pages, asks) = (page_filter(name), ask_filter(name));

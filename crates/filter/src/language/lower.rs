@@ -59,6 +59,33 @@ pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Re
     }
 }
 
+/// Like [`lower`], but keeps only the alternatives that constrain `attribute`, so that no other can absorb them.
+pub(super) fn alternatives_with(
+    attribute: &str,
+    condition: &Condition,
+    negated: bool,
+    limits: &Limits,
+) -> Result<Filter, LimitExceeded> {
+    let of_any = |operands: &[Condition]| {
+        let mut conjunctions = Vec::new();
+        for operand in operands {
+            conjunctions.extend_from_slice(alternatives_with(attribute, operand, negated, limits)?.conjunctions());
+        }
+        Filter::any_of(conjunctions, limits)
+    };
+    match (condition, negated) {
+        (Condition::Not(operand), _) => alternatives_with(attribute, operand, !negated, limits),
+        (Condition::Or(operands), false) | (Condition::And(operands), true) => of_any(operands),
+        (Condition::And(operands), false) | (Condition::Or(operands), true) => {
+            of_any(operands)?.and(&lower_all(operands, negated, limits)?, limits)
+        }
+        _ => {
+            let leaf = lower(condition, negated, limits)?;
+            Filter::any_of(leaf.conjunctions().iter().filter(|it| it.test(attribute).is_some()).cloned(), limits)
+        }
+    }
+}
+
 /// Lowers the test that a boolean formula is `value`, to a constraint where one has the same meaning.
 fn has_truth_value(formula: Formula, value: bool) -> Result<Option<Conjunction>, LimitExceeded> {
     Ok(match formula.steps() {

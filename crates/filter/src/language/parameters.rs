@@ -2,7 +2,7 @@
 
 use super::error::{ParseError, ParseErrorKind};
 use super::lexer::{Lexer, TokenKind};
-use super::{canonical, parse_condition};
+use super::{canonical, lower, parse_condition};
 use crate::{Event, Explanation, Filter, Hint, Limits, Value};
 use std::ops::Range;
 
@@ -60,6 +60,18 @@ impl Bindings {
     pub fn parse(&self, text: &str) -> Result<Filter, ParseError> {
         let limits = Limits::default();
         canonical(&parse_condition(text, self, &limits)?, text, &limits)
+    }
+
+    /// Returns the alternatives of a text that constrain an attribute, even those that the whole filter absorbs: for
+    /// `b`, `a OR (a AND b)` gives `a AND b`. Returns `None` if the text does not mention the attribute, is invalid, or
+    /// exceeds a limit. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn alternatives_with(&self, attribute: &str, text: &str) -> Option<Filter> {
+        if !text.contains(attribute) {
+            return None;
+        }
+        let limits = Limits::default();
+        lower::alternatives_with(attribute, &parse_condition(text, self, &limits).ok()?, false, &limits).ok()
     }
 
     /// Parses and explains a filter with these values.

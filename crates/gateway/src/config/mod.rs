@@ -3,12 +3,14 @@
 mod issuer;
 mod limits;
 mod listener;
+mod user;
 
 pub use issuer::Issuer;
 pub use limits::{HttpLimits, MqttLimits};
 pub use listener::{CertificateName, Listener};
+pub(crate) use user::ReadRight;
+pub use user::User;
 
-use crate::token::TokenHash;
 use enroute_filter::Filter;
 use serde::{Deserialize, Deserializer};
 use std::collections::HashMap;
@@ -74,23 +76,6 @@ pub struct View {
     pub topic: String,
     /// The events to deliver.
     pub filter: Filter,
-}
-
-/// A user of the gateway, identified by a token.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct User {
-    /// The name in access rules, status and logs.
-    pub name: String,
-    /// The hash of the token.
-    pub token: TokenHash,
-    /// The events that the user may publish. Default: all.
-    #[serde(default)]
-    pub publish: Option<Filter>,
-    /// The events that the user may receive. Default: all.
-    #[serde(default)]
-    pub subscribe: Option<Filter>,
 }
 
 impl GatewayConfig {
@@ -206,6 +191,7 @@ fn parse(text: &str, default: SocketAddr) -> Result<SocketAddr, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::token::TokenHash;
 
     #[test]
     fn public_addresses_need_users_or_anonymous() {

@@ -140,7 +140,7 @@ impl Issuers {
     pub(crate) fn former_user(&self, name: &str, claims: &StoredClaims) -> Option<User> {
         let is_same = |it: &&Verifier| is_user_of(&it.settings, name) && it.settings.audience == claims.audience;
         let publish = Some(self.verifiers.iter().find(is_same)?.publish.bind(&claims.publish).ok()?);
-        Some(User { name: name.to_owned(), token: TokenHash::of(""), publish, subscribe: Some(Filter::never()) })
+        Some(User::new(name.to_owned(), TokenHash::of(""), publish, Some(Filter::never().into())))
     }
 }
 
@@ -208,12 +208,9 @@ impl Verifier {
         let unfit = |hint| Rejection { detail: "the token's claims do not fit its issuer's rights", hint: Some(hint) };
         let issuer = Arc::clone(&self.settings);
         let publish_arguments = self.publish.arguments(claims, &issuer.claims);
-        let user = User {
-            name: format!("{}:{subject}", issuer.name),
-            token: TokenHash::of(token),
-            publish: Some(self.publish.bind(&publish_arguments).map_err(unfit)?),
-            subscribe: Some(self.subscribe.bind(&self.subscribe.arguments(claims, &issuer.claims)).map_err(unfit)?),
-        };
+        let publish = self.publish.bind(&publish_arguments).map_err(unfit)?;
+        let read = self.subscribe.bind_to_read(&self.subscribe.arguments(claims, &issuer.claims)).map_err(unfit)?;
+        let user = User::new(format!("{}:{subject}", issuer.name), TokenHash::of(token), Some(publish), Some(read));
         let revoked = of_key.child_token();
         let expiring = revoked.clone();
         spawn(async move {

@@ -1,5 +1,6 @@
 //! Rights whose parameters are the claims of a token.
 
+use crate::config::ReadRight;
 use enroute_filter::{Bindings, Filter, ParseError, Value};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -35,6 +36,14 @@ impl Right {
     }
 
     pub(super) fn bind(&self, arguments: &Arguments) -> Result<Filter, String> {
+        self.bindings(arguments)?.parse(&self.text).map_err(|error| error.message())
+    }
+
+    pub(super) fn bind_to_read(&self, arguments: &Arguments) -> Result<ReadRight, String> {
+        ReadRight::parse(&self.bindings(arguments)?, &self.text).map_err(|error| error.message())
+    }
+
+    fn bindings(&self, arguments: &Arguments) -> Result<Bindings, String> {
         let mut bindings = Bindings::new();
         for name in &self.parameters {
             let invalid = || format!("the claim for :{name} must be a string, a number, a boolean or a list of them");
@@ -45,7 +54,7 @@ impl Right {
                 value => bindings.bind(name, scalar(value).ok_or_else(invalid)?),
             };
         }
-        bindings.parse(&self.text).map_err(|error| error.message())
+        Ok(bindings)
     }
 }
 

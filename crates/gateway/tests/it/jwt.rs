@@ -2,6 +2,7 @@
 
 use crate::mqtt::client::{Client, will, with_qos};
 use crate::site::{Site, Stream, soon, user};
+use enroute_client::live::TableOptions;
 use enroute_gateway::GatewayConfig;
 use enroute_node::{AccessRules, Node};
 use enroute_testkit::TempDir;
@@ -71,6 +72,31 @@ async fn claims_are_bound_as_values() {
         assert_eq!(site.call("POST /v1/events", &user, json!({ "owner": owner }).to_string()).await.status, status);
     }
     assert_eq!(stream.json().await["attributes"]["owner"], name);
+}
+
+#[tokio::test]
+async fn a_wider_alternative_neither_absorbs_nor_widens_a_grant_of_rows() {
+    let right = "subscribe = \"owner IN (:sub, 'all') OR (enroute.rows = 't' AND owner = :sub)\"\n";
+    let settings = user("ann", "ann") + &right.replace(":sub", "'ann'") + &settings("rows", OLD, right);
+    let site = Site::with(&settings).await;
+    let options = TableOptions::new("k > 0".parse().unwrap(), "k");
+    let _table = site.node.client().await.unwrap().serve_table("t", options).await.unwrap();
+    let mut streams = Vec::new();
+    for ann in [bearer("ann"), bearer(&token(OLD, json!({})))] {
+        let mut stream = Stream::open(&site, "/v1/live?table=t", &ann).await;
+        while stream.json().await != json!({ "ready": true }) {}
+        streams.push(stream);
+        assert_eq!(site.call("GET /v1/live?table=u&once", &ann, "").await.status, 403);
+    }
+    site.call("POST /v1/events", BACKEND, r#"{"k":1,"owner":"bob"} {"k":2,"owner":"all"} {"k":3,"owner":"ann"}"#).await;
+    for stream in &mut streams {
+        assert_eq!(stream.json().await["key"], 3);
+    }
+
+    let mut replaced: GatewayConfig = toml::from_str(&settings).unwrap();
+    replaced.users[0].subscribe = Some("k > 0".parse().unwrap());
+    site.gateway.reload(&replaced).unwrap();
+    assert_eq!(site.call("GET /v1/live?table=t&once", &bearer("ann"), "").await.status, 403);
 }
 
 #[tokio::test]

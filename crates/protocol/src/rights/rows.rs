@@ -3,6 +3,9 @@
 //! No filter sees the rows inside a page. A reader therefore asks for pages with a **label**, which is the text of a
 //! filter. The table sends only rows that match it, and repeats it in the attribute `enroute.where`. The permission
 //! becomes one for the pages with that label, which brokers enforce like any other.
+//!
+//! The canonical form of `n = 1 OR (enroute.rows = 'a' AND n = 1)` is `n = 1`, which grants no rows. Callers with a
+//! permission's text therefore pass the result of `Bindings::alternatives_with`.
 
 use crate::attribute::{ROWS, TABLE, WHERE};
 use enroute_filter::{Comparison, Conjunction, Constraint, Filter, Limits, Test};

@@ -4,9 +4,10 @@ use super::Permit;
 use super::names::NamePattern;
 use crate::NodeError;
 use crate::config::units;
+use enroute_broker::attribute::ROWS;
 use enroute_broker::rights::{grant_labelled_pages, guard_publish, guard_read, guard_unseen};
 use enroute_broker::{Bound, guard_arrays, guard_tables, names_table};
-use enroute_filter::{Filter, LimitExceeded, Limits};
+use enroute_filter::{Bindings, Filter, LimitExceeded, Limits};
 use enroute_transport::parse_peer_id;
 use enroute_wire::session_name::SessionName;
 use serde::{Deserialize, Deserializer, de::Error};
@@ -41,7 +42,7 @@ pub(super) struct Rule {
     who: Vec<String>,
     #[serde(default = "Filter::never")]
     pub(super) publish: Filter,
-    #[serde(default = "Filter::never")]
+    #[serde(default = "Filter::never", deserialize_with = "with_labelled_pages")]
     pub(super) subscribe: Filter,
     /// `publish` with its guards against arrays, objects and unnamed tables, if that makes a difference.
     #[serde(skip)]
@@ -172,8 +173,7 @@ impl AccessRules {
             rule: Vec<Rule>,
         }
         let file: File = toml::from_str(text).map_err(|error| NodeError::Config(error.to_string()))?;
-        let complete = |rule: Rule| Rule { subscribe: grant_labelled_pages(&rule.subscribe), ..rule }.with_guard();
-        let rules: Vec<_> = file.access.rule.into_iter().map(complete).map(Arc::new).collect();
+        let rules: Vec<_> = file.access.rule.into_iter().map(Rule::with_guard).map(Arc::new).collect();
         check(&rules).map_err(NodeError::Config)?;
         Ok(AccessRules { rules: rules.into() })
     }
@@ -267,6 +267,15 @@ fn check(rules: &[Arc<Rule>]) -> Result<(), String> {
         last = rule.who.iter().any(|who| who == WILDCARD).then_some(name);
     }
     Ok(())
+}
+
+/// Deserializes a permission to subscribe, and adds the pages of the rows that its text grants.
+fn with_labelled_pages<'de, D: Deserializer<'de>>(from: D) -> Result<Filter, D::Error> {
+    let text = String::deserialize(from)?;
+    let permission = Filter::parse(&text).map_err(D::Error::custom)?;
+    let rows = Bindings::new().alternatives_with(ROWS, &text);
+    let complete = rows.and_then(|rows| permission.or(&grant_labelled_pages(&rows), &Limits::default()).ok());
+    Ok(complete.unwrap_or_else(|| grant_labelled_pages(&permission)))
 }
 
 /// Deserializes client names one by one, so that an error points at the wrong name.

@@ -27,6 +27,27 @@ fn permit(who: &str) -> Permit {
 }
 
 #[test]
+fn a_wider_alternative_neither_absorbs_nor_widens_a_grant_of_rows() {
+    for (right, rows) in [
+        ("n = 1 OR (enroute.rows = 't' AND n = 1)", Some("n = 1")),
+        ("n > 0 OR (enroute.rows = 't' AND n = 1)", Some("n = 1")),
+        ("n = 1 OR enroute.rows = 't' AND (n = 1 OR m = 2)", Some("n = 1 OR m = 2")),
+        ("m = 2 AND (n > 0 OR enroute.rows = 't' AND n = 1)", Some("m = 2 AND n = 1")),
+        ("NOT (n <= 0 AND (enroute.rows <> 't' OR n <> 1))", Some("n = 1")),
+        ("n = 1 OR (enroute.rows = 'u' AND n = 1)", None),
+        ("n = 1 OR (NOT enroute.rows = 't' AND n = 1)", None),
+        ("n = 1 OR note = 'enroute.rows'", None),
+    ] {
+        let rules = AccessRules::from_toml(&format!("[[access.rule]]\nname = 'r'\nwho = ['*']\nsubscribe = {right:?}"));
+        let permit = rules.unwrap().permit(&[]);
+        let pages = permit.subscribe(&filter("enroute.table = 't'")).ok();
+        let label = pages.map(|pages| filter(enroute_broker::rights::required_label(&pages).unwrap()));
+        assert_eq!(label, rows.map(filter), "{right}");
+        assert!(permit.subscribe(&filter("n = 1 AND m = 2")).is_ok(), "{right}");
+    }
+}
+
+#[test]
 fn the_first_rule_that_names_a_client_is_its_rule() {
     let rules = format!("{RULES}\n[[access.rule]]\nname = 'others'\nwho = ['*']\npublish = 'a = 1'");
     let rules = AccessRules::from_toml(&rules).unwrap();
