@@ -10,6 +10,7 @@ use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use enroute_filter::{Event, Filter, Limits, ValueRef};
+use enroute_protocol::attribute::ROWS;
 use enroute_protocol::rights::{granted_rows, guard_publish, guard_read, guard_unseen, may_publish};
 use enroute_protocol::{
     ASK_ATTRIBUTE, READER_ATTRIBUTE, TABLE_ATTRIBUTE, ask_filter, guard_arrays, guard_dead_letters, guard_tables,
@@ -420,8 +421,11 @@ impl Caller {
             return Ok(guard_dead_letters(&rows));
         }
         let (pages, asks) = (page_filter(name), ask_filter(name));
-        Err(forbidden(&format!("this user may not query the table {name:?}"))
-            .hint(format!("the user's subscribe filter must allow {pages}, and its publish filter {asks}")))
+        let rows = pages.to_string().replacen(TABLE_ATTRIBUTE, ROWS, 1);
+        Err(forbidden(&format!("this user may not query the table {name:?}")).hint(format!(
+            "to grant some rows, add `OR ({rows} AND CONDITION)` to the user's subscribe filter; to grant every row, \
+             allow {pages} there, and {asks} in its publish filter"
+        )))
     }
 
     /// Returns whether the gateway gives the caller fewer rights than a user without filters and without an ACL file.

@@ -130,8 +130,11 @@ impl Run<'_> {
         let live = client.live(source, query).await.map_err(|error| match (&error, &self.options.table) {
             (ClientError::Refused(Refusal::NotPermitted(_)), Some(name)) => {
                 let (asks, pages) = (ask_filter(name), page_filter(name));
-                Failure::new(format!("the broker's access rules do not grant the table '{name}'"))
-                    .hint(format!("this client's rule needs {asks} in `publish`, and {pages} in `subscribe`"))
+                let rows = pages.to_string().replacen("enroute.table", "enroute.rows", 1);
+                Failure::new(format!("the broker's access rules do not grant the table '{name}'")).hint(format!(
+                    "this client's rule needs {asks} in `publish`, and in `subscribe` either ({rows} AND CONDITION) \
+                     for some rows, or {pages} for every row"
+                ))
             }
             _ => Failure::new("cannot start the live query").because(&error),
         });

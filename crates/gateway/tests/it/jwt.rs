@@ -86,7 +86,8 @@ async fn a_wider_alternative_neither_absorbs_nor_widens_a_grant_of_rows() {
         let mut stream = Stream::open(&site, "/v1/live?table=t", &ann).await;
         while stream.json().await != json!({ "ready": true }) {}
         streams.push(stream);
-        assert_eq!(site.call("GET /v1/live?table=u&once", &ann, "").await.status, 403);
+        let other = site.call("GET /v1/live?table=u&once", &ann, "").await;
+        assert!(other.status == 403 && other.body.contains("enroute.rows = 'u' AND"), "{other:?}");
     }
     site.call("POST /v1/events", BACKEND, r#"{"k":1,"owner":"bob"} {"k":2,"owner":"all"} {"k":3,"owner":"ann"}"#).await;
     for stream in &mut streams {
