@@ -70,6 +70,16 @@ impl Options {
         }
     }
 
+    fn incomplete(&self) -> Failure {
+        if self.table.is_none() {
+            return Failure::new("the result is incomplete: the table has missed events or evicted rows");
+        }
+        Failure::new("the result is incomplete: the table has missed events, evicted rows, or been restored").hint(
+            "a stored table remembers a loss, such as a restore from a backup: publish the missing rows again, set its \
+             `accept_losses_until` to the current time, and restart its broker",
+        )
+    }
+
     fn query(&self) -> Result<Query, Failure> {
         let filter = self.parameters.parse_all(self.filter.as_slice())?.pop();
         let mut query = filter.map_or_else(Query::default, Query::new).select(&self.select);
@@ -160,7 +170,7 @@ impl Run<'_> {
             match (change, &self.options.table) {
                 (Change::Ready, _) if self.options.exit_when_ready && is_complete => return Ok(()),
                 (Change::Ready, _) if self.options.exit_when_ready => {
-                    return Err(Failure::new("the result is incomplete: the table has missed events or evicted rows"));
+                    return Err(self.options.incomplete());
                 }
                 (Change::Ready, _) => self.is_ready = true,
                 (Change::Stale, Some(name)) if self.options.exit_when_ready => {

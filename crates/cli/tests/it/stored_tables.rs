@@ -106,7 +106,7 @@ fn a_debezium_stream_gives_its_source_table_on_the_second_day() {
     }
     let accepting = format!("{CUSTOMERS}accept_losses_until = {}", enroute_filter::Timestamp::now());
     assert_eq!(snapshot(&start(&scratch, "backup", &accepting)), source.rows);
-    start(&scratch, "second", &accepting).run(&SNAPSHOT, "").fails("the result is incomplete");
+    start(&scratch, "second", &accepting).run(&SNAPSHOT, "").fails("accept_losses_until");
 }
 
 #[test]
