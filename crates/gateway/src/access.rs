@@ -298,7 +298,12 @@ impl Caller {
         if number.is_some_and(|number| (1..=last).contains(&number) && name == format!("{user}:{number}")) {
             return Ok(());
         }
-        Err(forbidden(&format!("this user's durable subscriptions are named '{user}:1' to '{user}:{last}'")))
+        let detail = match last {
+            1 => format!("this user's only durable subscription is named '{user}:1'"),
+            _ => format!("this user's durable subscriptions are named '{user}:1' to '{user}:{last}'"),
+        };
+        Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail)
+            .hint("use such a name; max_queues of the token's issuer sets their number"))
     }
 
     /// Returns whether the caller may have a persistent MQTT session.

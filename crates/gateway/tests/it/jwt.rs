@@ -160,7 +160,9 @@ async fn a_user_has_only_the_rights_that_its_issuer_grants() {
     for (field, name) in [("group", "g"), ("durable", "jwt:ann:2"), ("durable", "jwt:ann:01"), ("durable", "jwt:bob:1")]
     {
         let consumer = json!({ field: name, "filter": "TRUE" }).to_string();
-        assert_eq!(site.call("POST /v1/consumers", &bearer(&ann), consumer).await.status, 403, "{name}");
+        let response = site.call("POST /v1/consumers", &bearer(&ann), consumer).await;
+        let kind = if field == "group" { "not_allowed" } else { "not_owner" };
+        assert!(response.status == 403 && response.problem() == kind, "{name}: {response:?}");
     }
     let (mut mqtt, _) = Client::connect(&site, login(&ann)).await;
     assert_eq!(mqtt.subscribe("$share/g/#", with_qos(QoS::AtMostOnce)).await, [0x87]);
