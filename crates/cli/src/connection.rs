@@ -345,12 +345,29 @@ pub(crate) async fn report_notices(client: &Client) {
     while report_notices_until_refused(client).await {}
 }
 
-/// Reports connection changes while `work` runs.
+/// Reports connection changes while `work` runs a table or a live query, whose subscriptions have internal names.
 pub(crate) async fn reporting_notices<T>(client: &Client, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     tokio::select! {
         result = &mut work => result,
-        () = report_notices(client) => work.await,
+        () = report_notices_without_names(client) => work.await,
+    }
+}
+
+async fn report_notices_without_names(client: &Client) {
+    while let Some(notice) = client.next_notice().await {
+        match &notice {
+            Notice::Disconnected { .. } | Notice::Reconnected { .. } => tell(describe(&notice, client)),
+            Notice::Resubscribed { name, result: Ok(answer) } => {
+                tell(progress("subscribed", answer, client.broker()));
+                if let Some(filter) = client.narrowed(name) {
+                    tell(format_args!("the broker's access rules narrow the subscription to: {filter}"));
+                }
+            }
+            Notice::Resubscribed { result: Err(error), .. } => tell(format_args!("cannot subscribe again: {error}")),
+            Notice::Readvertised { result: Ok(_), .. } => {}
+            Notice::Readvertised { result: Err(error), .. } => tell(format_args!("cannot advertise again: {error}")),
+        }
     }
 }
 
