@@ -37,7 +37,9 @@ const LOSS_COUNTERS: [LossCounter; 9] = [
         read: |counters, _| counters.gaps,
         unit: "range",
         reason: "of reliable or durable events that the source broker can no longer supply",
-        remedy: "check the source for a restore or a damaged log, or raise its `retention_size` and `retention_age`",
+        remedy: "if the source is unreachable, reconnect it; if it was restored, damaged or retired, publish the \
+                 missing events again if you have them; if a log was full or has deleted them, free disk space or \
+                 raise its `retention_size` and `retention_age`",
     },
     LossCounter {
         kind: "events_lost",

@@ -184,7 +184,9 @@ impl Queues {
 
     pub(super) fn problem(&self, cx: &Context) -> Option<Problem> {
         let (_, cause) = self.last_loss.as_ref().filter(|(at, _)| cx.now < *at + ALERT_TIME)?;
-        let remedy = "reconnect the client, end its session with a clean start, or raise the limit";
+        let remedy = "publish the lost messages again if you have them, as MQTT clients are not told; for a full \
+                      queue, reconnect its client or raise `max_queued_messages`; for retention or a full log, raise \
+                      `retention_size` and `retention_age` or free disk space; a restore needs no change of settings";
         Some(Problem::new("session_messages_dropped", cause, remedy))
     }
 }
