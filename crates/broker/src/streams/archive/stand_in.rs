@@ -72,15 +72,17 @@ impl StandIn {
         self.pass.as_ref().is_some_and(|pass| pass.leaves.contains_key(&leaf))
     }
 
-    /// Takes a leaf out of the pass, and returns its reach.
-    pub(crate) fn remove(&mut self, leaf: BrokerId) -> Option<Duration> {
-        self.pass.as_mut()?.leaves.remove(&leaf)
+    /// Takes a leaf out of the pass.
+    pub(crate) fn remove(&mut self, leaf: BrokerId) {
+        if let Some(pass) = &mut self.pass {
+            pass.leaves.remove(&leaf);
+        }
     }
 
-    /// Moves a leaf to a pass that begins earlier, unless this one has begun with the log.
-    pub(crate) fn reach_back(&mut self, leaf: BrokerId) {
-        if let Some(reach) = self.remove(leaf).filter(|_| self.pass.as_ref().is_some_and(|it| it.start > Time(0))) {
-            self.waiting.insert(leaf, reach * REACH_FACTOR);
-        }
+    /// Moves a leaf to a pass that begins earlier. Returns false if this one has begun with the log.
+    pub(crate) fn reach_back(&mut self, leaf: BrokerId) -> bool {
+        let reach = self.pass.as_mut().filter(|pass| pass.start > Time(0)).and_then(|pass| pass.leaves.remove(&leaf));
+        self.waiting.extend(reach.map(|reach| (leaf, reach * REACH_FACTOR)));
+        reach.is_some()
     }
 }

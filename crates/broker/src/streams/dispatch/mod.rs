@@ -118,7 +118,7 @@ impl Streams {
             Timer::SendAck(broker, stream) => self.readers.on_ack_due((broker, stream), &mut self.pacer, net),
             Timer::RetryReplay(fetch) => self.replays.on_replay_due(fetch, base!(self), net),
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
-            Timer::SourceUnreachable(origin) => self.on_give_up_due(origin, local, net),
+            Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),

@@ -208,7 +208,7 @@ impl Streams {
         if IS_BARE_LEAF {
             return;
         }
-        self.check_stand_in(origin.0, net);
+
         if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
             && self.report_given_up(origin, given_up, local, net)
         {

@@ -1,17 +1,20 @@
 //! Gives a hub's own subscriptions the archived events of absent leaves.
 //!
 //! 1. An entry moves the cursor as a fetched event does, so the leaf's return repeats nothing.
-//! 2. The cursor stops before a gap or a missing range, which only the leaf can judge.
+//! 2. The cursor stops before a gap or a missing range, which the leaf may fill. If that is no longer expected, the
+//!    cursor reports a gap and continues.
 //! 3. The report on a retired leaf waits for the events that the archive has, or is about to copy.
 
 use super::Streams;
 use crate::common::IS_BARE_LEAF;
 use crate::context::Timer;
-use crate::envelope::{ArchiveEntry, EntryKind, Stream};
+use crate::envelope::{ArchiveEntry, EntryKind, Origin, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::archive::Item;
+use crate::streams::base::base;
 use crate::streams::journal::ReadResult;
+use crate::streams::readers::Skipped;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, Position};
 use std::time::Duration;
@@ -26,16 +29,16 @@ impl Streams {
         self.readers.cursors().get(&(leaf, Stream::Durable)).map(|it| it.offset()).unwrap_or_default()
     }
 
-    /// Whether the archive has entries of an absent leaf that durable subscriptions may lack.
+    /// Whether the archive has entries of an absent leaf after the cursor. A cursor advances even without
+    /// subscriptions, because after a restart a later one would get all that it has left.
     fn needs_stand_in(&self, leaf: BrokerId, net: &Network) -> bool {
         let (archive, journal, offset) = (&self.replays.archive, &self.journal, self.durable_offset(leaf));
         archive.covers(leaf)
             && offset < archive.stored_head(leaf, journal)
-            && self.durables.has_durable_subscriptions()
             && journal.ledger().evicted_upto < journal.archive().head(leaf).last
             && !self.readers.is_source_reachable((leaf, Stream::Durable), &self.sources, net)
             && journal.roster_record(leaf).is_some_and(|record| {
-                let is_recent = record.age(&net.cx) < journal.interested_since(&net.cx);
+                let is_recent = record.age(&net.cx) < journal.lifetime(&net.cx).max(journal.interested_since(&net.cx));
                 !record.is_online(net) && (is_recent || offset != Position::default())
             })
     }
@@ -79,14 +82,30 @@ impl Streams {
         if at <= offset {
             return true;
         }
-        let precedes_first_fetch =
-            offset == Position::default() && age.running > self.journal.first_contact_span(Stream::Durable, &net.cx);
-        if offset < previous && !precedes_first_fetch {
-            self.replays.archive.stand_in.reach_back(source);
+        let is_wanted = age.running <= self.journal.first_contact_span(Stream::Durable, &net.cx);
+        let gap = match kind {
+            _ if !is_wanted => None,
+            _ if offset < previous && self.replays.archive.stand_in.reach_back(source) => return false,
+            EntryKind::Step => (offset < previous).then_some((previous, None)),
+            EntryKind::Gap(lost) if previous <= offset => Some((at, lost)),
+            _ => Some((at, None)),
+        };
+        let is_expected = self.journal.roster_record(source).is_some_and(|it| !it.expected_for(&net.cx).is_zero());
+        if gap.is_some() && is_expected {
             return false;
         }
-        let is_step = kind == EntryKind::Step || precedes_first_fetch;
-        if !is_step || !self.readers.accept_archived(source, at, &mut self.journal, net) {
+        if is_wanted {
+            self.readers.expect_source(source, net);
+        }
+        if let Some((until, lost)) = gap {
+            if !self.readers.accept_archived(source, until, &mut self.journal, &mut net.cx) {
+                return false;
+            }
+            let skipped = Skipped { between: [offset, until], lost, latest: net.cx.latest_publish_time(age.running) };
+            self.report_gap((source, Stream::Durable), skipped, local, &mut net.cx);
+            self.replays.resume_live_replays(source, offset, base!(self), net);
+        }
+        if !self.readers.accept_archived(source, at, &mut self.journal, &mut net.cx) {
             return false;
         }
         if let Some(event) = item.event {
@@ -117,6 +136,16 @@ impl Streams {
             net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + COPY_TIME));
         }
         is_postponed
+    }
+
+    /// Gives an unreachable source up, but not while the archive may be about to bring its events.
+    pub(super) fn on_unreachable_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
+        let archive = &self.replays.archive;
+        if origin.1 == Stream::Durable && archive.is_catching_up(net) && archive.covers(origin.0) {
+            return net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + COPY_TIME));
+        }
+        self.check_stand_in(origin.0, net);
+        self.on_give_up_due(origin, local, net);
     }
 
     pub(super) fn on_retirement_due(&mut self, leaf: BrokerId, local: &Recipients, net: &mut Network) {

@@ -353,10 +353,15 @@ impl Journal {
         if IS_BARE_LEAF { self.subscribed_since(cx) } else { self.subscribed_since(cx) + self.table_history }
     }
 
+    /// The time since this log's first run began.
+    pub(super) fn lifetime(&self, cx: &Context) -> Duration {
+        cx.uptime().since(Time(0)) + self.ledger.downtime
+    }
+
     /// The time since the oldest local subscription can have been created.
     pub(super) fn subscribed_since(&self, cx: &Context) -> Duration {
         match self.has_old_subscriptions {
-            true => cx.uptime().since(Time(0)) + self.ledger.downtime,
+            true => self.lifetime(cx),
             false => cx.now.since(cx.started_at),
         }
     }

@@ -102,7 +102,7 @@ impl Readers {
     /// Creates a cursor for an absent source's durable stream, unless there is one.
     pub(crate) fn expect_source(&mut self, source: BrokerId, net: &mut Network) {
         if let Entry::Vacant(entry) = self.cursors.entry((source, Stream::Durable)) {
-            entry.insert(Cursor::after(Position::default()));
+            entry.insert(Cursor { is_second_hand: true, ..Cursor::after(Position::default()) });
             self.watch_source((source, Stream::Durable), net);
         }
     }
@@ -113,19 +113,19 @@ impl Readers {
         source: BrokerId,
         at: Position,
         journal: &mut Journal,
-        net: &mut Network,
+        cx: &mut Context,
     ) -> bool {
-        self.expect_source(source, net);
-        let Some(cursor) = self.cursors.get_mut(&(source, Stream::Durable)) else { return false };
-        let stored = journal.positions(&net.cx).lineage.trails.get(&source);
+        let new = || Cursor { is_dismissed: journal.is_retired(source), ..Cursor::after(Position::default()) };
+        let cursor = self.cursors.entry((source, Stream::Durable)).or_insert_with(new);
+        let stored = journal.positions(cx).lineage.trails.get(&source);
         if let Some(stored) = stored.filter(|_| cursor.trail.is_empty() && cursor.offset != Position::default()) {
             cursor.trail = stored.clone();
         }
         if cursor.trail.has_passed(at) {
             return false;
         }
-        if cursor.move_to(at, net.cx.now) {
-            self.store_cursor_trail((source, Stream::Durable), journal, &mut net.cx);
+        if cursor.move_to(at, cx.now) {
+            self.store_cursor_trail((source, Stream::Durable), journal, cx);
         }
         true
     }

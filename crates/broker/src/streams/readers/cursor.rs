@@ -60,6 +60,8 @@ pub(crate) struct Cursor {
     pub(super) is_awaited: bool,
     /// Whether the source is no longer expected to return.
     pub(super) is_dismissed: bool,
+    /// Whether this run has learnt of the stream from the archive or the roster.
+    pub(super) is_second_hand: bool,
     pub(super) ending: Option<Ending>,
     pub(super) interruptions: Interruptions,
 }

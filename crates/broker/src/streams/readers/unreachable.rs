@@ -59,7 +59,7 @@ impl Readers {
         let cursor = self.cursors.get_mut(&origin)?;
         let (prompt, offset) = (cursor.prompt(), cursor.offset());
         // Without a prompt, only the log knows the source: from before this broker's restart.
-        let is_from_log = prompt == Position::default();
+        let is_from_log = prompt == Position::default() && !cursor.is_second_hand;
         // The end of a reliable stream has been reported already.
         let has_ended = origin.1 == Stream::Reliable && cursor.has_ended();
         if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {

@@ -107,6 +107,14 @@ impl Fleet {
         fleet
     }
 
+    fn retire_van(&mut self) {
+        self.world.call(id("a"), 9, CommandExt::RetireBroker { broker: id("van").to_string().into() }).unwrap();
+    }
+
+    fn backlog_at_b(&mut self) -> (Vec<i64>, usize) {
+        self.receive("b", CONSUMER, durable_subscription("all", "x > 0"))
+    }
+
     fn problems(&mut self, hub: &str) -> Vec<String> {
         self.world.broker(id(hub)).status_ext().problems.into_iter().map(|it| it.kind).collect()
     }
@@ -305,8 +313,7 @@ fn retention_is_no_gap_for_a_leaf_that_has_been_idle() {
 fn a_returning_hubs_subscription_gets_a_parked_leafs_events_from_the_archive() {
     for (is_known, retires, crashes) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
         let mut fleet = Fleet::new(true);
-        let backlog = |fleet: &mut Fleet| fleet.receive("b", CONSUMER, durable_subscription("all", "x > 0"));
-        backlog(&mut fleet);
+        fleet.backlog_at_b();
         let leave =
             |fleet: &mut Fleet| if crashes { fleet.world.kill(id("b")) } else { fleet.world.cut(id("a"), id("b")) };
         if !is_known {
@@ -325,19 +332,60 @@ fn a_returning_hubs_subscription_gets_a_parked_leafs_events_from_the_archive() {
         }
         fleet.stop("van");
         if retires {
-            fleet.world.call(id("a"), 9, CommandExt::RetireBroker { broker: id("van").to_string().into() }).unwrap();
+            fleet.retire_van();
         }
         if crashes {
             fleet.start_hub("b")
         } else {
             fleet.world.link(id("a"), id("b"))
         }
-        assert_eq!(backlog(&mut fleet), (vec![1, 2, 3], 0), "{is_known} {retires} {crashes}");
+        assert_eq!(fleet.backlog_at_b(), (vec![1, 2, 3], 0), "{is_known} {retires} {crashes}");
         fleet.stop("b");
         fleet.start_hub("b");
         fleet.world.advance(HOUR);
         fleet.start_leaf("van", "a");
         fleet.publish("van", 4);
-        assert_eq!(backlog(&mut fleet), (vec![1, 2, 3, 4], 0), "{is_known} {retires} {crashes}");
+        assert_eq!(fleet.backlog_at_b(), (vec![1, 2, 3, 4], 0), "{is_known} {retires} {crashes}");
     }
+}
+
+#[test]
+fn the_archive_serves_a_hubs_plain_subscribers_but_no_later_subscription() {
+    let mut fleet = Fleet::new(true);
+    fleet.world.await_subscribe(id("b"), 1, "s", "x > 0");
+    fleet.start_leaf("van", "a");
+    fleet.world.cut(id("a"), id("b"));
+    fleet.publish("van", 1);
+    fleet.stop("van");
+    fleet.retire_van();
+    fleet.world.link(id("a"), id("b"));
+    fleet.world.advance(HOUR);
+    assert_eq!((fleet.world.deliveries(id("b"), 1).len(), fleet.world.gaps(id("b"), 1).len()), (1, 0));
+    fleet.start_leaf("truck", "a");
+    fleet.publish("truck", 2);
+    fleet.stop("truck");
+    for _ in 0..2 {
+        fleet.stop("b");
+        fleet.start_hub("b");
+        assert_eq!(fleet.backlog_at_b(), (vec![], 0));
+    }
+}
+
+#[test]
+fn a_hub_passes_a_hole_in_its_archive_only_when_the_leaf_is_retired() {
+    let mut fleet = Fleet::new(true);
+    fleet.backlog_at_b();
+    fleet.start_leaf("van", "a");
+    fleet.publish("van", 1);
+    fleet.stop("b");
+    fleet.publish("van", 2);
+    fleet.expire("a");
+    fleet.world.attach(id("van"), id("a"));
+    fleet.world.advance(SETTLE_TIME);
+    fleet.publish("van", 3);
+    fleet.stop("van");
+    fleet.start_hub("b");
+    assert_eq!(fleet.backlog_at_b(), (vec![1], 0));
+    fleet.retire_van();
+    assert_eq!(fleet.backlog_at_b(), (vec![1, 3], 1));
 }
