@@ -125,7 +125,7 @@ pub(crate) enum Traffic {
         request: Box<ExtensionRequest>,
         permit: OwnedSemaphorePermit,
     },
-    /// Asks which of these durable subscriptions are filter sets, after the client's earlier requests.
+    /// Asks which of these durable subscriptions are filter sets.
     FindSets {
         client: ClientId,
         names: Vec<Arc<str>>,

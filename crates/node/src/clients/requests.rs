@@ -212,7 +212,8 @@ impl<'a> RequestReader<'a> {
     async fn find_sets(&mut self, names: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, ConnectionEnd> {
         let (reply, sets) = oneshot::channel();
         self.send(|client, _| Traffic::FindSets { client, names, reply }).await?;
-        sets.await.map_err(stopped)
+        // A broker that is stopping does not answer.
+        Ok(sets.await.unwrap_or_default())
     }
 
     /// Passes a batch to the event loop, unless it is empty.

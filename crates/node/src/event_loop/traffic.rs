@@ -99,7 +99,10 @@ impl EventLoop {
 
     pub(super) fn on_traffic(&mut self, item: Traffic) {
         let source = item.source();
-        if let Some(interrupted) = self.interrupted.iter_mut().find(|it| it.source == source) {
+        // The client's reader awaits the answer, and a paused batch may need the credit that it would read.
+        if let Some(interrupted) = self.interrupted.iter_mut().find(|it| it.source == source)
+            && !matches!(item, Traffic::FindSets { .. })
+        {
             return interrupted.waiting.push_back(item);
         }
         if let Some(rest) = self.take_turn(item) {
