@@ -72,7 +72,9 @@ impl Replays {
         }
         for outgoing in std::mem::take(&mut self.unsent) {
             let Outgoing { to, flow, .. } = outgoing;
-            let link = net.interest.leaves.link_to(to);
+            // A dead link can still be listed after its leaf has moved below another one.
+            let link =
+                net.interest.leaves.link_to(to).filter(|link| net.interest.leaves.link_to_source(to) == Some(*link));
             let is_next = pacer.outbox((to, Stream::Durable)).is_some_and(|outbox| !outbox.has_queued(flow));
             match (outgoing.message, link.and_then(|link| copies.remove(&link))) {
                 (StreamMessage::FeedEvent { feed, number, age, event }, Some(index))
