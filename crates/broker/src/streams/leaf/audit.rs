@@ -35,9 +35,9 @@ const MAX_CONTINUATIONS: u64 = 256;
 pub(super) struct Audits {
     /// The last event that has arrived from each source, and when.
     received: BTreeMap<Origin, (Position, Time)>,
-    /// The last event of a reliable stream's previous run, and when the next run's first one arrived. Another leaf can
-    /// pass that one on before the core broker has reported the loss in between.
-    previous_runs: BTreeMap<Origin, (Position, Time)>,
+    /// The last event before a hole, and when the one after it arrived. Another leaf can pass that one on before the core
+    /// broker has sent its backlog, or has reported the loss of a reliable run.
+    holes: BTreeMap<Origin, (Position, Time)>,
     /// The first event of each source since the last request.
     resumed: BTreeMap<Origin, Position>,
     /// The outage of each kind of stream that has not been audited yet.
@@ -84,21 +84,29 @@ impl LeafStreams {
         Some(self.audits.outages[Stream::Durable as usize].as_ref()?.audited_from(Stream::Durable, net))
     }
 
+    /// Records a hole, if a lower leaf's event follows a position that has not arrived here.
+    pub(super) fn note_hole(&mut self, origin: Origin, previous: Position, cx: &Context) {
+        let last = self.audits.received.get(&origin).map_or_else(Position::default, |(last, _)| *last);
+        if last < previous && previous.number > 0 {
+            self.audits.holes.insert(origin, (last, cx.now));
+        }
+    }
+
     /// Records an event of a stream that has come from the parent or from a lower leaf.
     pub(super) fn note_arrival(&mut self, id: EventId, stream: Stream, cx: &Context) {
-        let Audits { received, previous_runs, resumed, .. } = &mut self.audits;
+        let Audits { received, holes, resumed, .. } = &mut self.audits;
         if let Some((last, _)) = received.insert((id.origin, stream), (id.into(), cx.now))
             && stream == Stream::Reliable
             && last.incarnation < id.incarnation
         {
-            previous_runs.insert((id.origin, stream), (last, cx.now));
+            holes.insert((id.origin, stream), (last, cx.now));
         }
         resumed.entry((id.origin, stream)).or_insert(id.into());
         if received.len() > cx.config.brokers
             && let Some((origin, _)) = received.pop_first()
         {
             resumed.remove(&origin);
-            previous_runs.remove(&origin);
+            holes.remove(&origin);
         }
     }
 
@@ -196,14 +204,11 @@ impl LeafStreams {
             outage.request = self.audits.last_request;
             let start = outage.audited_from(stream, net);
             let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
-            let position = |&(source, at, _): &(BrokerId, Position, Time)| match self
-                .audits
-                .previous_runs
-                .get(&(source, stream))
-            {
-                Some(&(last, left)) if left >= start => (source, at.min(last)),
-                _ => (source, at),
-            };
+            let position =
+                |&(source, at, _): &(BrokerId, Position, Time)| match self.audits.holes.get(&(source, stream)) {
+                    Some(&(last, left)) if left >= start => (source, at.min(last)),
+                    _ => (source, at),
+                };
             let after = recent.map(position).collect();
             // The source measures from the arrival of its fetch.
             let oldest = before(oldest, net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
