@@ -314,12 +314,12 @@ impl Streams {
         if IS_BARE_LEAF {
             return;
         }
-        let Some((verdict, branch)) =
+        let Some((verdict, branches)) =
             self.sources.examine_witness(from, origin, witness, &mut self.pacer, &self.journal, net)
         else {
             return;
         };
-        if let Some(branch) = branch {
+        for branch in branches {
             self.durables.record_branch(branch, &mut self.journal, &mut net.cx);
         }
         // A deposed leader must not take the entries of its successor for an abandoned branch.

@@ -11,7 +11,7 @@ use crate::streams::journal::{Branch, Journal, LogRecord, OnCommit};
 impl Durables {
     /// Records the branch that another copy of this log has taken, if there is one.
     pub(crate) fn on_log_copy(&mut self, ends: Vec<Position>, journal: &mut Journal, cx: &mut Context) {
-        if let Some(branch) = journal.positions(cx).examine(&Trail::unlimited(ends), Position::default()).branch {
+        for branch in journal.positions(cx).examine(&Trail::unlimited(ends), Position::default()).branches {
             self.record_branch(branch, journal, cx);
         }
     }

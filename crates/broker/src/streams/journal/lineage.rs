@@ -81,8 +81,8 @@ pub(crate) struct Loss {
 /// The conclusions from a reader's trail.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
-    /// The branch that the trail reveals, if it is news.
-    pub(crate) branch: Option<Branch>,
+    /// The branches that the trail reveals, as far as they are news.
+    pub(crate) branches: Vec<Branch>,
     /// The position after which the reader has to continue, if that is not its own.
     pub(crate) resume: Option<Position>,
     /// The end of the range that the reader has lost, if its own position is on an abandoned branch.
@@ -202,7 +202,7 @@ impl Positions<'_> {
 
     /// Compares a reader's trail, and its position `at`, with this log.
     pub(crate) fn examine(self, trail: &Trail, at: Position) -> Findings {
-        let (mut shared, mut latest, mut fork, mut seen) = (None, None, None, Vec::new());
+        let (mut shared, mut latest, mut branches) = (None, None, Vec::<Branch>::new());
         // The start of an incarnation belongs to the run in which the reader has continued, which may be another copy's.
         let is_foreign_start = |start: &Position| {
             let is_foreign = |it: Position| it.incarnation == start.incarnation && self.shared_part(it).is_none();
@@ -218,22 +218,28 @@ impl Positions<'_> {
             (shared, latest) = (part.or(shared), latest.max(part));
             let is_news = |known: Position| shared.is_some_and(|shared| known.incarnation < shared.incarnation);
             if part != Some(position) && position.number > 0 && self.known_fork(position).is_none_or(is_news) {
-                fork = fork.or(shared).or(self.likely_fork(position)).or(Some(self.end_before(position)));
-                seen.push(position);
+                // A reader that has come back to this log in between has seen two branches.
+                match branches.last_mut().filter(|branch| shared <= Some(branch.fork)) {
+                    Some(branch) => branch.seen.push(position),
+                    None => {
+                        let fork = shared.or(self.likely_fork(position)).unwrap_or(self.end_before(position));
+                        branches.push(Branch { fork, seen: vec![position], until: None });
+                    }
+                }
             }
         }
-        let branch = fork.zip(seen.iter().copied().max()).map(|(fork, last)| {
-            let until = self.reported_end(fork, last).is_none().then(|| self.end_of_branch(fork, last));
-            Branch { fork, seen, until }
-        });
+        for Branch { fork, seen, until } in &mut branches {
+            let last = seen.iter().copied().max().filter(|last| self.reported_end(*fork, *last).is_none());
+            *until = last.map(|last| self.end_of_branch(*fork, last));
+        }
         if at == Position::default() || self.shared_part(at) == Some(at) {
             // A log can return to a branch that the reader has left.
             let resume = latest.filter(|latest| at != Position::default() && at < *latest);
-            return Findings { branch, resume, lost_until: None };
+            return Findings { branches, resume, lost_until: None };
         }
         let resume = latest.filter(|latest| at.number > 0 || self.has_entries_between(*latest, at));
         let lost_until = resume.map(|fork| self.reported_end(fork, at).unwrap_or(self.end_of_branch(fork, at)));
-        Findings { branch, resume, lost_until }
+        Findings { branches, resume, lost_until }
     }
 }
 
@@ -282,7 +288,7 @@ mod tests {
         let (log, lineage) = (history(&[at(10, 5), at(20, 9), at(40, 3)]), Lineage::default());
         for (abandoned, end) in [(at(15, 7), at(20, 0)), (at(30, 7), OPEN_END), (at(50, 7), OPEN_END)] {
             let branch = Branch { fork: at(10, 5), seen: vec![at(10, 8), abandoned], until: Some(end) };
-            let expected = Findings { branch: Some(branch), resume: Some(at(10, 5)), lost_until: Some(end) };
+            let expected = Findings { branches: vec![branch], resume: Some(at(10, 5)), lost_until: Some(end) };
             assert_eq!(examine(&log, &lineage, &[at(10, 8)], abandoned), expected);
         }
     }
@@ -309,8 +315,8 @@ mod tests {
         let (mut log, mut lineage) = (history(&[at(10, 5), at(20, 9)]), Lineage::default());
         log.note_gap(at(10, 5), at(20, 0));
         assert_eq!(examine(&log, &lineage, &[at(10, 8)], at(15, 7)), Findings::default());
-        let branch = examine(&log, &lineage, &[at(10, 5)], at(30, 7)).branch.expect("the gap ends below it");
+        let branch = examine(&log, &lineage, &[at(10, 5)], at(30, 7)).branches.pop().expect("the gap ends below it");
         lineage.note_branch(at(20, 10), branch);
-        assert_eq!(examine(&log, &lineage, &[at(10, 5)], at(30, 9)).branch, None);
+        assert_eq!(examine(&log, &lineage, &[at(10, 5)], at(30, 9)).branches, []);
     }
 }

@@ -27,7 +27,7 @@ use crate::{BrokerId, Position};
 impl Sources {
     /// Handles a trail at its source, or at the source's proxy. `from` is the reader or that proxy.
     ///
-    /// Returns a verdict that has to wait for the log, with the branch that the caller has to record first.
+    /// Returns a verdict that has to wait for the log, with the branches that the caller has to record first.
     pub(crate) fn examine_witness(
         &mut self,
         from: BrokerId,
@@ -36,7 +36,7 @@ impl Sources {
         pacer: &mut Pacer,
         journal: &Journal,
         net: &mut Network,
-    ) -> Option<(Verdict, Option<Branch>)> {
+    ) -> Option<(Verdict, Vec<Branch>)> {
         let Witness { reader, prompt, at, .. } = witness;
         let mut verdict = Verdict { reader, prompt, at, resume: None, lost_until: None };
         let is_prompted = self.streams[origin].readers.get(&from).is_some_and(|it| it.prompt == prompt);
@@ -52,11 +52,11 @@ impl Sources {
         }
         let findings = journal.positions(&net.cx).examine(&witness.trail, at);
         (verdict.resume, verdict.lost_until) = (findings.resume, findings.lost_until);
-        if findings.branch.is_none() && verdict.resume.is_none() {
+        if findings.branches.is_empty() && verdict.resume.is_none() {
             send_verdict(from, origin, verdict, pacer, net);
             return None;
         }
-        Some((verdict, findings.branch))
+        Some((verdict, findings.branches))
     }
 
     /// Handles a trail for a prompt that no longer holds, as a fetch for it would be handled.
