@@ -269,8 +269,10 @@ impl Auditor {
         net: &mut Network,
     ) {
         let is_known = origin.0 == net.cx.identity.id || base.readers.cursors().contains_key(&origin);
+        // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
+        let max_pending = 2 * base.readers.cursors().len() + 3;
         let progress = self.latest.get_mut(&(leaf, origin.1));
-        let Some(progress) = progress.filter(|it| is_known && it.pending <= 2 * base.readers.cursors().len()) else {
+        let Some(progress) = progress.filter(|it| is_known && it.pending <= max_pending) else {
             return;
         };
         progress.id = id;
