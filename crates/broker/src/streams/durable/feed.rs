@@ -149,7 +149,7 @@ impl Durables {
             Some(gap_of(origin.0, [after, resume], None))
         } else if resume < after {
             lower.readers.move_feed_cursor(origin, resume, lower.journal, &mut net.cx);
-            self.note_rewind(origin.0, [after, resume], Position::default(), lower.journal, &mut net.cx);
+            self.note_rewind(origin.0, [after, resume], resume, lower.journal, &mut net.cx);
             Some(gap_of(origin.0, [after, resume], lost))
         } else {
             let is_new = lower.readers.advance(origin, resume, lower.journal, &mut net.cx);
