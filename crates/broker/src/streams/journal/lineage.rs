@@ -208,13 +208,20 @@ impl Positions<'_> {
             let is_foreign = |it: Position| it.incarnation == start.incarnation && self.shared_part(it).is_none();
             start.number == 0 && trail.positions().chain([at]).any(is_foreign)
         };
+        // With a slow clock, a lost range can also hold the runs of a copy that had left this log before the range began.
+        let has_left_earlier = |position: Position, latest: Option<Position>| {
+            let loss = self
+                .next_loss(position)
+                .filter(|it| it.range.until == OPEN_END && it.after.incarnation < position.incarnation);
+            loss.zip(latest).is_some_and(|(loss, latest)| latest.incarnation < loss.after.incarnation)
+        };
         for position in trail
             .positions()
             .filter(|it| !is_foreign_start(it))
             .chain([at])
             .filter(|position| *position != Position::default())
         {
-            let part = self.shared_part(position);
+            let part = self.shared_part(position).filter(|_| !has_left_earlier(position, latest));
             (shared, latest) = (part.or(shared), latest.max(part));
             let is_news = |known: Position| shared.is_some_and(|shared| known.incarnation < shared.incarnation);
             if part != Some(position) && position.number > 0 && self.known_fork(position).is_none_or(is_news) {
@@ -232,7 +239,7 @@ impl Positions<'_> {
             let last = seen.iter().copied().max().filter(|last| self.reported_end(*fork, *last).is_none());
             *until = last.map(|last| self.end_of_branch(*fork, last));
         }
-        if at == Position::default() || self.shared_part(at) == Some(at) {
+        if at == Position::default() || shared == Some(at) {
             // A log can return to a branch that the reader has left.
             let resume = latest.filter(|latest| at != Position::default() && at < *latest);
             return Findings { branches, resume, lost_until: None };

@@ -7,7 +7,7 @@ use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, is_same_run};
 use crate::interest::Network;
-use crate::streams::journal::{Journal, OPEN_END};
+use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Gap, Position, Time};
 use std::time::Duration;
@@ -226,18 +226,8 @@ impl Readers {
         let is_next = part.follows(before);
         let moved = is_next.then(|| {
             let has_left_run = cursor.move_to(part.at, cx.now);
-            // After restores with a slow clock, a wider range can begin on a branch that this reader has never seen.
-            let is_wider = |lost: LostRange, gap: Gap| {
-                lost.until == OPEN_END
-                    && lost.after.number > 0
-                    && lost.after < gap.after.into()
-                    && !cursor.trail.has_passed(lost.after)
-                    && !is_same_run(lost.after, before)
-            };
-            let is_known_loss = part
-                .lost
-                .zip(cursor.last_gap)
-                .is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap) && !is_wider(lost, gap));
+            let is_known_loss =
+                part.lost.zip(cursor.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
             cursor.retry = Backoff::INITIAL;
             let downtime = if cursor.downtime.0 == part.fetch_id { cursor.downtime.1 } else { Duration::ZERO };
             let skipped =
