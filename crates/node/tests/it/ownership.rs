@@ -193,9 +193,14 @@ async fn the_rules_apply_to_a_filter_set_and_to_each_of_its_filters() {
         assert_not_owner(set.queue().peek(1).await);
         // The attempt to attach would let a client delete an ordinary subscription, with either command.
         assert_not_owner(call(client, name, DurableCommand::Attach(Attachment::default())).await);
-        assert_not_owner(call(client, name, DurableCommand::Delete).await);
+        let deleted = call(client, name, DurableCommand::Delete).await.map(drop);
         assert_not_owner(call(client, name, DurableCommand::Attach(Attachment::default())).await);
-        assert_not_owner(client.delete_durable(name).await);
+        for result in [deleted, client.delete_durable(name).await.map(drop)] {
+            match name {
+                "unclaimed" => assert!(result.unwrap_err().to_string().contains("needs admin = true")),
+                _ => assert_not_owner(result),
+            }
+        }
     }
     call(&user(&node, "admin").await, "unclaimed", DurableCommand::Delete).await.unwrap();
 }
