@@ -8,7 +8,7 @@
 //! 4. A **bookmark** has such a position for each hub. A reader at the end of this archive has also passed all that has
 //!    been copied from the others, so its bookmark is valid there too.
 //! 5. The archive is **settled** once it has caught up with the reachable hubs after a start. Until then it asks no
-//!    leaf, so a lost disk is refilled without using the uplinks.
+//!    leaf, so a lost disk is refilled without using the uplinks. A new stream needs none, and is stored at once.
 
 mod follow;
 mod health;
@@ -43,6 +43,8 @@ pub(crate) struct Archive {
     is_active: bool,
     /// The time of the activation or of a later page, until the archive is settled.
     unsettled_since: Option<Time>,
+    /// Whether it had no entry at its activation.
+    was_empty: bool,
     covered: BTreeSet<BrokerId>,
     direct: BTreeSet<BrokerId>,
     unstored: VecDeque<Item>,
@@ -120,6 +122,7 @@ impl Archive {
     pub(super) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
         (self.is_active, self.unsettled_since) = (is_active, is_active.then_some(cx.now));
         (self.growth, self.stand_in) = (Growth::since(cx.now), StandIn::default());
+        self.was_empty = self.last() == Position::default();
         cx.timers.set(Timer::SettleArchive, Some(cx.now));
     }
 
@@ -139,7 +142,7 @@ impl Archive {
         let Some(waited) = self.unsettled_since.map(|since| net.cx.now.since(since)) else { return true };
         let is_behind =
             |(id, hub): (&BrokerId, &Hub)| !hub.following.has_caught_up && net.router.topology().route(*id).is_some();
-        let may_discover = self.last() == Position::default() && self.hubs.is_empty() && waited < DISCOVERY_TIME;
+        let may_discover = self.was_empty && self.hubs.is_empty() && waited < DISCOVERY_TIME;
         if waited < SETTLE_TIMEOUT && (net.router.is_starting() || may_discover || self.hubs.iter().any(is_behind)) {
             net.cx.timers.set(Timer::SettleArchive, Some(net.cx.now + SETTLE_INTERVAL));
             return false;

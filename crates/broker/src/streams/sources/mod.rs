@@ -73,6 +73,12 @@ impl Sources {
         self.streams[origin].evicted.is_some()
     }
 
+    /// Whether a stream has no events besides those in memory here.
+    pub(super) fn has_whole_stream(&self, origin: Origin) -> bool {
+        let source = &self.streams[origin];
+        !source.is_partial && source.evicted.is_some_and(|(evicted, _)| evicted.number == 0)
+    }
+
     pub(super) fn head(&self, origin: Origin) -> Position {
         self.streams[origin].head()
     }

@@ -389,3 +389,18 @@ fn a_hub_passes_a_hole_in_its_archive_only_when_the_leaf_is_retired() {
     fleet.retire_van();
     assert_eq!(fleet.backlog_at_b(), (vec![1, 3], 1));
 }
+
+#[test]
+fn a_new_hub_archives_a_leaf_that_parks_within_its_first_second() {
+    let mut fleet = Fleet::new(true);
+    let (hub, van) = (fleet.world.start_with_log("lone"), fleet.world.start_leaf_with_log("van"));
+    for broker in [hub, van] {
+        fleet.world.input_ext(broker, InputExt::LogFormat(LOG_FORMAT));
+    }
+    fleet.world.attach(van, hub);
+    fleet.world.advance(SECOND / 4);
+    fleet.world.publish_in(Mode::Durable, van, 1);
+    fleet.world.advance(SECOND / 4);
+    fleet.stop("van");
+    assert_eq!(fleet.replay("lone"), (vec![1], 0));
+}

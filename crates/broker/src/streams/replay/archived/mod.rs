@@ -117,7 +117,7 @@ impl Replays {
         let Some(progress) = replay.sources.get_mut(&source) else { return false };
         if replay.target == Target::Archive {
             progress.offset = progress.offset.max(head.at);
-            return self.archive.is_settled();
+            return self.archive.is_settled() || base.sources.has_whole_stream((source, Stream::Durable));
         }
         let Some(reading) = replay.reading.as_ref().filter(|it| !it.detached.contains(&source)) else { return true };
         if reading.phase != Phase::Live {
