@@ -74,7 +74,17 @@ impl World {
     /// Checks that a gap at a broker is not about the sleeper.
     pub(crate) fn check_gap_against_sleeper(&mut self, host: usize, gap: Gap) {
         let Some(Sleeper { id, incarnation, readers }) = &self.oracle.sleeper else { return };
-        if readers.contains(&host) && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation) {
+        // Retention can delete the events that it acknowledges after waking, before it has reconnected.
+        let has_later_loss = || {
+            self.oracle.reliable.acknowledged().any(|(_, event)| {
+                let later = event.id.filter(|id| id.incarnation > *incarnation && event.is_in(&gap));
+                later.is_some_and(|id| self.hosts[event.host].disk.losses.has(id.into()))
+            })
+        };
+        if readers.contains(&host)
+            && (gap.after.origin, gap.after.incarnation) == (*id, *incarnation)
+            && !has_later_loss()
+        {
             let reader = &self.hosts[host].name;
             self.complain(format!(
                 "broker {reader} reports a gap after {}, although it has read up to the goodbye",
