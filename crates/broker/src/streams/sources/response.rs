@@ -11,11 +11,12 @@ use super::positions::Probe;
 use super::source::{ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
+use crate::common::IS_BARE_LEAF;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
+use crate::streams::journal::{Entry, LogRecord, Loss, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
 use crate::streams::shared::FOREVER;
 use crate::streams::signals::{MAX_RESPONSE_SIZE, size_of_event};
@@ -555,7 +556,13 @@ impl Sources {
                 return self.end_response(&response, FetchStatus::HasMore, outlets, net);
             }
             let is_damage = !outlets.journal.may_have_evicted(until);
-            let lost = is_damage.then_some(LostRange { after: response.previous, until });
+            // The deleted entries can include the record of a lost branch with higher positions. A reader without a
+            // position is spared it, because every replay from the start would report it for good.
+            let is_deleted =
+                |it: &Loss| response.at != Position::default() && response.at < it.until && it.until <= until;
+            let losses = outlets.journal.positions(&net.cx).losses().filter(|it| !IS_BARE_LEAF && is_deleted(it));
+            let end = losses.map(|it| it.range.until).fold(until, Position::max);
+            let lost = (is_damage || until < end).then_some(LostRange { after: response.previous, until: end });
             self.respond_with_loss(&mut response, until, lost, age, outlets, net);
         }
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
