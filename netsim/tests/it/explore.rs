@@ -143,3 +143,10 @@ fn faults_that_do_not_apply_do_nothing() {
     ];
     run(&steps(&[&nothing[..], &[SETTLE, PUBLISH, SETTLE]].concat()));
 }
+
+/// Retention deletes the record of a restore with a slow clock before a stopped leaf has read it.
+#[test]
+fn a_retention_gap_includes_a_lost_branch_with_higher_positions() {
+    let explored = explore(1, 986, 30);
+    assert!(explored.is_good(), "{explored}");
+}
