@@ -1,4 +1,4 @@
-//! The scan with which the archive stands in for absent leaves, whose last events this hub's cursors have missed.
+//! Scans the archive for the events of absent leaves that this hub's cursors have missed.
 //!
 //! No index leads from a position in a leaf's stream to the log. A pass therefore begins shortly before the last
 //! entries of its leaves, and is repeated from further back for those whose cursors it has not met.
