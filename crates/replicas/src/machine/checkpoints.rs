@@ -1,8 +1,13 @@
-//! Decides when a leader asks its core for a checkpoint, and in which format the checkpoint travels.
+//! Decides when a leader asks its core for a checkpoint, and how the checkpoint travels.
+//!
+//! A segment must begin with the state at its own start, so no entry may overtake a checkpoint. For a large state, the
+//! core is therefore asked twice, as on a single broker. The [prefix](Checkpoint::prefix) of the first checkpoint travels
+//! between other batches, and entries wait only for what the second one adds.
 
 use super::entry::{ENTRY_FORMAT, Record};
 use super::proposer::BATCH_BYTES;
 use bytes::Bytes;
+use enroute_broker::output::Checkpoint;
 use enroute_log::Position;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,15 +24,30 @@ pub(super) struct Checkpoints {
     begun_format: Option<u32>,
     /// The time at which the core has to be asked.
     due_at: Option<Instant>,
-    /// The rest of the checkpoint that is being proposed.
-    rest: Option<VecDeque<Bytes>>,
+    /// The prefix that a second checkpoint has yet to complete.
+    prefix: Option<Vec<Bytes>>,
+    /// The pieces that are not proposed yet.
+    rest: VecDeque<Bytes>,
+    /// Whether the replicas have yet to be told that a prefix is of no use.
+    is_discard_due: bool,
+    /// The bytes of the prefix that must be proposed before further entries.
+    owed_bytes: usize,
 }
 
 impl Checkpoints {
     /// `format` is that of the last segment.
     pub(super) fn new(format: u32) -> Checkpoints {
         let segment_bytes = enroute_log::Settings::default().segment_bytes;
-        Checkpoints { segment_bytes, format, begun_format: None, due_at: None, rest: None }
+        Checkpoints {
+            segment_bytes,
+            format,
+            begun_format: None,
+            due_at: None,
+            prefix: None,
+            rest: VecDeque::new(),
+            is_discard_due: false,
+            owed_bytes: 0,
+        }
     }
 
     /// Notes that all members read a format. A newer one begins with a segment.
@@ -42,46 +62,85 @@ impl Checkpoints {
         self.due_at = Some(Instant::now());
     }
 
-    /// Gives up a checkpoint. The last segment grows meanwhile.
-    pub(super) fn postpone(&mut self) {
-        self.due_at = Some(Instant::now() + RETRY_DELAY);
-    }
-
     /// Whether the core has to be asked for a checkpoint now.
     pub(super) fn take_request(&mut self) -> bool {
-        self.due_at.take_if(|at| *at <= Instant::now()).is_some()
+        self.rest.is_empty() && self.due_at.take_if(|at| *at <= Instant::now()).is_some()
     }
 
     pub(super) fn take_begun_format(&mut self) -> Option<u32> {
         self.begun_format.take()
     }
 
-    pub(super) fn begin(&mut self, pieces: Vec<Bytes>) {
-        self.rest = Some(pieces.into());
+    /// Takes a checkpoint from the core. `fits` tells whether both logs together can grow by a number of bytes.
+    pub(super) fn accept(&mut self, checkpoint: &Checkpoint, fits: impl FnOnce(usize) -> bool) {
+        let (earlier, whole) = (self.prefix.take(), checkpoint.pieces());
+        let whole_bytes = size_of_all(&whole);
+        let (event_log_bytes, raft_log_bytes) =
+            match earlier.as_ref().map(|prefix| (size_of_all(prefix), checkpoint.complete(prefix))) {
+                None => {
+                    self.prefix = checkpoint.prefix();
+                    (self.rest, self.owed_bytes) = (self.prefix.clone().unwrap_or(whole).into(), 0);
+                    (whole_bytes, whole_bytes)
+                }
+                Some((prefix_bytes, Some(changes))) => {
+                    let stored_bytes = prefix_bytes + size_of_all(&changes);
+                    self.rest.extend(changes);
+                    (stored_bytes, size_of_all(&self.rest))
+                }
+                // Another prefix could become outdated as fast, and the last segment would grow without a limit.
+                Some((_, None)) => {
+                    (self.rest, self.is_discard_due) = (whole.into(), true);
+                    (whole_bytes, whole_bytes)
+                }
+            };
+        if !fits(event_log_bytes + raft_log_bytes) {
+            // The last segment grows meanwhile.
+            (self.prefix, self.rest, self.is_discard_due) = (None, VecDeque::new(), earlier.is_some());
+            self.due_at = Some(Instant::now() + RETRY_DELAY);
+        }
     }
 
-    /// Whether a checkpoint has further records, which no other record may overtake.
-    pub(super) fn is_incomplete(&self) -> bool {
-        self.rest.is_some()
+    /// A prefix advances at least twice as fast as the entries, which limits the growth of the last segment.
+    pub(super) fn note_entry(&mut self, bytes: usize) {
+        self.owed_bytes = self.owed_bytes.saturating_add(2 * bytes);
     }
 
-    /// Passes the next record of the checkpoint to `push`. `after` is the last position before the checkpoint.
+    pub(super) fn has_next(&self) -> bool {
+        self.is_discard_due || !self.rest.is_empty()
+    }
+
+    /// Whether no request of the core may overtake the next record.
+    pub(super) fn is_next_urgent(&self) -> bool {
+        self.has_next() && (self.prefix.is_none() || self.owed_bytes >= BATCH_BYTES)
+    }
+
+    /// Passes the next record to `push`. `after` is the last position before it.
     pub(super) fn push_next(&mut self, after: Position, push: impl FnOnce(Record<'_>)) {
-        let (Some(mut rest), segment_bytes) = (self.rest.take(), self.segment_bytes) else { return };
-        if self.format < ENTRY_FORMAT {
-            // A checkpoint of this format has no blocks, and so is one piece.
-            return push(Record::Checkpoint { after, segment_bytes, content: &rest[0] });
+        let segment_bytes = self.segment_bytes;
+        if std::mem::take(&mut self.is_discard_due) {
+            return push(Record::DiscardParts);
+        }
+        // A checkpoint of the first format has no blocks, and so is one piece.
+        if let Some(content) = self.rest.pop_front_if(|_| self.format < ENTRY_FORMAT) {
+            return push(Record::Checkpoint { after, segment_bytes, content: &content });
         }
         let mut content = Vec::new();
-        while let Some(piece) = rest.front_mut().filter(|_| content.len() < BATCH_BYTES) {
+        while let Some(piece) = self.rest.front_mut().filter(|_| content.len() < BATCH_BYTES) {
             content.extend_from_slice(&piece.split_to(piece.len().min(BATCH_BYTES - content.len())));
-            rest.pop_front_if(|piece| piece.is_empty());
+            self.rest.pop_front_if(|piece| piece.is_empty());
         }
-        let remaining = rest.iter().map(|piece| piece.len() as u64).sum();
-        push(Record::CheckpointPart { after, segment_bytes, remaining, content: &content });
-        match rest.is_empty() {
-            true => self.begun_format = Some(self.format),
-            false => self.rest = Some(rest),
+        self.owed_bytes = self.owed_bytes.saturating_sub(content.len());
+        // The changes that complete a prefix usually fit in one part.
+        let remaining = size_of_all(&self.rest) + self.prefix.as_ref().map_or(0, |_| BATCH_BYTES);
+        push(Record::CheckpointPart { after, segment_bytes, remaining: remaining as u64, content: &content });
+        if remaining == 0 {
+            self.begun_format = Some(self.format);
+        } else if self.rest.is_empty() {
+            self.request();
         }
     }
+}
+
+fn size_of_all<'a>(pieces: impl IntoIterator<Item = &'a Bytes>) -> usize {
+    pieces.into_iter().map(Bytes::len).sum()
 }

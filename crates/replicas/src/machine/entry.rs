@@ -6,7 +6,7 @@
 //!
 //! | header, 33 bytes | |
 //! | --- | --- |
-//! | 0 | format, 1 byte: 2 if the batch has a part of a checkpoint, otherwise 1 |
+//! | 0 | format, 1 byte: 2 if the batch has a record 6 or 7, otherwise 1 |
 //! | 1 | tenure: the index of the Raft entry that began it |
 //! | 9 | number of the batch within its tenure, from 1 |
 //! | 17 | clock, since 1970 |
@@ -19,9 +19,11 @@
 //! | release | 3 | last position that retention may delete |
 //! | incarnation | 4 | incarnation in 8 bytes |
 //! | file | 5 | name, content |
-//! | part of a checkpoint | 6 | position and segment size as above, the size of all later parts in 8 bytes, the part |
+//! | part of a checkpoint | 6 | position and segment size as above, the expected size of all later parts in 8 bytes, the part |
+//! | discard the parts | 7 | |
 //!
-//! A checkpoint in parts begins a segment of log format 2. Each part has a batch of its own.
+//! A checkpoint in parts begins a segment of log format 2. Only its last part expects 0 further bytes, and that part's
+//! position and segment size apply. Each record 6 or 7 has a batch of its own, and other batches may come between them.
 
 use bytes::{Buf, BufMut, Bytes};
 use enroute_log::Position;
@@ -41,6 +43,7 @@ const RELEASE: u8 = 3;
 const INCARNATION: u8 = 4;
 const FILE: u8 = 5;
 const CHECKPOINT_PART: u8 = 6;
+const DISCARD_PARTS: u8 = 7;
 
 /// The payload of a Raft entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +103,7 @@ pub(super) enum Record<'a> {
     Incarnation(u64),
     File { name: &'a str, content: &'a [u8] },
     CheckpointPart { after: Position, segment_bytes: u64, remaining: u64, content: &'a [u8] },
+    DiscardParts,
 }
 
 /// Records that are applied together.
@@ -124,9 +128,13 @@ impl Batch {
         Ok(Batch { header, encoded })
     }
 
-    /// Whether this is a part of a checkpoint, and more parts follow.
-    pub(super) fn is_continued(&self) -> bool {
-        matches!(self.records().next(), Some(Record::CheckpointPart { remaining: 1.., .. }))
+    /// Whether a checkpoint is incomplete after this batch. Returns `None` if the batch is not about its parts.
+    pub(super) fn expects_parts(&self) -> Option<bool> {
+        match self.records().next()? {
+            Record::CheckpointPart { remaining, .. } => Some(remaining > 0),
+            Record::DiscardParts => Some(false),
+            _ => None,
+        }
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = Record<'_>> {
@@ -212,13 +220,17 @@ impl BatchBuilder {
                 out.put_u64_le(remaining);
                 put_bytes(out, content);
             }
+            Record::DiscardParts => out.put_u8(DISCARD_PARTS),
         }
     }
 
     /// Returns the batch in a buffer of its exact size, because the Raft log's cache counts only that size.
     pub(super) fn finish(&mut self, header: Header) -> Batch {
         let mut encoded = Vec::with_capacity(HEADER_BYTES + self.records.len());
-        let format = if self.records.first() == Some(&CHECKPOINT_PART) { ENTRY_FORMAT } else { FIRST_FORMAT };
+        let format = match self.records.first() {
+            Some(&(CHECKPOINT_PART | DISCARD_PARTS)) => ENTRY_FORMAT,
+            _ => FIRST_FORMAT,
+        };
         encoded.put_u8(format as u8);
         for number in [header.tenure, header.number, header.clock, header.running.as_millis() as u64] {
             encoded.put_u64_le(number);
@@ -274,6 +286,7 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<Record<'a>> {
             let (after, segment_bytes, remaining) = (take_position(rest)?, take_number(rest)?, take_number(rest)?);
             Record::CheckpointPart { after, segment_bytes, remaining, content: take_bytes(rest)? }
         }
+        DISCARD_PARTS => Record::DiscardParts,
         _ => return None,
     })
 }
@@ -321,6 +334,10 @@ mod tests {
         let mut builder = BatchBuilder::default();
         builder.push(part);
         assert_eq!(builder.finish(HEADER).encoded, stored);
+        builder.push(Record::DiscardParts);
+        let discard = builder.finish(HEADER).encoded;
+        assert_eq!(discard, [&stored[..HEADER_BYTES], &[7]].concat());
+        assert_eq!(Batch::decode(discard).unwrap().records().collect::<Vec<_>>(), [Record::DiscardParts]);
         assert_eq!(Batch::decode(stored.into()).unwrap().records().collect::<Vec<_>>(), [part]);
     }
 

@@ -4,6 +4,7 @@
 //! log may be ahead of it. Applying an entry again therefore skips the positions and the segments that the log has.
 
 use super::entry::{Batch, Command, ENTRY_FORMAT, FIRST_FORMAT, Record};
+use super::parts::Parts;
 use super::sequencer::{Progress, Sequencer};
 use crate::Error;
 use crate::lineage::Lineage;
@@ -37,6 +38,8 @@ pub(super) struct Times {
 
 pub(super) struct EventLog {
     store: StateFiles,
+    /// This is dropped first, because its draft must not outlive the lock of the log.
+    parts: Parts,
     pub(super) log: Log,
     pub(super) times: Times,
     /// The highest incarnation that any tenure has used or may use.
@@ -50,8 +53,6 @@ pub(super) struct EventLog {
     applied: Position,
     /// The position after which the entries of the last segment begin.
     segment_start: Position,
-    /// The parts of an incomplete checkpoint.
-    parts: Vec<u8>,
     segment_bytes: u64,
     /// All entries that this replica knows to be committed. After a restart, the log may not have the last ones yet.
     pub(super) lineage: Lineage,
@@ -86,7 +87,7 @@ impl EventLog {
             Some(first) => Position { number: first.position.number.saturating_sub(1), ..first.position },
             None => log.newest(),
         };
-        let (appended, parts, segment_bytes) = (log.newest(), Vec::new(), INITIAL_SEGMENT_BYTES);
+        let (appended, parts, segment_bytes) = (log.newest(), Parts::default(), INITIAL_SEGMENT_BYTES);
         let event_log = EventLog {
             store,
             log,
@@ -114,7 +115,7 @@ impl EventLog {
                 self.times.clock = stopped.max(*clock);
                 self.times.downtime = downtime_between(stopped, self.times.clock, downtime);
                 self.incarnation = self.incarnation.saturating_add(1).max(*clock);
-                self.parts = Vec::new();
+                self.parts = Parts::default();
                 Ok(false)
             }
             Command::Batch(batch) => self.apply_batch(batch),
@@ -145,13 +146,13 @@ impl EventLog {
                     (self.times.downtime, is_checkpoint) = (Duration::ZERO, true);
                 }
                 Record::CheckpointPart { remaining: remaining @ 1.., content, .. } => {
-                    self.parts.reserve_exact(content.len() + remaining as usize);
-                    self.parts.extend_from_slice(content);
+                    self.parts.push(content, remaining, &mut self.log, self.store.disk());
                     return Ok(false);
                 }
+                Record::DiscardParts => self.parts = Parts::default(),
                 Record::CheckpointPart { after, segment_bytes, remaining: 0, content } => {
                     self.set_segment_bytes(segment_bytes);
-                    self.complete_checkpoint(after, content)?;
+                    self.begin_segment(after, content, ENTRY_FORMAT)?;
                     (self.times.downtime, is_checkpoint) = (Duration::ZERO, true);
                 }
                 Record::Release { upto } => self.released = self.released.max(upto),
@@ -172,28 +173,19 @@ impl EventLog {
         Ok(is_checkpoint)
     }
 
-    /// Begins a segment with all parts of a checkpoint. After an error, the call can be repeated.
-    fn complete_checkpoint(&mut self, after: Position, last_part: &[u8]) -> Result<(), LogError> {
-        let mut checkpoint = std::mem::take(&mut self.parts);
-        checkpoint.extend_from_slice(last_part);
-        self.begin_segment(after, &checkpoint, ENTRY_FORMAT).inspect_err(|_| {
-            checkpoint.truncate(checkpoint.len() - last_part.len());
-            self.parts = checkpoint;
-        })
-    }
-
-    fn begin_segment(&mut self, after: Position, checkpoint: &[u8], format: u32) -> Result<(), LogError> {
+    /// Completes a checkpoint, unless the log has it already. After an error, the call can be repeated.
+    fn begin_segment(&mut self, after: Position, last_part: &[u8], format: u32) -> Result<(), LogError> {
         self.commit()?;
-        if self.appended > after || (self.log.active_since().is_none() && self.log.format() >= format) {
-            return Ok(());
+        if self.appended <= after && (self.log.active_since().is_some() || self.log.format() < format) {
+            if self.appended < after {
+                let cure = "entries before a checkpoint are missing".to_owned();
+                return Err(LogError::Damaged { file: self.store.dir(), offset: 0, cure });
+            }
+            self.log.raise_format(format);
+            self.parts.begin_segment(last_part, &mut self.log, self.store.disk())?;
+            self.segment_start = after;
         }
-        if self.appended < after {
-            let cure = "entries before a checkpoint are missing".to_owned();
-            return Err(LogError::Damaged { file: self.store.dir(), offset: 0, cure });
-        }
-        self.log.raise_format(format);
-        self.store.disk().begin_segment(&mut self.log, checkpoint)?;
-        self.segment_start = after;
+        self.parts = Parts::default();
         Ok(())
     }
 
@@ -211,6 +203,15 @@ impl EventLog {
 
     pub(super) fn measure_space(&self) {
         self.store.disk().measure_space(&self.store.dir(), &self.log);
+    }
+
+    /// Frees the disk space that the log can do without.
+    pub(super) fn free_space(&mut self) {
+        // If this fails, the attempt after the disk has room again reports why.
+        let _ = self.delete_released();
+        self.parts.remove_draft();
+        self.log.remove_spare();
+        self.measure_space();
     }
 
     /// Deletes the segments that retention has released, unless a snapshot needs them. Returns whether any are gone.
@@ -259,6 +260,7 @@ impl EventLog {
 
     /// Commits and closes the log, with the times from which a detached broker continues.
     pub(super) fn close(mut self) -> Result<(), LogError> {
+        self.parts.remove_draft();
         self.commit()?;
         self.log.set_downtime(self.times.downtime);
         self.log.close(self.times.clock, self.times.running)

@@ -17,6 +17,7 @@
 mod checkpoints;
 mod entry;
 mod event_log;
+mod parts;
 mod proposer;
 mod reads;
 mod room;
@@ -252,9 +253,12 @@ impl RaftSnapshotBuilder<Types> for Machine {
         let (saved, files) = oneshot::channel();
         let meta = {
             let sequencer = self.0.sequencer.lock();
-            let state = sequencer.for_snapshot();
-            self.0.jobs.send(Job::Snapshot(state.clone(), saved)).map_err(worker_ended)?;
-            state.meta
+            if sequencer.expects_parts {
+                // A restart needs the parts from the Raft log. Raft ignores an old snapshot, and the worker asks again.
+                return Ok(self.0.store.last_snapshot());
+            }
+            self.0.jobs.send(Job::Snapshot(sequencer.clone(), saved)).map_err(worker_ended)?;
+            sequencer.meta.clone()
         };
         Ok(Snapshot { meta, snapshot: files.await.map_err(worker_ended)? })
     }

@@ -5,7 +5,8 @@
 //!    ignores those, and the proposer repeats all pending batches in order.
 //! 3. The core takes the end of a fetch for the end of all that is stored. A fetch that has found nothing is therefore
 //!    repeated if more has been stored meanwhile, and then only answers advance the stored position until it is done.
-//! 4. A checkpoint travels in parts of the size of a batch, and later requests wait for its last part.
+//! 4. A [checkpoint](super::checkpoints) travels in parts of the size of a batch. Unless they are urgent, only one is
+//!    pending at a time, so that a receipt waits for no more than that.
 
 use super::Members;
 use super::checkpoints::Checkpoints;
@@ -159,17 +160,19 @@ impl Proposer {
         }
     }
 
-    /// Afterwards the pipeline is full, or no checkpoint is incomplete.
+    /// Afterwards the pipeline is full, or no part of a checkpoint is urgent.
     fn take_requests(&mut self) {
         while !self.has_node_stopped && self.pending.len() < MAX_PENDING {
-            if self.checkpoints.is_incomplete() {
-                self.checkpoints.push_next(to_log(self.appended), |record| self.open.push(record));
-                self.close_batch();
+            if self.checkpoints.is_next_urgent() {
+                self.propose_part();
                 continue;
             }
             match self.channels.node.requests.try_recv() {
                 Ok(request) => self.on_request(request),
                 Err(TryRecvError::Disconnected) => self.on_node_stopped(),
+                Err(TryRecvError::Empty) if self.checkpoints.has_next() && !self.is_part_pending() => {
+                    self.propose_part()
+                }
                 Err(TryRecvError::Empty) => break,
             }
         }
@@ -178,21 +181,27 @@ impl Proposer {
         }
     }
 
+    fn is_part_pending(&self) -> bool {
+        self.pending.iter().any(|pending| pending.batch.expects_parts().is_some())
+    }
+
+    fn propose_part(&mut self) {
+        if self.open.len() > 0 {
+            self.close_batch();
+        }
+        self.checkpoints.push_next(to_log(self.appended), |record| self.open.push(record));
+        self.close_batch();
+    }
+
     fn on_request(&mut self, request: LogRequest) {
         match request {
             LogRequest::Append { at, entry } => {
                 self.open.push(Record::Append { at: to_log(at), entry: &entry });
                 self.appended = at;
+                self.checkpoints.note_entry(entry.len());
             }
             LogRequest::Checkpoint(checkpoint) => {
-                let pieces = checkpoint.pieces();
-                if !self.channels.room.fits_checkpoint(pieces.iter().map(|piece| piece.len()).sum()) {
-                    return self.checkpoints.postpone();
-                }
-                if self.open.len() > 0 {
-                    self.close_batch();
-                }
-                self.checkpoints.begin(pieces);
+                self.checkpoints.accept(&checkpoint, |bytes| self.channels.room.fits_checkpoint(bytes));
             }
             LogRequest::Release { upto } => self.open.push(Record::Release { upto: to_log(upto) }),
             LogRequest::Incarnation(incarnation) => self.open.push(Record::Incarnation(incarnation)),

@@ -17,30 +17,21 @@ pub(super) struct Progress {
 pub(super) struct Sequencer {
     pub(super) meta: SnapshotMeta,
     pub(super) progress: Progress,
-    /// The state before the first part of a checkpoint that is still incomplete.
-    before_parts: Option<(SnapshotMeta, Progress)>,
+    /// Whether a checkpoint is incomplete.
+    pub(super) expects_parts: bool,
 }
 
 impl Sequencer {
     pub(super) fn new(meta: SnapshotMeta, progress: Progress) -> Sequencer {
-        Sequencer { meta, progress, before_parts: None }
-    }
-
-    /// The latest state that a snapshot can describe. The parts of an incomplete checkpoint are only in memory, so a
-    /// restart has to apply them again.
-    pub(super) fn for_snapshot(&self) -> Sequencer {
-        self.before_parts.clone().map_or_else(|| self.clone(), |(meta, progress)| Sequencer::new(meta, progress))
+        Sequencer { meta, progress, expects_parts: false }
     }
 
     /// Returns the outcome of an entry, and its command if that takes effect.
     pub(super) fn admit(&mut self, entry: Entry) -> (Outcome, Option<Command>) {
-        let (last_log_id, progress) = (self.meta.last_log_id, self.progress);
         let (outcome, command) = self.advance(entry);
         match &command {
-            Some(Command::Batch(batch)) if batch.is_continued() => {
-                self.before_parts.get_or_insert_with(|| (SnapshotMeta { last_log_id, ..self.meta.clone() }, progress));
-            }
-            Some(_) => self.before_parts = None,
+            Some(Command::Batch(batch)) => self.expects_parts = batch.expects_parts().unwrap_or(self.expects_parts),
+            Some(Command::Begin { .. }) => self.expects_parts = false,
             None => {}
         }
         (outcome, command)

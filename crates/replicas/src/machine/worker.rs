@@ -267,7 +267,7 @@ impl Worker {
         let scarce = monitor.space().filter(|_| monitor.is_space_scarce());
         let max_bytes = scarce.map_or(BYTES_PER_SNAPSHOT, |space| space.reserve / SNAPSHOTS_PER_RESERVE);
         if is_checkpoint || *commands >= COMMANDS_PER_SNAPSHOT || *bytes >= max_bytes {
-            if !self.is_snapshot_due {
+            if is_checkpoint || !self.is_snapshot_due {
                 self.snapshot_due.notify_one();
             }
             self.is_snapshot_due = true;
@@ -305,10 +305,7 @@ impl Worker {
                     return result;
                 }
             }
-            // If this fails too, the attempt after the disk has room again reports why.
-            let _ = self.events.delete_released();
-            self.events.log.remove_spare();
-            self.events.measure_space();
+            self.events.free_space();
             self.closing.run_until_cancelled(sleep(TICK_INTERVAL)).await; // sleep: retry delay
         }
     }
@@ -321,7 +318,7 @@ impl Worker {
         if let Some(error) = self.events.log.take_summary_error() {
             tracing::warn!(%error, "a segment has no summaries, so filtered replays of it are slower");
         }
-        // Raft ignores a request for a snapshot while it builds an earlier one.
+        // A request for a snapshot has no effect while an earlier one is built, or while a checkpoint is incomplete.
         if self.is_snapshot_due {
             self.snapshot_due.notify_one();
         }

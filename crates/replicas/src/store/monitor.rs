@@ -113,8 +113,8 @@ impl Space {
         self.available.saturating_sub(self.reserve) / 2
     }
 
-    /// Whether both logs can take a checkpoint, and leave some of the reserve.
+    /// Whether a checkpoint can add this much to both logs together, and leave some of the reserve.
     pub(crate) fn fits_checkpoint(self, bytes: usize) -> bool {
-        2 * bytes as u64 <= self.available - self.available / 16
+        bytes as u64 <= self.available - self.available / 16
     }
 }

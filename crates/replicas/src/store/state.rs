@@ -199,9 +199,13 @@ impl StateFiles {
     }
 
     pub(crate) fn current_snapshot(&self) -> Option<Snapshot> {
+        Some(self.last_snapshot()).filter(|snapshot| snapshot.meta.last_log_id.is_some())
+    }
+
+    /// The snapshot that the manifest describes. In a new directory, it includes no Raft entry.
+    pub(crate) fn last_snapshot(&self) -> Snapshot {
         let manifest = self.0.current.lock().manifest.clone();
-        manifest.meta.last_log_id?;
-        Some(Snapshot { meta: manifest.meta.clone(), snapshot: SnapshotFiles::local(self, manifest) })
+        Snapshot { meta: manifest.meta.clone(), snapshot: SnapshotFiles::local(self, manifest) }
     }
 
     /// Deletes segments for retention, except those that a transfer or the snapshot needs. A later call catches up.

@@ -1,6 +1,7 @@
 //! Tests of the state machine on a test disk, with a list in place of Raft.
 
 mod checkpoints;
+mod large_sets;
 mod node;
 mod proposals;
 mod recovery;
@@ -33,6 +34,8 @@ enum Fate {
 struct Script {
     /// The fates of the next proposals. Later ones are applied.
     fates: VecDeque<Fate>,
+    /// The time until a proposal meets its fate.
+    latency: Duration,
     proposed: Vec<Command>,
     committed: Vec<Entry>,
 }
@@ -96,6 +99,10 @@ impl Rig {
         let propose: Propose = Arc::new(move |command| {
             let (machine, script) = (machine.clone(), script.clone());
             Box::pin(async move {
+                let latency = script.lock().latency;
+                if !latency.is_zero() {
+                    pass(latency).await;
+                }
                 let (fate, entry) = script.lock().propose(command);
                 if fate == Fate::Hang {
                     std::future::pending::<()>().await;

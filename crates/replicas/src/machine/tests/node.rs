@@ -4,7 +4,7 @@ use super::*;
 use enroute_node::{Event, Mode, Node, PeerId, REVOCATION, Settings, revoke};
 use futures::FutureExt;
 
-async fn start(rig: &Rig, settings: Settings) -> (Node, CancellationToken) {
+pub(super) async fn start(rig: &Rig, settings: Settings) -> (Node, CancellationToken) {
     let halt = CancellationToken::new();
     let storage = rig.begin_with(NOW, halt.clone()).await;
     (Node::builder().keypair(key()).settings(settings).start_replicated(storage).await.unwrap(), halt)
