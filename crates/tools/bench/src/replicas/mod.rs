@@ -122,6 +122,14 @@ fn measure(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Starts an Enroute replica set, and returns its processes with the leader first.
+pub(crate) fn start_set(directory: PathBuf) -> Result<Vec<Process>, Failure> {
+    let mut set = Contender::start(Box::new(enroute::ReplicaSet::create(directory)?))?;
+    let leader = set.leader()?;
+    set.servers.swap(0, leader);
+    Ok(set.servers)
+}
+
 impl Contender {
     fn start(system: Box<dyn System>) -> Result<Contender, Failure> {
         let servers = (0..3).map(|index| system.start_server(index)).collect::<Result<_, _>>()?;

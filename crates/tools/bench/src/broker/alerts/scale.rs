@@ -1,7 +1,7 @@
 //! Measures a set with the filters of [`restart`](crate::restart), and one durable subscription that receives the same
-//! share of the events.
+//! share of the events. Both run on a single broker, and then on the leader of three replicas.
 
-use super::{END, SET, fill, pass_through};
+use super::{END, SET, fill, name_of, pass_through};
 use crate::Failure;
 use crate::forward::input::{SYMBOLS, foreign};
 use crate::forward::network::free_port;
@@ -9,14 +9,19 @@ use crate::forward::process::Process;
 use crate::forward::servers::{broker_directory, data_directory, start_enroute};
 use crate::random::Random;
 use enroute_client::consumer::ConsumerBuilder;
-use enroute_client::{Mode, connect};
+use enroute_client::filter_set::FilterSet;
+use enroute_client::{Mode, connect, parse_address};
 use enroute_filter::Event;
 use futures::FutureExt;
+use std::convert::Infallible;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// These events fill the log through at least two checkpoints.
 const FILLER_EVENTS: usize = 1_000;
 const FILLER_BYTES: usize = 256 << 10;
+/// The interval at which a random alert changes meanwhile.
+const EDIT_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) async fn run(alerts: usize, events: usize) -> Result<(), Failure> {
     let (directory, mut random) = (data_directory("alerts")?, Random::new(1, 2));
@@ -42,12 +47,37 @@ pub(super) async fn run(alerts: usize, events: usize) -> Result<(), Failure> {
 
     println!("| | messages | CPU µs per event | longest plain receipt | longest durable receipt | peak memory |");
     println!("| --- | ---: | ---: | ---: | ---: | ---: |");
-    let share = print_row("filter set", &broker, set.consumer(), &quotes).await?;
+    let share = print_row("filter set", &broker, set.consumer(), &quotes, edit(&set, alerts)).await?;
     drop(broker);
-    let broker = start(1)?;
-    let filter = format!("price < {} OR {END}", 100.0 + 100.0 * share).parse()?;
-    let worker = connect(broker.address.parse()?).await?.consumer(filter).durable("one").shared();
-    print_row("one durable subscription", &broker, worker, &quotes).await.map(drop)
+    let print_subscription = async |name, broker: &Process| {
+        let filter = format!("price < {} OR {END}", 100.0 + 100.0 * share).parse()?;
+        let worker = connect(broker.address.parse()?).await?.consumer(filter).durable("one").shared();
+        print_row(name, broker, worker, &quotes, std::future::pending()).await.map(drop)
+    };
+    print_subscription("one durable subscription", &start(1)?).await?;
+
+    let replicas = start_replicas(broker_directory(&directory, 2)?).await?;
+    let set = fill(&connect(replicas[0].address.parse()?).await?, foreign(alerts)).await?;
+    print_row("filter set, replicas", &replicas[0], set.consumer(), &quotes, edit(&set, alerts)).await?;
+    drop(replicas);
+    let replicas = start_replicas(broker_directory(&directory, 3)?).await?;
+    print_subscription("one durable subscription, replicas", &replicas[0]).await
+}
+
+/// Returns the leader first, with a multiaddress as a single broker has it.
+async fn start_replicas(directory: PathBuf) -> Result<Vec<Process>, Failure> {
+    let mut replicas = tokio::task::spawn_blocking(|| crate::replicas::start_set(directory)).await??;
+    replicas[0].address = parse_address(&replicas[0].address)?.to_string();
+    Ok(replicas)
+}
+
+async fn edit(set: &FilterSet, alerts: usize) -> Result<Infallible, Failure> {
+    let (mut edits, mut random) = (tokio::time::interval(EDIT_INTERVAL), Random::new(1, 3));
+    loop {
+        edits.tick().await;
+        let filter = format!("sym = 'S{}' AND price > 199", random.below(SYMBOLS)).parse()?;
+        set.put(&name_of(random.below(alerts)), filter).await?;
+    }
 }
 
 fn quote(random: &mut Random) -> Result<Event, Failure> {
@@ -56,11 +86,20 @@ fn quote(random: &mut Random) -> Result<Event, Failure> {
     Ok(quote.attribute("vol", random.between(98_000, 100_000) as i64).payload(vec![0; 100]).build()?)
 }
 
-/// Returns the share of the events that the worker has received.
-async fn print_row(name: &str, broker: &Process, worker: ConsumerBuilder, events: &[Event]) -> Result<f64, Failure> {
+/// Returns the share of the events that the worker has received. `edits` runs while the receipts are measured.
+async fn print_row(
+    name: &str,
+    broker: &Process,
+    worker: ConsumerBuilder,
+    events: &[Event],
+    edits: impl Future<Output = Result<Infallible, Failure>>,
+) -> Result<f64, Failure> {
     let mut messages = 0;
     let cpu = pass_through(broker, worker, events, |_| messages += 1).await?.cpu_seconds * 1e6 / events.len() as f64;
-    let [plain, durable] = longest_receipts(broker).await?.map(|time| time.as_millis());
+    let [plain, durable] = tokio::select! {
+        receipts = longest_receipts(broker) => receipts?.map(|time| time.as_millis()),
+        Err(error) = edits => return Err(error),
+    };
     println!("| {name} | {messages} | {cpu:.2} | {plain} ms | {durable} ms | {} MB |", broker.peak_bytes() / 1_000_000);
     Ok(f64::from(messages) / events.len() as f64)
 }
