@@ -142,7 +142,7 @@ async fn a_checkpoint_is_stored_although_its_draft_has_failed() {
 async fn an_outdated_prefix_is_discarded() {
     let leader = Leader::in_checkpoint().await;
     leader.set.queue().delete().await.unwrap();
-leader.set.put("new", Filter::always()).await.unwrap();
+    leader.set.put("new", Filter::always()).await.unwrap();
     assert!(leader.wait_for('d').await < leader.wait_for('l').await);
     assert!(leader.rig.begin(NOW).await.recovered.checkpoint.len() < 4_000);
     assert_eq!(filters_after_failover(&leader.rig).await, 1);

@@ -10,12 +10,13 @@ use crate::forward::servers::{broker_directory, data_directory, start_enroute};
 use crate::random::Random;
 use enroute_client::consumer::ConsumerBuilder;
 use enroute_client::filter_set::FilterSet;
-use enroute_client::{Mode, connect, parse_address};
+use enroute_client::{Client, Mode, connect, parse_address};
 use enroute_filter::Event;
 use futures::FutureExt;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
 
 /// These events fill the log through at least two checkpoints.
 const FILLER_EVENTS: usize = 1_000;
@@ -29,11 +30,8 @@ pub(super) async fn run(alerts: usize, events: usize) -> Result<(), Failure> {
         Ok(start_enroute("Enroute", free_port()?, None, true, &broker_directory(&directory, number)?)?)
     };
     let quotes: Vec<Event> = (0..events).map(|_| quote(&mut random)).collect::<Result<_, _>>()?;
-    let (broker, filters) = (start(0)?, foreign(alerts).collect::<Vec<_>>());
-    let begun = Instant::now();
-    fill(&connect(broker.address.parse()?).await?, filters.into_iter()).await?;
-    let (seconds, megabytes) = (begun.elapsed().as_secs_f64(), broker.peak_bytes() / 1_000_000);
-    println!("Adding {alerts} alerts took {seconds:.1} s and {megabytes} MB.");
+    let broker = start(0)?;
+    println!("{}", import(&broker, alerts).await?);
 
     drop(broker);
     let begun = Instant::now();
@@ -57,11 +55,28 @@ pub(super) async fn run(alerts: usize, events: usize) -> Result<(), Failure> {
     print_subscription("one durable subscription", &start(1)?).await?;
 
     let replicas = start_replicas(broker_directory(&directory, 2)?).await?;
-    let set = fill(&connect(replicas[0].address.parse()?).await?, foreign(alerts)).await?;
+    let imported = import(&replicas[0], alerts).await?;
+    let set = connect(replicas[0].address.parse()?).await?.filter_set(SET).await?;
     print_row("filter set, replicas", &replicas[0], set.consumer(), &quotes, edit(&set, alerts)).await?;
     drop(replicas);
     let replicas = start_replicas(broker_directory(&directory, 3)?).await?;
-    print_subscription("one durable subscription, replicas", &replicas[0]).await
+    print_subscription("one durable subscription, replicas", &replicas[0]).await?;
+    println!("\nOn replicas: {imported}");
+    Ok(())
+}
+
+/// Adds the alerts beside a durable publisher, and describes the cost.
+async fn import(broker: &Process, alerts: usize) -> Result<String, Failure> {
+    let (importer, prober) = (connect(broker.address.parse()?).await?, connect(broker.address.parse()?).await?);
+    let (filters, begun) = (foreign(alerts).collect::<Vec<_>>(), Instant::now());
+    // Preparing the filters takes a while, which must not delay the publisher's thread.
+    let runtime = tokio::runtime::Handle::current();
+    let importing = tokio::task::spawn_blocking(move || runtime.block_on(fill(&importer, filters.into_iter())));
+    let longest = probe(&prober, Mode::Durable, importing).await?.0.as_millis();
+    let (seconds, megabytes) = (begun.elapsed().as_secs_f64(), broker.peak_bytes() / 1_000_000);
+    Ok(format!(
+        "Adding {alerts} alerts took {seconds:.1} s and {megabytes} MB, and a durable receipt up to {longest} ms."
+    ))
 }
 
 /// Returns the leader first, with a multiaddress as a single broker has it.
@@ -107,7 +122,7 @@ async fn print_row(
 /// The longest waits of a plain and a durable publisher while the log passes its checkpoints.
 async fn longest_receipts(broker: &Process) -> Result<[Duration; 2], Failure> {
     let (prober, filler) = (connect(broker.address.parse()?).await?, connect(broker.address.parse()?).await?);
-    let mut filling = tokio::spawn(async move {
+    let filling = tokio::spawn(async move {
         let (event, mut longest) = (Event::builder().payload(vec![0; FILLER_BYTES]).build()?, Duration::ZERO);
         for _ in 0..FILLER_EVENTS {
             let sent = Instant::now();
@@ -116,14 +131,23 @@ async fn longest_receipts(broker: &Process) -> Result<[Duration; 2], Failure> {
         }
         Ok::<_, Failure>(longest)
     });
+    probe(&prober, Mode::BestEffort, filling).await.map(Into::into)
+}
+
+/// Publishes until a task ends. Returns the longest wait for a receipt, and the task's result.
+async fn probe<T>(
+    client: &Client,
+    mode: Mode,
+    mut task: JoinHandle<Result<T, Failure>>,
+) -> Result<(Duration, T), Failure> {
     let (mut probes, mut longest) = (tokio::time::interval(Duration::from_millis(2)), Duration::ZERO);
     loop {
         probes.tick().await;
         let sent = Instant::now();
-        prober.publish(Event::builder().build()?).await?;
+        client.publish_as(mode, Event::builder().build()?).await?;
         longest = longest.max(sent.elapsed());
-        if let Some(durable) = (&mut filling).now_or_never() {
-            return Ok([longest, durable??]);
+        if let Some(result) = (&mut task).now_or_never() {
+            return Ok((longest, result??));
         }
     }
 }
