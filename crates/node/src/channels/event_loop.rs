@@ -95,6 +95,8 @@ pub(crate) enum ControlInput {
     Storage(Input),
     /// A result from the log that is an extension input.
     StorageExt(InputExt),
+    /// Whether the log is storing the prefix of a checkpoint.
+    StoringPrefix(bool),
     /// Asks for a notification when this many other brokers are reachable.
     Joined {
         others: usize,

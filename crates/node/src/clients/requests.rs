@@ -8,7 +8,7 @@ use crate::frames::{FramedReader, ReadError};
 use crate::queues::batches::new_batch;
 use crate::queues::long_filters::LONG_COMMAND_BYTES;
 use bytes::Bytes;
-use enroute_broker::{ClientId, Command, CommandExt, Purpose, Refusal, RejectionKind, RequestId};
+use enroute_broker::{ClientId, Command, CommandExt, Purpose, Refusal, RejectionKind, RequestId, SetCommand};
 use enroute_filter::Event;
 use enroute_session::{IdleTimeout, KEEP_ALIVE_RANGE};
 use enroute_wire::{ClientFrame, ClientFrameExt, Frame, FrameReader, Kind, NOTIFICATION, supports_extensions};
@@ -175,6 +175,12 @@ impl<'a> RequestReader<'a> {
                 Some(Authorized::Extension(request)) => {
                     // Earlier requests go first.
                     self.submit(std::mem::take(batch)).await?;
+                    if !cfg!(enroute_bare_leaf)
+                        && let CommandExt::FilterSet { command, .. } = &request.command
+                        && let SetCommand::Put(put) = &**command
+                    {
+                        self.context.long_filters.wait_to_put(put.filters.len()).await;
+                    }
                     if !cfg!(enroute_bare_leaf)
                         && let Some(name) = &request.unless_set
                     {

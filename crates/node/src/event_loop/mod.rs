@@ -348,6 +348,7 @@ impl EventLoop {
                 self.handle(input);
             }
             ControlInput::StorageExt(input) => self.handle_ext(input),
+            ControlInput::StoringPrefix(is_storing) => self.context.long_filters.set_storing_prefix(is_storing),
             ControlInput::Joined { others, joined } => {
                 self.joining.push((others, joined));
                 self.notify_joined();

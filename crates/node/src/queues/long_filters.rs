@@ -3,6 +3,9 @@
 //! A filter of 60 kB costs a broker as much as a thousand events, so a client that sends such filters continuously
 //! would take half of its time. Long commands of all clients therefore take turns, with a pause after each while events
 //! flow. Without events there is no pause.
+//!
+//! An import into a filter set is slower still while the prefix of a checkpoint is being stored. Each filter outdates a
+//! page of that prefix, and all durable receipts then wait until those pages are stored again.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,6 +16,12 @@ use tokio::time::Instant;
 pub(crate) const LONG_COMMAND_BYTES: usize = 4 << 10;
 /// The rate of long commands while events flow, which takes about 5 % of the broker's time.
 const BYTES_PER_SECOND: u32 = 2 << 20;
+/// A batch of more filters than this is part of an import.
+const MAX_EDIT_FILTERS: usize = 16;
+/// The delay for each imported filter during a checkpoint. Imports then outdate at most 2 MB of pages a second.
+const IMPORT_DELAY: Duration = Duration::from_millis(2);
+/// The delay for the largest batch that the core accepts.
+const MAX_IMPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// The throttle that all clients share.
 #[derive(Default)]
@@ -21,11 +30,28 @@ pub(crate) struct LongFilters {
     due: Mutex<Option<Instant>>,
     /// Whether an event has arrived since the last long command.
     has_events: AtomicBool,
+    is_storing_prefix: AtomicBool,
+    import_turn: Mutex<()>,
 }
 
 impl LongFilters {
     pub(crate) fn record_event_traffic(&self) {
         self.has_events.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_storing_prefix(&self, is_storing: bool) {
+        self.is_storing_prefix.store(is_storing, Ordering::Relaxed);
+    }
+
+    /// Waits until a batch of this many filters may be put into a set.
+    pub(crate) async fn wait_to_put(&self, filters: usize) {
+        if filters <= MAX_EDIT_FILTERS {
+            return;
+        }
+        let _turn = self.import_turn.lock().await;
+        if self.is_storing_prefix.load(Ordering::Relaxed) {
+            tokio::time::sleep(MAX_IMPORT_DELAY.min(IMPORT_DELAY * filters as u32)).await; // sleep: yields to the checkpoint
+        }
     }
 
     /// Waits until a long command of this size may be handled.

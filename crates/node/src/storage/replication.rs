@@ -79,6 +79,11 @@ impl NodePort {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::DiskRoom { bytes })).await;
     }
 
+    /// Tells the node whether the prefix of a checkpoint is being stored, which slows imports into filter sets.
+    pub async fn send_storing_prefix(&self, is_storing: bool) {
+        let _ = self.control.send(ControlInput::StoringPrefix(is_storing)).await;
+    }
+
     /// Asks the core to release the oldest segment.
     pub async fn send_retention_due(&self, Due { upto, is_over_size }: Due) {
         let _ = self.control.send(ControlInput::StorageExt(InputExt::RetentionDue { upto, is_over_size })).await;

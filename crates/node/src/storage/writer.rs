@@ -266,6 +266,9 @@ impl Writer {
             self.next_segment = NextSegment::prepare(checkpoint, log);
         }
         self.awaits_checkpoint = self.next_segment.is_some();
+        if !cfg!(enroute_bare_leaf) {
+            self.send_control(ControlInput::StoringPrefix(self.next_segment.is_some()));
+        }
         if let Some(log) = self.log.as_mut().filter(|_| is_wanted && !self.awaits_checkpoint) {
             let finished = prepared.filter(|_| !cfg!(enroute_bare_leaf)).and_then(|next| next.finish(checkpoint, log));
             let write_whole = || log.finish_draft(log.draft_segment()?, &checkpoint.pieces());

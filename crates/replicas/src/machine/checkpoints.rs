@@ -105,6 +105,10 @@ impl Checkpoints {
         self.owed_bytes = self.owed_bytes.saturating_add(2 * bytes);
     }
 
+    pub(super) fn has_prefix(&self) -> bool {
+        self.prefix.is_some()
+    }
+
     pub(super) fn has_next(&self) -> bool {
         self.is_discard_due || !self.rest.is_empty()
     }

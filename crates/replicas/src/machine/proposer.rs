@@ -116,7 +116,7 @@ impl Proposer {
         while !(self.has_node_stopped && self.pending.is_empty()) {
             // While the pipeline is busy, requests do not wake this task. It collects them with the next answer.
             let takes_requests = !self.has_node_stopped && self.pending.len() < MAX_PENDING_PARTIAL;
-            let retry_at = self.retry_at;
+            let (retry_at, had_prefix) = (self.retry_at, self.checkpoints.has_prefix());
             tokio::select! {
                 biased;
                 report = self.channels.reports.recv() => match report {
@@ -154,6 +154,9 @@ impl Proposer {
                 self.report_stored(self.applied).await;
             }
             self.take_requests();
+            if self.checkpoints.has_prefix() != had_prefix {
+                self.channels.node.send_storing_prefix(!had_prefix).await;
+            }
             if let Some(format) = self.checkpoints.take_begun_format() {
                 self.channels.node.send_log_format(format).await;
             }

@@ -170,3 +170,13 @@ async fn a_flood_of_events_does_not_hold_a_prefix_back() {
     let letters = leader.letters();
     assert!(letters.rfind('p') < letters.rfind('a'), "{letters}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_import_does_not_outdate_a_prefix() {
+    let leader = Leader::in_checkpoint().await;
+    let in_every_page = (0..FILTERS).map(|it| (format!("{it}-late"), Filter::always()));
+    assert!(leader.set.put_many(in_every_page.collect()).await.unwrap().refused.is_empty());
+    leader.wait_for('l').await;
+    assert_eq!(leader.letters().replace(['a', '-'], ""), "ppppl");
+    assert_eq!(filters_after_failover(&leader.rig).await, 2 * FILTERS);
+}
