@@ -6,6 +6,7 @@
 
 use super::entry::{ENTRY_FORMAT, Record};
 use super::proposer::BATCH_BYTES;
+use super::room::Room;
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
 use enroute_log::Position;
@@ -71,14 +72,14 @@ impl Checkpoints {
         self.begun_format.take()
     }
 
-    /// Takes a checkpoint from the core. `fits` tells whether both logs together can grow by a number of bytes.
-    pub(super) fn accept(&mut self, checkpoint: &Checkpoint, fits: impl FnOnce(usize) -> bool) {
+    /// Takes a checkpoint from the core.
+    pub(super) fn accept(&mut self, checkpoint: &Checkpoint, room: &Room) {
         let (earlier, whole) = (self.prefix.take(), checkpoint.pieces());
         let whole_bytes = size_of_all(&whole);
         let (event_log_bytes, raft_log_bytes) =
             match earlier.as_ref().map(|prefix| (size_of_all(prefix), checkpoint.complete(prefix))) {
                 None => {
-                    self.prefix = checkpoint.prefix();
+                    self.prefix = checkpoint.prefix().filter(|_| room.fits_prefix(whole_bytes));
                     (self.rest, self.owed_bytes) = (self.prefix.clone().unwrap_or(whole).into(), 0);
                     (whole_bytes, whole_bytes)
                 }
@@ -93,7 +94,7 @@ impl Checkpoints {
                     (whole_bytes, whole_bytes)
                 }
             };
-        if !fits(event_log_bytes + raft_log_bytes) {
+        if !room.fits_checkpoint(event_log_bytes + raft_log_bytes) {
             // The last segment grows meanwhile.
             (self.prefix, self.rest, self.is_discard_due) = (None, VecDeque::new(), earlier.is_some());
             self.due_at = Some(Instant::now() + RETRY_DELAY);

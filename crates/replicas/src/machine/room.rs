@@ -27,6 +27,12 @@ impl Room {
         (std::mem::replace(&mut self.reported, room).min(room) < AMPLE_BYTES).then_some(room)
     }
 
+    /// Whether a majority can store a prefix that may be discarded. The reserve is only enough for one whole checkpoint.
+    pub(super) fn fits_prefix(&self, bytes: usize) -> bool {
+        bytes as u64 <= self.reported
+    }
+
+    /// Whether both logs of the leader together can grow by this much for a checkpoint.
     pub(super) fn fits_checkpoint(&self, bytes: usize) -> bool {
         self.monitor.space().is_none_or(|space| space.fits_checkpoint(bytes))
     }

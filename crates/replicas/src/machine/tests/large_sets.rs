@@ -27,15 +27,20 @@ struct Leader {
 impl Leader {
     /// Returns when the first part is committed. The age of the last segment causes the checkpoint.
     async fn in_checkpoint() -> Leader {
+        Leader::with_followers_room(None).await
+    }
+
+    async fn with_followers_room(room: Option<u64>) -> Leader {
         let (rig, mut settings) = (Rig::new(1), Settings::default());
         settings.retention_age = Some(Duration::from_secs(8 * 60));
-        rig.machine.set_members(Members { format: ENTRY_FORMAT, ..Members::default() });
+        rig.machine.set_members(Members { format: ENTRY_FORMAT, room: None });
         let node = start(&rig, settings).await.0;
         pass(Duration::from_secs(1)).await;
         let client = node.client().await.unwrap();
         let set = client.filter_set("alerts").await.unwrap();
         let report = set.put_many((0..FILTERS).map(|it| (it.to_string(), filter(it))).collect()).await.unwrap();
         assert!(report.refused.is_empty());
+        rig.machine.set_members(Members { format: ENTRY_FORMAT, room });
         rig.script.lock().latency = LATENCY;
         let mut leader = Leader { rig, _node: node, client, set, first_part: 0 };
         leader.first_part = leader.wait_for('p').await;
@@ -179,4 +184,11 @@ async fn an_import_does_not_outdate_a_prefix() {
     leader.wait_for('l').await;
     assert_eq!(leader.letters().replace(['a', '-'], ""), "ppppl");
     assert_eq!(filters_after_failover(&leader.rig).await, 2 * FILTERS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_with_little_room_get_no_prefix() {
+    let leader = Leader::with_followers_room(Some(1 << 20)).await;
+    leader.edit_throughout().await;
+    assert!(leader.letters().starts_with("pppl"), "{}", leader.letters());
 }
