@@ -182,6 +182,12 @@ impl Machine {
         };
         let memory = self.0.queued_bytes.clone().acquire_many_owned(bytes as u32).await.map_err(worker_ended)?;
         let mut sequencer = self.0.sequencer.lock();
+        if let openraft::EntryPayload::Normal(Command::Batch(batch)) = &entry.payload
+            && !sequencer.expects_parts
+            && batch.expects_parts() == Some(true)
+        {
+            self.0.jobs.send(Job::SnapshotIfDue(sequencer.clone())).map_err(worker_ended)?;
+        }
         let (outcome, command) = sequencer.admit(entry);
         if let Some(command) = command {
             self.0.jobs.send(Job::Apply(command, memory)).map_err(worker_ended)?;

@@ -51,6 +51,9 @@ pub(super) enum Job {
         fetch: Fetch,
     },
     Snapshot(Sequencer, oneshot::Sender<SnapshotFiles>),
+    /// The last opportunity for a snapshot before the parts of a checkpoint. If the replica is catching up, Raft's
+    /// requests may all arrive during later checkpoints.
+    SnapshotIfDue(Sequencer),
     Install(SnapshotFiles, oneshot::Sender<Sequencer>),
     #[cfg(test)]
     Reader(oneshot::Sender<enroute_log::Reader>),
@@ -217,12 +220,13 @@ impl Worker {
                 self.commit().await?;
                 self.reads.push(tenure, fetch);
             }
-            Job::Snapshot(sequencer, saved) => {
-                self.commit().await?;
-                let snapshot = self.with_room(|events| events.save_snapshot(&sequencer)).await?;
-                (self.since_snapshot, self.is_snapshot_due) = ((0, 0), false);
-                let _ = saved.send(snapshot);
-                self.delete_released().await?;
+            Job::Snapshot(sequencer, saved) => _ = saved.send(self.save_snapshot(&sequencer).await?),
+            Job::SnapshotIfDue(sequencer) => {
+                if self.is_snapshot_due {
+                    self.save_snapshot(&sequencer).await?;
+                    // Raft learns of a snapshot only by asking for one.
+                    self.snapshot_due.notify_one();
+                }
             }
             #[cfg(test)]
             Job::Reader(reader) => {
@@ -232,6 +236,14 @@ impl Worker {
             Job::Install(..) => unreachable!("the caller replaces the whole worker"),
         }
         Ok(())
+    }
+
+    async fn save_snapshot(&mut self, sequencer: &Sequencer) -> Result<SnapshotFiles, Error> {
+        self.commit().await?;
+        let snapshot = self.with_room(|events| events.save_snapshot(sequencer)).await?;
+        (self.since_snapshot, self.is_snapshot_due) = ((0, 0), false);
+        self.delete_released().await?;
+        Ok(snapshot)
     }
 
     fn report_read(&self, Finished { tenure, fetch, seen, result }: Finished) -> Result<(), Error> {

@@ -125,7 +125,8 @@ async fn a_failover_keeps_the_edits_between_the_parts_and_removes_the_draft() {
     successor.numbers().await;
     assert!(has_draft(&successor));
     assert_eq!(filters_after_failover(&successor).await, FILTERS + 1);
-    assert!(!has_draft(&successor) && successor.snapshot().await.meta.last_log_id.is_some());
+    assert!(!has_draft(&successor));
+    assert!(successor.snapshot().await.meta.last_log_id.unwrap().index > leader.first_part as u64);
 }
 
 #[tokio::test(start_paused = true)]
@@ -191,4 +192,16 @@ async fn followers_with_little_room_get_no_prefix() {
     let leader = Leader::with_followers_room(Some(1 << 20)).await;
     leader.edit_throughout().await;
     assert!(leader.letters().starts_with("pppl"), "{}", leader.letters());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_is_due_precedes_the_parts_and_serves_a_new_replica() {
+    let (leader, learner) = (Leader::in_checkpoint().await, Rig::new(2));
+    leader.set.put("late", filter(0)).await.unwrap();
+    let Snapshot { meta, snapshot } = leader.rig.snapshot().await;
+    assert_eq!(meta.last_log_id.unwrap().index + 1, leader.first_part as u64);
+    learner.machine.clone().install_snapshot(&meta, snapshot).await.unwrap();
+    leader.wait_for('l').await;
+    learner.follow(&leader.rig.committed()).await;
+    assert_eq!(filters_after_failover(&learner).await, FILTERS + 1);
 }
