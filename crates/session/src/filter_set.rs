@@ -29,7 +29,8 @@ const BATCH_FILTERS: usize = 256;
 const BATCH_BYTES: usize = 32 << 10;
 /// The largest encoded filter that fits into a request after a full batch.
 const MAX_FILTER_BYTES: usize = 384 << 10;
-const BATCHES_IN_FLIGHT: usize = 16;
+/// The client's other requests wait behind these batches while the broker throttles an import.
+const BATCHES_IN_FLIGHT: usize = 4;
 
 /// The name of a filter set and a session with its home. The set need not exist yet.
 ///

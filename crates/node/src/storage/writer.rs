@@ -266,9 +266,7 @@ impl Writer {
             self.next_segment = NextSegment::prepare(checkpoint, log);
         }
         self.awaits_checkpoint = self.next_segment.is_some();
-        if !cfg!(enroute_bare_leaf) {
-            self.send_control(ControlInput::StoringPrefix(self.next_segment.is_some()));
-        }
+        self.report_prefix();
         if let Some(log) = self.log.as_mut().filter(|_| is_wanted && !self.awaits_checkpoint) {
             let finished = prepared.filter(|_| !cfg!(enroute_bare_leaf)).and_then(|next| next.finish(checkpoint, log));
             let write_whole = || log.finish_draft(log.draft_segment()?, &checkpoint.pieces());
@@ -295,6 +293,12 @@ impl Writer {
             }
         }
         self.report_room();
+    }
+
+    fn report_prefix(&self) {
+        if !cfg!(enroute_bare_leaf) {
+            self.send_control(ControlInput::StoringPrefix(self.next_segment.is_some()));
+        }
     }
 
     /// Asks the core to release the oldest segment if it exceeds a limit: immediately, and again after each tick.
@@ -387,6 +391,8 @@ impl Writer {
         if !std::mem::replace(&mut self.has_failed, true) {
             tracing::error!(%error, "cannot write to the log; durable events are refused until the broker is restarted");
             self.send(Input::StorageFailed { reason: error.to_string() });
+            self.next_segment = None;
+            self.report_prefix();
         }
     }
 

@@ -181,7 +181,8 @@ async fn a_flood_of_events_does_not_hold_a_prefix_back() {
 async fn an_import_does_not_outdate_a_prefix() {
     let leader = Leader::in_checkpoint().await;
     let in_every_page = (0..FILTERS).map(|it| (format!("{it}-late"), Filter::always()));
-    assert!(leader.set.put_many(in_every_page.collect()).await.unwrap().refused.is_empty());
+    let import = tokio::time::timeout(Duration::from_secs(1), leader.set.put_many(in_every_page.collect()));
+    assert!(import.await.expect("the delays end with the checkpoint").unwrap().refused.is_empty());
     leader.wait_for('l').await;
     assert_eq!(leader.letters().replace(['a', '-'], ""), "ppppl");
     assert_eq!(filters_after_failover(&leader.rig).await, 2 * FILTERS);
