@@ -145,6 +145,10 @@ impl Writer {
             if oldest.bytes < self.disk.limits.segment_bytes / 2 || self.disk.monitor.is_space_scarce() {
                 self.log.remove_spare();
             }
+            // A large checkpoint frees many segments at once. The others can go after the next commit.
+            if !self.requests.is_empty() && !self.disk.monitor.is_space_scarce() {
+                break;
+            }
         }
         Ok(())
     }
