@@ -68,6 +68,8 @@ pub(super) async fn run(alerts: usize, events: usize) -> Result<(), Failure> {
 /// Adds the alerts beside a durable publisher, and describes the cost.
 async fn import(broker: &Process, alerts: usize) -> Result<String, Failure> {
     let (importer, prober) = (connect(broker.address.parse()?).await?, connect(broker.address.parse()?).await?);
+    // The first event also waits for the broker to start and to create its log.
+    prober.publish_as(Mode::Durable, Event::builder().build()?).await?;
     let (filters, begun) = (foreign(alerts).collect::<Vec<_>>(), Instant::now());
     // Preparing the filters takes a while, which must not delay the publisher's thread.
     let runtime = tokio::runtime::Handle::current();
