@@ -220,12 +220,14 @@ impl Worker {
                 self.commit().await?;
                 self.reads.push(tenure, fetch);
             }
-            Job::Snapshot(sequencer, saved) => _ = saved.send(self.save_snapshot(&sequencer).await?),
+            Job::Snapshot(sequencer, saved) => {
+                let _ = saved.send(self.save_snapshot(&sequencer).await?);
+                (self.since_snapshot, self.is_snapshot_due) = ((0, 0), false);
+            }
             Job::SnapshotIfDue(sequencer) => {
+                // The snapshot stays due, because Raft learns of it only by asking for one.
                 if self.is_snapshot_due {
                     self.save_snapshot(&sequencer).await?;
-                    // Raft learns of a snapshot only by asking for one.
-                    self.snapshot_due.notify_one();
                 }
             }
             #[cfg(test)]
@@ -241,7 +243,6 @@ impl Worker {
     async fn save_snapshot(&mut self, sequencer: &Sequencer) -> Result<SnapshotFiles, Error> {
         self.commit().await?;
         let snapshot = self.with_room(|events| events.save_snapshot(sequencer)).await?;
-        (self.since_snapshot, self.is_snapshot_due) = ((0, 0), false);
         self.delete_released().await?;
         Ok(snapshot)
     }

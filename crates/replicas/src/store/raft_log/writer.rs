@@ -5,7 +5,7 @@ use super::{Progress, position};
 use crate::error::{Error, is_transient};
 use crate::store::faults::{Faults, Source};
 use crate::store::{Disk, LogKind, encoding};
-use enroute_log::Log;
+use enroute_log::{Log, Position};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -74,6 +74,7 @@ impl Writer {
         {
             let operation = self.disk.monitor.begin(LogKind::Raft);
             self.disk.delay().await;
+            let needed = self.first_needed();
             let (mut next, mut wants_segment) = (Some(first), false);
             while let Some(request) = next.take() {
                 match request {
@@ -89,7 +90,7 @@ impl Writer {
                     next = self.requests.try_recv().ok();
                 }
             }
-            self.commit().await?;
+            self.commit(needed).await?;
             drop(operation);
             for callback in callbacks.drain(..) {
                 callback(Ok(()));
@@ -97,17 +98,23 @@ impl Writer {
             if self.log.wants_checkpoint() || (wants_segment && self.log.active_since().is_some()) {
                 self.begin_segment()?;
             }
-            self.delete_purged()?;
+            // A large checkpoint frees many segments at once, so commits come between their deletions.
+            while self.delete_oldest(self.first_needed())?
+                && (self.requests.is_empty() || self.disk.monitor.is_space_scarce())
+            {}
         }
         Ok(())
     }
 
-    /// Commits, and waits for space if the disk is full.
-    async fn commit(&mut self) -> Result<(), enroute_log::Error> {
+    /// Commits, and waits for space if the disk is full. The committed state needs no record before `needed`.
+    async fn commit(&mut self, needed: Position) -> Result<(), enroute_log::Error> {
         let has_records = self.log.uncommitted_bytes() > 0;
         loop {
             let committed = self.log.commit(0, Duration::ZERO);
             let is_full = matches!(committed, Err(enroute_log::Error::Full { .. }));
+            if is_full && self.delete_oldest(needed)? {
+                continue;
+            }
             self.faults.set_full(Source::RaftLog, is_full);
             if !is_full || self.progress.is_closing.load(Ordering::Relaxed) {
                 self.progress.durable.store(committed?.number, Ordering::Release);
@@ -132,24 +139,23 @@ impl Writer {
         }
     }
 
-    /// Deletes the segments without live entries. The last segment's checkpoint has the vote and the purged id.
-    fn delete_purged(&mut self) -> Result<(), enroute_log::Error> {
-        let needed = position(self.index.first_record().unwrap_or(u64::MAX));
-        while let Some(oldest) = self.log.oldest_segment().filter(|oldest| oldest.before <= needed) {
-            let _operation = self.disk.monitor.begin(LogKind::Raft);
-            match self.log.delete_before(oldest.before) {
-                Err(enroute_log::Error::Io { source, .. }) if is_transient(&source) => break,
-                deleted => deleted?,
-            }
-            // A busy log reuses the file soon. A quiet one would keep expired events on the disk.
-            if oldest.bytes < self.disk.limits.segment_bytes / 2 || self.disk.monitor.is_space_scarce() {
-                self.log.remove_spare();
-            }
-            // A large checkpoint frees many segments at once. The others can go after the next commit.
-            if !self.requests.is_empty() && !self.disk.monitor.is_space_scarce() {
-                break;
-            }
+    fn first_needed(&self) -> Position {
+        position(self.index.first_record().unwrap_or(u64::MAX))
+    }
+
+    /// Deletes the oldest segment if it ends before `needed`, and returns whether it is gone. The last segment's
+    /// checkpoint has the vote and the purged id.
+    fn delete_oldest(&mut self, needed: Position) -> Result<bool, enroute_log::Error> {
+        let Some(oldest) = self.log.oldest_segment().filter(|oldest| oldest.before <= needed) else { return Ok(false) };
+        let _operation = self.disk.monitor.begin(LogKind::Raft);
+        match self.log.delete_before(oldest.before) {
+            Err(enroute_log::Error::Io { source, .. }) if is_transient(&source) => return Ok(false),
+            deleted => deleted?,
         }
-        Ok(())
+        // A busy log reuses the file soon. A quiet one would keep expired events on the disk.
+        if oldest.bytes < self.disk.limits.segment_bytes / 2 || self.disk.monitor.is_space_scarce() {
+            self.log.remove_spare();
+        }
+        Ok(true)
     }
 }
