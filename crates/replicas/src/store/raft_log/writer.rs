@@ -98,6 +98,7 @@ impl Writer {
             if self.log.wants_checkpoint() || (wants_segment && self.log.active_since().is_some()) {
                 self.begin_segment()?;
             }
+            let _operation = self.disk.monitor.begin(LogKind::Raft);
             // A large checkpoint frees many segments at once, so commits come between their deletions.
             while self.delete_oldest(self.first_needed())?
                 && (self.requests.is_empty() || self.disk.monitor.is_space_scarce())
@@ -147,7 +148,6 @@ impl Writer {
     /// checkpoint has the vote and the purged id.
     fn delete_oldest(&mut self, needed: Position) -> Result<bool, enroute_log::Error> {
         let Some(oldest) = self.log.oldest_segment().filter(|oldest| oldest.before <= needed) else { return Ok(false) };
-        let _operation = self.disk.monitor.begin(LogKind::Raft);
         match self.log.delete_before(oldest.before) {
             Err(enroute_log::Error::Io { source, .. }) if is_transient(&source) => return Ok(false),
             deleted => deleted?,
