@@ -29,7 +29,7 @@ pub(super) struct Checkpoints {
     prefix: Option<Vec<Bytes>>,
     /// The pieces that are not proposed yet.
     rest: VecDeque<Bytes>,
-    /// Whether the replicas have yet to be told that a prefix is of no use.
+    /// Whether the next record has to discard the prefix on all replicas.
     is_discard_due: bool,
     /// The bytes of the prefix that must be proposed before further entries.
     owed_bytes: usize,
