@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
 # Matching, sorting, keys and hashes by their shortest code, and short paths in the messages of panics.
 small=(-C force-unwind-tables=no --cfg 'curve25519_dalek_backend="serial"' --cfg 'chacha20_backend="soft"'
-    --cfg enroute_small --cfg enroute_bare_leaf --cfg 'sha2_backend="soft"' --cfg 'sha2_backend_soft="compact"')
+    --cfg enroute_small --cfg 'sha2_backend="soft"' --cfg 'sha2_backend_soft="compact"')
 for sources in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*; do small+=(--remap-path-prefix "$sources="); done
 # Without tables for unwinding, and with equal pieces of code joined, which takes the linker lld: Rust's own on x86-64 Linux.
 CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${small[*]}") \

@@ -1,7 +1,6 @@
 //! Client commands, and the status and trace of the broker. Each command goes to the subsystem that owns it.
 
 use crate::broker::Broker;
-use crate::common::IS_BARE_LEAF;
 use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
 use crate::streams::Selection;
@@ -21,14 +20,6 @@ impl Broker {
             Command::Unsubscribe { name } => self.on_unsubscribe(client, request, name),
             Command::Advertise { name, filter } => local.clients.on_advertise(client, request, name, filter, net),
             Command::Unadvertise { name } => local.clients.on_unadvertise(client, request, name, net),
-            Command::SubscribeDurably { .. }
-            | Command::Forget { .. }
-            | Command::Publisher { .. }
-            | Command::Refuse { .. }
-                if IS_BARE_LEAF =>
-            {
-                net.cx.refuse(client, request, Refusal::NothingStored)
-            }
             Command::SubscribeDurably { name, filter, shared } => {
                 streams.on_subscribe_durably((client, request), &name, filter, shared, net);
             }

@@ -7,7 +7,6 @@ mod leaves;
 use crate::broker::Broker;
 use crate::capabilities::Capabilities;
 use crate::common::CleanupBudget;
-use crate::common::IS_BARE_LEAF;
 use crate::context::Timer;
 use crate::envelope::is_control;
 use crate::interest::{DeferredAck, Network, Uplink};
@@ -47,8 +46,6 @@ impl Broker {
             Input::Command { client, request, command } => self.on_command(client, request, command),
             Input::Publish { client, request, event } => self.on_publish(client, request, Purpose::default(), event),
             Input::PublishAs { client, request, purpose, event } => self.on_publish(client, request, purpose, event),
-            Input::Recovered(_) | Input::Stored { .. } | Input::Fetched { .. } | Input::StorageFailed { .. }
-                if IS_BARE_LEAF => {}
             Input::Recovered(recovered) => {
                 self.streams.on_recovered(recovered, &mut self.net);
                 self.sessions.on_recovered(&mut self.streams, &mut self.net);
@@ -74,7 +71,7 @@ impl Broker {
                 self.sessions.set_restricted(broker, PeerKind::Core, bound.is_some());
                 self.net.interest.on_bound(broker, bound, &mut self.net.router);
                 self.retained.on_bound(broker, &mut self.net);
-                if !IS_BARE_LEAF && self.net.interest.is_restricted(broker) {
+                if self.net.interest.is_restricted(broker) {
                     self.streams.update_followed(broker, &mut self.net);
                 }
             }
@@ -98,9 +95,6 @@ impl Broker {
     /// Passes the outputs of this input that are meant for the retrieval or the map of retained messages to those.
     #[inline]
     fn settle_internal_clients(&mut self, first_output: usize) {
-        if IS_BARE_LEAF {
-            return;
-        }
         while self.streams.run_retrieval(first_output, &mut self.local, &mut self.net)
             || self.streams.durables.retained.keeps_retained()
                 && self.retained.settle(first_output, &mut self.streams, &mut self.local, &mut self.net)
@@ -231,10 +225,6 @@ impl Broker {
         let Broker { net, local, streams, retained, .. } = self;
         match input {
             InputExt::Stopping => streams.on_stopping(net),
-            InputExt::Command { client, request, .. } if IS_BARE_LEAF => {
-                net.cx.refuse(client, request, crate::Refusal::NothingStored)
-            }
-            _ if IS_BARE_LEAF => {}
             InputExt::Command { client, request, command: CommandExt::KeepRetained, .. } => {
                 retained.activate(streams, local, net);
                 retained.reply_when_caught_up(client, request);
@@ -379,7 +369,6 @@ impl Broker {
         let broker = neighbour.broker;
         cx.round_trips.add_link(link, neighbour.role);
         match neighbour.role {
-            Role::Core | Role::Leaf if IS_BARE_LEAF => {}
             Role::Core => {
                 if router.on_core_up(link, neighbour, cx) {
                     interest.note_newcomer(broker, router, cx);
@@ -404,11 +393,11 @@ impl Broker {
     #[inline(never)]
     fn on_message(&mut self, link: LinkId, message: Message) {
         let result = match (self.net.router.count_control_received(link), message) {
-            (true, message) if !IS_BARE_LEAF => self.on_core_message(link, message),
+            (true, message) => self.on_core_message(link, message),
             (false, Message::Leaf(message)) if self.net.interest.is_uplink(link) => {
                 self.on_message_from_parent(link, message)
             }
-            (false, Message::Leaf(message)) if !IS_BARE_LEAF && self.net.interest.leaves.has_link(link) => {
+            (false, Message::Leaf(message)) if self.net.interest.leaves.has_link(link) => {
                 self.on_message_from_leaf(link, message)
             }
             _ if self.net.interest.is_uplink(link) || self.net.interest.leaves.has_link(link) => {
@@ -568,9 +557,6 @@ impl Broker {
 
     /// A broker's interest, reachability or start phase may have changed.
     fn on_peer_changed(&mut self, broker: BrokerId) {
-        if IS_BARE_LEAF {
-            return;
-        }
         self.net.interest.view_changed_by(broker, &self.net.router, &self.net.cx);
         self.streams.prompt(broker, &mut self.net);
         self.streams.state_if_needed(broker, &mut self.net);
@@ -580,9 +566,6 @@ impl Broker {
 
     /// Forgets all state that was shared with a broker which has restarted or was purged.
     fn drop_peer_state(&mut self, broker: BrokerId) {
-        if IS_BARE_LEAF {
-            return;
-        }
         self.sessions.on_network_changed();
         self.net.router.drop_channel(broker, &mut self.net.cx);
         self.net.interest.on_channel_dropped(broker);

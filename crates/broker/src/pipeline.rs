@@ -13,7 +13,6 @@
 //! published, while the leaf looks for a path to the core.
 
 use crate::broker::Broker;
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Timer, stretch};
 use crate::envelope::{Envelope, MAX_UPSTREAM_HOPS, is_housekeeping};
 use crate::interest::{Network, Uplink, answer_deadline};
@@ -80,7 +79,6 @@ impl Broker {
             Purpose::Event(Mode::Reliable) => {
                 self.streams.publish_reliable((client, request), &event, &mut self.local, &mut self.net)
             }
-            Purpose::Event(Mode::Durable) | Purpose::Numbered(_) if IS_BARE_LEAF => Err(Refusal::NothingStored),
             Purpose::Event(Mode::Durable) => self.streams.publish_durably(client, request, None, &event, &mut self.net),
             Purpose::Numbered(number) => {
                 self.streams.publish_durably(client, request, Some(number), &event, &mut self.net)
@@ -254,9 +252,6 @@ impl Broker {
     }
 
     fn on_event_from_core(&mut self, link: LinkId, mut frame: EventFrame) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let from = self.net.router.count_event_received(link, !is_housekeeping(&frame.event));
         if let Ok(index) = frame.destinations.binary_search(&self.net.cx.identity.id) {
             frame.destinations.remove(index);
@@ -321,9 +316,6 @@ impl Broker {
     /// Handles a frame from a leaf. Only one copy of an event travels up at a time. A leaf therefore forwards a
     /// duplicate without delivering it, whereas a core broker drops it.
     fn on_event_from_leaf(&mut self, link: LinkId, frame: EventFrame) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Broker { net, local, streams, .. } = self;
         if !is_housekeeping(&frame.event) {
             net.interest.leaves.count_event_received(link);
@@ -416,9 +408,6 @@ impl Broker {
 
     #[cold]
     fn on_session_packet(&mut self, from: Option<BrokerId>, kind: PeerKind, packet: crate::envelope::session::Packet) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Broker { net, local, streams, sessions, .. } = self;
         if let Some(from) = from {
             sessions.on_packet(from, kind, packet, &mut Layers { streams, local, net });

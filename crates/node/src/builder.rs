@@ -240,11 +240,6 @@ impl NodeBuilder {
             config.announce.append(&mut replicas);
         }
         core.leaf = !config.leaf.is_empty();
-        if cfg!(enroute_bare_leaf) && (FULL_FEATURED || !core.leaf) {
-            return Err(NodeError::Config(
-                "a build with enroute_bare_leaf runs only a leaf, with `start_small`".into(),
-            ));
-        }
         if settings.keep_unwanted_local && !(core.leaf && config.data_dir.is_some()) {
             let reason =
                 "keep_unwanted_local applies only to a leaf broker with a log: set `leaf` and `data_dir`, or remove it";

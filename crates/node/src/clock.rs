@@ -18,7 +18,7 @@ pub(crate) fn unix_time() -> Duration {
 }
 
 /// The id of this boot of the machine, and the time from that boot until `started`.
-#[cfg(all(target_os = "linux", not(enroute_bare_leaf)))]
+#[cfg(target_os = "linux")]
 pub(crate) fn boot_clock(started: tokio::time::Instant) -> Option<(u64, Duration)> {
     use rustix::time::{ClockId, clock_gettime};
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
@@ -29,7 +29,7 @@ pub(crate) fn boot_clock(started: tokio::time::Instant) -> Option<(u64, Duration
     Some((id, Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?.checked_sub(started.elapsed())?))
 }
 
-#[cfg(not(all(target_os = "linux", not(enroute_bare_leaf))))]
+#[cfg(not(target_os = "linux"))]
 pub(crate) fn boot_clock(_: tokio::time::Instant) -> Option<(u64, Duration)> {
     None
 }

@@ -163,9 +163,6 @@ impl From<ServerFrameExt> for ServerFrame {
 /// # Errors
 /// The text is not a reply that this release knows.
 pub fn decode_reply_ext(json: &str) -> Result<ReplyExt, WireError> {
-    if cfg!(enroute_bare_leaf) {
-        return Err(malformed(Kind::Status, &"a bare leaf has no extension commands"));
-    }
     serde_json::from_str(json).map_err(|error| malformed(Kind::Status, &error))
 }
 

@@ -11,7 +11,6 @@
 //! | 8 for each block, and for the ledger | its offset (4) and length (4) |
 //! | 4 | the number of those |
 
-use super::IS_BARE_LEAF;
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
 
@@ -48,7 +47,7 @@ impl Checkpoint {
 
     /// The bytes to store, without a copy.
     pub fn pieces(&self) -> Vec<Bytes> {
-        if IS_BARE_LEAF || self.blocks.is_empty() {
+        if self.blocks.is_empty() {
             return vec![self.ledger.clone()];
         }
         [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.pieces_after(&[])).collect()
@@ -58,7 +57,7 @@ impl Checkpoint {
     /// [completes](Checkpoint::complete) them. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn prefix(&self) -> Option<Vec<Bytes>> {
-        let is_large = !IS_BARE_LEAF && size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(self.ledger.len());
+        let is_large = size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(self.ledger.len());
         is_large.then(|| [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.blocks.iter().cloned()).collect())
     }
 
@@ -95,7 +94,7 @@ impl Checkpoint {
 
     /// The ledger and the blocks of a stored checkpoint.
     pub(crate) fn split(bytes: &[u8]) -> Option<(&[u8], Vec<&[u8]>)> {
-        if IS_BARE_LEAF || bytes.first() != Some(&HAS_BLOCKS) {
+        if bytes.first() != Some(&HAS_BLOCKS) {
             return Some((bytes, Vec::new()));
         }
         let (rest, count) = bytes.split_last_chunk()?;

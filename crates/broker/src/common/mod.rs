@@ -20,7 +20,3 @@ pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, cover};
 pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;
-
-/// Whether this build is only for a leaf without a log, lower leaves or a gateway. The entries to those parts test this
-/// constant, so that the linker omits them.
-pub(crate) const IS_BARE_LEAF: bool = cfg!(enroute_bare_leaf);

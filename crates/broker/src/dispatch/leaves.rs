@@ -1,7 +1,6 @@
 //! The consequences of messages between a leaf broker and its parent.
 
 use crate::broker::Broker;
-use crate::common::IS_BARE_LEAF;
 use crate::interest::{LeafUpdate, Network, Requester};
 use crate::sessions::PeerKind;
 use crate::streams::check_key;
@@ -45,9 +44,6 @@ impl Broker {
     }
 
     pub(super) fn apply_leaf_update(&mut self, LeafUpdate { link, changes, added, removed, .. }: &LeafUpdate) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Broker { net, local, .. } = self;
         for (conjunction, id) in added {
             local.clients.index.insert_leaf_filter(*link, *id, conjunction);
@@ -120,9 +116,6 @@ impl Broker {
     }
 
     pub(super) fn on_leaf_gone(&mut self, link: LinkId) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Some(leaf) = self.net.interest.remove_leaf(link, &mut self.net.cx) else { return };
         self.retained.on_leaf_gone(leaf.id, link);
         self.sessions.set_restricted(leaf.id, PeerKind::Leaf(link), false);

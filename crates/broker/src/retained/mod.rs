@@ -17,7 +17,6 @@ mod waste;
 mod withheld;
 
 use crate::capabilities::Capability;
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::RetainedMessage;
 use crate::interest::Network;
@@ -95,9 +94,6 @@ impl Retained {
 
     /// Sends the withheld messages that other brokers now want.
     pub(crate) fn send_wanted(&mut self, streams: &Streams, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if let Some(parent) = withheld_from(&mut self.peers, net) {
             self.withheld.send_wanted(parent, streams.journal.retained(), net);
         }
@@ -166,9 +162,6 @@ impl Retained {
     }
 
     pub(crate) fn on_timer(&mut self, timer: Timer, streams: &mut Streams, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         match timer {
             Timer::StoreRetainedSources | Timer::StoreRetainedSourcesSoon => {
                 self.intake.store_positions(streams, &mut net.cx)
@@ -243,9 +236,6 @@ impl Retained {
 
     /// A core broker's bound has changed.
     pub(crate) fn on_bound(&mut self, broker: BrokerId, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if let Some(peer) = self.peers.get_mut(&broker).filter(|peer| peer.path == Path::Core) {
             peer.set_readable(net.interest.bounds().of(broker).map(|it| it.subscribe.clone()).into_iter().collect());
             schedule_announcements(Urgency::Urgent, &mut net.cx);
@@ -275,9 +265,6 @@ impl Retained {
 
     /// Starts to synchronise with the parent, if there is one.
     pub(crate) fn on_new_path(&mut self, streams: &Streams, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
         let Some(parent) = parent.filter(|_| streams.durables.retained.keeps_retained()) else { return };
         if net.parent_supports(Capability::RetainedMessages)
@@ -316,9 +303,6 @@ impl Retained {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) else { return };
         let head = streams.journal.retained().head();
         if let Some(message) = self.demand.on_message(message, streams, local, net) {

@@ -36,7 +36,6 @@ mod transfer;
 
 pub(crate) use peers::PeerKind;
 
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Timer, Timers};
 use crate::envelope::session::{CircuitId, SessionMessage};
 use crate::interest::Network;
@@ -195,9 +194,6 @@ impl Sessions {
     }
 
     pub(crate) fn on_client_disconnected(&mut self, client: ClientId, net: &Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         self.watchers.remove(&client);
         self.drop_handles_of(client, net);
     }
@@ -222,9 +218,6 @@ impl Sessions {
 
     /// Does the work that the last input has caused. Returns whether there was any.
     pub(crate) fn run(&mut self, lower: &mut Layers) -> bool {
-        if IS_BARE_LEAF {
-            return false;
-        }
         if !self.is_active {
             return false;
         }

@@ -12,7 +12,6 @@ pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 
 use crate::common::CleanupBudget;
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::envelope::uses_reserved_attribute;
@@ -125,7 +124,7 @@ impl Clients {
         let audience = self.index.receivers(
             event,
             latest,
-            !IS_BARE_LEAF && self.uses_fan_out && self.departed.is_empty(),
+            self.uses_fan_out && self.departed.is_empty(),
             #[inline(always)]
             |receiver, count| match receiver {
                 Receiver::Client(client, _) | Receiver::Handles(client, _)

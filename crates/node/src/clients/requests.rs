@@ -175,15 +175,12 @@ impl<'a> RequestReader<'a> {
                 Some(Authorized::Extension(request)) => {
                     // Earlier requests go first.
                     self.submit(std::mem::take(batch)).await?;
-                    if !cfg!(enroute_bare_leaf)
-                        && let CommandExt::FilterSet { command, .. } = &request.command
+                    if let CommandExt::FilterSet { command, .. } = &request.command
                         && let SetCommand::Put(put) = &**command
                     {
                         self.context.long_filters.wait_to_put(put.filters.len()).await;
                     }
-                    if !cfg!(enroute_bare_leaf)
-                        && let Some(name) = &request.unless_set
-                    {
+                    if let Some(name) = &request.unless_set {
                         // The event loop refuses the request itself, because the set may appear after this answer.
                         for set in Box::pin(self.find_sets(vec![name.clone()])).await? {
                             self.authorizer.deny_set(&set);
@@ -207,7 +204,7 @@ impl<'a> RequestReader<'a> {
     async fn apply_new_rules(&mut self) -> Result<(), ConnectionEnd> {
         let mut unowned = Vec::new();
         let mut commands = self.authorizer.recheck_subscriptions(&mut unowned);
-        if !cfg!(enroute_bare_leaf) && !unowned.is_empty() {
+        if !unowned.is_empty() {
             for set in Box::pin(self.find_sets(unowned)).await? {
                 commands.extend(self.authorizer.detach_from_set(&set));
             }
@@ -321,10 +318,6 @@ impl<'a> RequestReader<'a> {
         self.window.take().await?;
         let (attachments, bytes) = (std::mem::take(&mut self.attachments), std::mem::take(&mut self.attached_bytes));
         match frame {
-            ClientFrameExt::Command { request, .. } if cfg!(enroute_bare_leaf) => {
-                self.authorizer.refuse(request, Refusal::NothingStored);
-                Ok(None)
-            }
             ClientFrameExt::Command { request, .. } if bytes > MAX_ATTACHED_BYTES => {
                 let (what, limit) = ("bytes of one change of a session".into(), MAX_ATTACHED_BYTES as u64);
                 self.authorizer.refuse(request, Refusal::Limit { what, limit });

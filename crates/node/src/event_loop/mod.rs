@@ -151,9 +151,7 @@ impl EventLoop {
         config.boot_clock = boot_clock(started);
         config.name = context.local.settings.display_name();
         broker.configure(config);
-        if !cfg!(enroute_bare_leaf) {
-            broker.use_fan_out();
-        }
+        broker.use_fan_out();
         let mut event_loop = EventLoop {
             signer,
             mac_keys,

@@ -28,7 +28,7 @@ impl EventLoop {
                     self.push_receipts(held.take_if(|(to, _)| to == client));
                     self.deliver(*client, |outbox| outbox.deliver_handles(*id, event, std::mem::take(handles)));
                 }
-                Output::FanOut { id, event, recipients } if !cfg!(enroute_bare_leaf) => {
+                Output::FanOut { id, event, recipients } => {
                     self.push_receipts(held.take_if(|(to, _)| recipients.iter().any(|(client, _)| client == to)));
                     self.deliver_to_all(*id, event, std::mem::take(recipients));
                 }

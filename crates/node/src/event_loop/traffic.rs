@@ -92,8 +92,7 @@ impl Traffic {
 impl EventLoop {
     /// Whether publishers have to wait for the disk.
     pub(super) fn awaits_disk(&mut self) -> bool {
-        !cfg!(enroute_bare_leaf)
-            && self.broker.is_behind_with_matches()
+        self.broker.is_behind_with_matches()
             && Instant::now() < *self.disk_deadline.get_or_insert_with(|| Instant::now() + DISK_TIMEOUT)
     }
 
@@ -204,7 +203,7 @@ impl EventLoop {
             }
             Traffic::Extension { client, request, permit } => {
                 let ExtensionRequest { request, command, readable, unless_set } = *request;
-                match unless_set.filter(|name| !cfg!(enroute_bare_leaf) && self.broker.has_filter_set(name)) {
+                match unless_set.filter(|name| self.broker.has_filter_set(name)) {
                     Some(name) => {
                         self.enqueue(client, |outbox| outbox.reply(request, Reply::Refused(foreign_set(&name))));
                         self.flush_notifications();
@@ -213,7 +212,6 @@ impl EventLoop {
                 }
                 self.release_source(permit);
             }
-            Traffic::FindSets { .. } if cfg!(enroute_bare_leaf) => {}
             Traffic::FindSets { mut names, reply, .. } => {
                 names.retain(|name| self.broker.has_filter_set(name));
                 let _ = reply.send(names);

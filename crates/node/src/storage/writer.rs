@@ -156,7 +156,7 @@ impl Writer {
 
     /// Takes a step towards the next segment, if there is one. After the last, it asks for the second checkpoint.
     fn continue_segment(&mut self) -> bool {
-        let next = self.next_segment.as_mut().filter(|next| !cfg!(enroute_bare_leaf) && next.has_steps());
+        let next = self.next_segment.as_mut().filter(|next| next.has_steps());
         let Some((next, log)) = next.zip(self.log.as_mut()) else { return false };
         next.step(log);
         if !next.has_steps() {
@@ -268,7 +268,7 @@ impl Writer {
         self.awaits_checkpoint = self.next_segment.is_some();
         self.report_prefix();
         if let Some(log) = self.log.as_mut().filter(|_| is_wanted && !self.awaits_checkpoint) {
-            let finished = prepared.filter(|_| !cfg!(enroute_bare_leaf)).and_then(|next| next.finish(checkpoint, log));
+            let finished = prepared.and_then(|next| next.finish(checkpoint, log));
             let write_whole = || log.finish_draft(log.draft_segment()?, &checkpoint.pieces());
             let begun = match finished.or_else(|| fits.then(write_whole)) {
                 None | Some(Err(Error::Full { .. })) => log.begin_small_segment(&checkpoint.to_bytes()),
@@ -296,9 +296,7 @@ impl Writer {
     }
 
     fn report_prefix(&self) {
-        if !cfg!(enroute_bare_leaf) {
-            self.send_control(ControlInput::StoringPrefix(self.next_segment.is_some()));
-        }
+        self.send_control(ControlInput::StoringPrefix(self.next_segment.is_some()));
     }
 
     /// Asks the core to release the oldest segment if it exceeds a limit: immediately, and again after each tick.

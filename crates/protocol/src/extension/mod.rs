@@ -122,7 +122,6 @@ pub enum CommandExt {
     },
     /// Operates on the state of the durable subscription with this name.
     #[doc(hidden)]
-    #[cfg_attr(enroute_bare_leaf, serde(skip))]
     State(Arc<str>, StateCommand),
     /// Asks how long this broker has existed. The reply is `ReplyExt::Age`.
     #[doc(hidden)]
@@ -152,7 +151,6 @@ pub enum CommandExt {
     },
     /// Operates on one filter set of this broker.
     #[doc(hidden)]
-    #[cfg_attr(enroute_bare_leaf, serde(skip))]
     FilterSet {
         /// The set.
         name: Arc<str>,
@@ -232,7 +230,6 @@ pub enum ReplyExt {
     Duplicate(crate::EventId),
     /// Blocks of a subscription's state, with their numbers.
     #[doc(hidden)]
-    #[cfg_attr(enroute_bare_leaf, serde(skip))]
     State(Vec<(u64, StateBytes)>),
     /// The broker's running time plus downtime in milliseconds, and whether its log has entries of earlier runs.
     #[doc(hidden)]
@@ -255,15 +252,12 @@ pub enum ReplyExt {
     },
     /// The filters of a batch that a set has not stored.
     #[doc(hidden)]
-    #[cfg_attr(enroute_bare_leaf, serde(skip))]
     RefusedFilters(Vec<RefusedFilter>),
     /// One page of a set's filters.
     #[doc(hidden)]
-    #[cfg_attr(enroute_bare_leaf, serde(skip))]
     FilterPage(FilterPage),
     /// One page of the filters of a set that match an event.
     #[doc(hidden)]
-    #[cfg_attr(enroute_bare_leaf, serde(skip))]
     Matched {
         /// Their names, in order.
         names: Vec<Arc<str>>,

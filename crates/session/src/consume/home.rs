@@ -51,7 +51,6 @@ impl ConsumerSessions {
         for ConsumerSession { shared, mut status, .. } in sessions {
             match shared.upgrade() {
                 Some(shared) => Client::from_shared(shared).close_session().await,
-                None if cfg!(enroute_bare_leaf) => {}
                 None => drop(status.wait_for(|status| !status.is_connected()).await),
             }
         }

@@ -16,7 +16,6 @@ mod serve;
 mod stand_in;
 
 use super::journal::{Entry, Journal, LogRecord, OnCommit};
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, ArchiveEntry, EntryKind};
 use crate::interest::Network;
@@ -134,7 +133,7 @@ impl Archive {
     pub(super) fn is_catching_up(&self, net: &Network) -> bool {
         let is_copying =
             |(id, hub): (&BrokerId, &Hub)| hub.following.has_more && net.router.topology().route(*id).is_some();
-        !IS_BARE_LEAF && (!self.is_settled() || self.stand_in.is_busy() || self.hubs.iter().any(is_copying))
+        (!self.is_settled() || self.stand_in.is_busy() || self.hubs.iter().any(is_copying))
     }
 
     /// Settles the archive, or schedules the next attempt. Returns whether it is settled.

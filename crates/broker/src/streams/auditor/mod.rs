@@ -20,7 +20,6 @@ use super::shared::{FOREVER, before, gap_of};
 use super::signals::RESPONSE_SILENCE;
 use super::sources::Response;
 use crate::capabilities::Capability;
-use crate::common::IS_BARE_LEAF;
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
 use crate::envelope::{
@@ -235,9 +234,6 @@ impl Auditor {
         base: &mut Base,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Some(Progress { audit, suspects: Some(suspects), .. }) = self.latest.get_mut(&(leaf, Stream::Durable))
         else {
             return;
@@ -376,9 +372,6 @@ impl Auditor {
 
     /// Handles a message of the response to an audit's fetch.
     fn on_audit_response(&mut self, part: &FetchResponse, base: &mut Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let number = part.fetch_id.number;
         let Some(fetch) = self.fetches.get_mut(&number) else { return };
         if part.downtime().is_some() {
@@ -416,9 +409,6 @@ impl Auditor {
 
     /// Replaces a fetch with one that continues after the position reached.
     pub(super) fn repeat_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if let Some(fetch) = self.fetches.get(&number).cloned() {
             let next = self.register_audit_fetch(fetch, base.readers);
             self.close_audit_fetch(number, base.pacer, net);

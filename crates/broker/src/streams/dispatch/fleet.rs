@@ -1,7 +1,6 @@
 //! The roster's inputs and commands, and the consequences of its changes.
 
 use super::{Streams, lower, outlets};
-use crate::common::IS_BARE_LEAF;
 use crate::envelope::{Goodbye, RosterState, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -22,9 +21,6 @@ impl Streams {
     }
 
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         status.fleet = self.listing(net).status();
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
@@ -32,9 +28,6 @@ impl Streams {
 
     /// Handles the end of the start phase.
     pub(crate) fn on_started(&mut self, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         self.update_archive(net);
         self.readers.watch_stored_sources(net);
         self.roster.on_started(&mut self.journal, net);
@@ -91,9 +84,6 @@ impl Streams {
     }
 
     pub(super) fn apply_roster_changes(&mut self, local: &Recipients, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
             let (state, is_leaf) = (record.entry.state, record.entry.is_leaf());

@@ -1,7 +1,6 @@
 //! The driver's reports about the log: recovery, commits and reads.
 
 use super::{Streams, lower, outlets};
-use crate::common::IS_BARE_LEAF;
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -116,7 +115,7 @@ impl Streams {
                 let found = self.journal.decode_read(fetched, &mut net.cx);
                 self.replays.archive.on_read_for_follower(hub, found, &mut self.pacer, &self.journal, net);
             }
-            None if !IS_BARE_LEAF && self.replays.archive.stand_in.has_read(read) => {
+            None if self.replays.archive.stand_in.has_read(read) => {
                 let found = self.journal.decode_read(fetched, &mut net.cx);
                 self.on_read_for_stand_in(found, local, net);
             }

@@ -24,7 +24,6 @@ use super::roster::{Roster, say_hello};
 use super::signals::send_verdict;
 use super::sources::{Response, Sources};
 use super::statements::{on_statement_from_core, on_statement_from_peer};
-use crate::common::IS_BARE_LEAF;
 use crate::context::Timer;
 use crate::envelope::{FetchResponse, Origin, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness};
 use crate::interest::Network;
@@ -99,15 +98,6 @@ impl Streams {
         match timer {
             Timer::EvictEvents(origin) => self.sources.on_eviction_due(origin, &mut self.pacer, net),
             Timer::StreamBufferDeadline => self.publish_queued(local, net),
-            Timer::RetryFetch(..)
-            | Timer::CheckAudit(_)
-            | Timer::SendRoster(_)
-            | Timer::RecordContacts
-            | Timer::PromptFollower(_)
-            | Timer::SendBookmarks
-            | Timer::StandIn
-            | Timer::ReportRetired(_)
-                if IS_BARE_LEAF => {}
             Timer::RetryFetch(broker, stream) => {
                 self.readers.on_fetch_due((broker, stream), &mut self.pacer, &self.journal, net)
             }
@@ -145,9 +135,6 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let from = id.origin;
         if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
             self.sources.note_release_of_sender(id, outlets!(self), net);
@@ -230,7 +217,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
-        let (stream, is_leaf) = (requested.1, IS_BARE_LEAF || net.interest.uplink.is_some());
+        let (stream, is_leaf) = (requested.1, net.interest.uplink.is_some());
         let is_from_leaf = !is_leaf && net.interest.leaves.link_to_source(from).is_some();
         match signal {
             Signal::Probe(number) => self.pacer.on_probe((from, stream), number, net),
@@ -311,9 +298,6 @@ impl Streams {
     }
 
     fn on_witness(&mut self, from: BrokerId, origin: Origin, witness: Witness, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Some((verdict, branches)) =
             self.sources.examine_witness(from, origin, witness, &mut self.pacer, &self.journal, net)
         else {

@@ -1,7 +1,6 @@
 //! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
 
 use super::Streams;
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, Verdict, is_same_run};
 use crate::interest::Network;
@@ -79,9 +78,6 @@ impl Streams {
     /// Resyncs all streams that a broker serves. Events may have been missed, because a subscription was confirmed
     /// without that broker or the path to it broke.
     pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         for origin in self.readers.streams_served_by(proxy) {
             self.readers.resync(origin, &mut self.pacer, &self.journal, net);
             self.readers.watch_source(origin, net);
@@ -91,9 +87,6 @@ impl Streams {
 
     /// Sends the fetches that were waiting for a broker to acknowledge this broker's filters.
     pub(crate) fn fetch_pending_streams(&mut self, proxy: BrokerId, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         for origin in self.readers.streams_served_by(proxy) {
             self.readers.fetch(origin, &mut self.pacer, &self.journal, net);
             if self.readers.reinstate(origin, &self.sources, net) && origin.1 == Stream::Durable {
@@ -183,9 +176,6 @@ impl Streams {
         local: &Recipients,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if !self.readers.accept_verdict(from, origin, &verdict, net.cx.now) {
             return;
         }
@@ -205,10 +195,6 @@ impl Streams {
     }
 
     pub(super) fn on_give_up_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
-
         if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
             && self.report_given_up(origin, given_up, local, net)
         {

@@ -6,7 +6,6 @@
 //! 3. The report on a retired leaf waits for the events that the archive has, or is about to copy.
 
 use super::Streams;
-use crate::common::IS_BARE_LEAF;
 use crate::context::Timer;
 use crate::envelope::{ArchiveEntry, EntryKind, Origin, Stream};
 use crate::interest::Network;
@@ -45,7 +44,7 @@ impl Streams {
 
     /// Schedules a scan if a source needs one, and returns whether it does.
     pub(super) fn check_stand_in(&mut self, source: BrokerId, net: &mut Network) -> bool {
-        let is_needed = !IS_BARE_LEAF && self.needs_stand_in(source, net);
+        let is_needed = self.needs_stand_in(source, net);
         if is_needed {
             self.replays.archive.stand_in.add(source);
             net.cx.timers.start(Timer::StandIn, net.cx.now + STEP);

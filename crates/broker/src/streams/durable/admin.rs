@@ -4,7 +4,6 @@ use super::compat::only_guards_unseen;
 use super::inspect::{Caller, Located};
 use super::subscriptions::{check_readable, check_room_for};
 use super::{Durables, Lower};
-use crate::common::IS_BARE_LEAF;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::journal::{OnCommit, Seek, Settings};
@@ -60,7 +59,7 @@ impl Durables {
             CommandExt::Durable { name, command } => {
                 self.on_durable_command(Caller { client, request, name }, command, readable, lower, net)?;
             }
-            CommandExt::FilterSet { name, command } if !IS_BARE_LEAF => {
+            CommandExt::FilterSet { name, command } => {
                 self.on_set_command(Caller { client, request, name }, *command, readable, lower, net)?;
             }
             CommandExt::ListDurable { after } => {
@@ -80,7 +79,7 @@ impl Durables {
             CommandExt::LocateDurable { name } => {
                 self.lookups.on_find_durable(client, request, name, false, lower.journal, net)
             }
-            CommandExt::State(name, command) if !IS_BARE_LEAF => {
+            CommandExt::State(name, command) => {
                 self.on_state_command(Caller { client, request, name }, command, lower.journal, &mut net.cx)?
             }
             CommandExt::Age => {

@@ -11,7 +11,6 @@
 
 use super::redelivery::ScheduledTask;
 use super::{Durables, Lower};
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::is_same_run;
 use crate::envelope::{Origin, Stream};
@@ -214,9 +213,6 @@ impl Durables {
     /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or
     /// restarted.
     pub(crate) fn take_backfill_outputs(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
-        if IS_BARE_LEAF {
-            return false;
-        }
         for gap in lower.replays.take_backfill_gaps() {
             self.learn_from_gap(gap);
         }

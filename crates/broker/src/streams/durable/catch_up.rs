@@ -6,7 +6,6 @@
 use super::read_ahead::ReadAhead;
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::{Durables, ReadPurpose};
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::journal::{Entry, Journal, READ_BYTES, ReadResult, Subscription};
@@ -58,7 +57,7 @@ impl Durables {
             let offset = self.consumers.get(name).map_or(subscription.cursor(), |consumer| consumer.offset);
             Some(subscription.span.skip(offset, stored)).filter(|start| *start < stored)
         };
-        if IS_BARE_LEAF || subscriptions.get(name).and_then(|it| start_of(name, it)).is_none() {
+        if subscriptions.get(name).and_then(|it| start_of(name, it)).is_none() {
             return;
         }
         let previous = self.catch_up.last_return.replace((name.clone(), cx.now));
@@ -102,9 +101,6 @@ impl Durables {
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if found.lost.is_some() || found.entries.is_empty() {
             for name in self.catch_up.queues.fail_read(read, after) {
                 match found.lost {

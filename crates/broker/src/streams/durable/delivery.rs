@@ -7,7 +7,6 @@ use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
 use super::read_ahead::Next;
 use super::redelivery::ScheduledTask;
 use super::{Durables, ReadPurpose};
-use crate::common::IS_BARE_LEAF;
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
@@ -37,9 +36,6 @@ fn hash_key(event: &Event, key: &str) -> Option<u64> {
 impl Durables {
     /// Delivers as much as the consumers have room for, and reads the log if they need more.
     pub(super) fn dispatch(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let mut expired = Vec::new();
         while self.deliver_next(name, journal, net) || self.open_next(name, &mut expired, journal, &mut net.cx) {}
         self.correct_backlog(name, &expired, journal, &mut net.cx);

@@ -3,7 +3,6 @@
 use super::intake::Arrival;
 use super::sets::SetClock;
 use super::{Durables, Lower};
-use crate::common::IS_BARE_LEAF;
 use crate::envelope::is_bookmark;
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{LostRange, Stream};
@@ -23,7 +22,7 @@ impl Durables {
     pub(crate) fn wanted<'a>(&'a self, journal: &'a Journal, to_local: impl Fn(Time) -> Time) -> Wanted<'a> {
         let mut wanted = Vec::new();
         for (name, subscription) in &journal.ledger().subscriptions {
-            if !IS_BARE_LEAF && subscription.set.is_some() {
+            if subscription.set.is_some() {
                 wanted.extend(self.sets.wanted(name).into_iter().map(|(since, it)| (to_local(since), it)));
                 continue;
             }
@@ -59,18 +58,12 @@ impl Durables {
     }
 
     pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let wanted = self.wanted(lower.journal, |time| SetClock::read(&net.cx).to_local(time, &net.cx));
         lower.leaf_streams.request_feed(&wanted, lower.readers, lower.journal, net);
     }
 
     /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
     fn is_next(&self, feed: Position, number: u64, lower: &mut Lower, net: &mut Network) -> bool {
-        if IS_BARE_LEAF {
-            return false;
-        }
         let order = lower.leaf_streams.accept_in_feed(feed, number, &net.cx);
         if order == FeedOrder::Broken {
             self.restart_feed(lower, net);

@@ -4,7 +4,6 @@ use super::Durables;
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use super::sessions::Body;
 use super::sets::{SetClock, append_cutoff};
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
@@ -52,10 +51,8 @@ impl Durables {
             self.collect_appended(journal);
             let at = journal.last_appended();
             self.sessions.offer_published(at, event, journal, cx);
-            if !IS_BARE_LEAF {
-                let hits = self.sets.matches(event, ANY_TIME);
-                self.append_messages(hits, (cx.own_id(at), Duration::ZERO), event, journal, cx);
-            }
+            let hits = self.sets.matches(event, ANY_TIME);
+            self.append_messages(hits, (cx.own_id(at), Duration::ZERO), event, journal, cx);
         }
     }
 
@@ -66,9 +63,6 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> usize {
-        if IS_BARE_LEAF {
-            return 0;
-        }
         let is_durable = stream == Some(Stream::Durable);
         let mut sessions = self.sessions.audience(event, is_durable, latest, journal, cx);
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };

@@ -40,7 +40,7 @@ use super::pacing::Pacer;
 use super::readers::Readers;
 use super::replay::Replays;
 use super::sources::Sources;
-use crate::common::{FilterIndex, IS_BARE_LEAF, PeerFilter};
+use crate::common::{FilterIndex, PeerFilter};
 use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::subscribers::ANY_TIME;
@@ -243,9 +243,7 @@ impl Durables {
     /// The names of the durable subscriptions that match an event.
     pub(crate) fn matching_durable_names(&mut self, event: &Event) -> Vec<String> {
         let mut names = self.subscriptions.matches(event);
-        if !IS_BARE_LEAF {
-            names.extend(self.sets.matches(event, ANY_TIME).into_iter().map(|hit| hit.set));
-        }
+        names.extend(self.sets.matches(event, ANY_TIME).into_iter().map(|hit| hit.set));
         names.iter().map(ToString::to_string).collect()
     }
 
@@ -320,7 +318,7 @@ impl Durables {
     /// The filters of a pending read, if that needs only the events of certain subscriptions.
     pub(super) fn filters_of_read(&self, read: u64, journal: &Journal) -> Option<ReadFilter> {
         let mut needed = ReadFilter { filters: Vec::new(), sets: Vec::new(), is_optional: false };
-        let mut add = |name: &Arc<str>, filter: &Arc<PeerFilter>| match !IS_BARE_LEAF && journal.ledger().is_set(name) {
+        let mut add = |name: &Arc<str>, filter: &Arc<PeerFilter>| match journal.ledger().is_set(name) {
             true => needed.sets.push(name.clone()),
             false => needed.filters.push(filter.clone()),
         };
@@ -340,7 +338,7 @@ impl Durables {
     }
 
     pub(super) fn has_sets(&self) -> bool {
-        !IS_BARE_LEAF && !self.sets.is_empty()
+        !self.sets.is_empty()
     }
 
     pub(super) fn on_store_cursors_due(&mut self, readers: &Readers, journal: &mut Journal, cx: &mut Context) {

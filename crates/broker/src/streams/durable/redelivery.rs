@@ -5,7 +5,6 @@
 //! failed. After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
 
 use super::{Durables, Lower};
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::max_event_bytes;
 use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
@@ -140,9 +139,6 @@ impl Durables {
     }
 
     pub(crate) fn on_tasks_due(&mut self, lower: &mut Lower, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         while let Some(first) = self.due.first().filter(|(at, ..)| *at <= net.cx.now).cloned() {
             self.due.remove(&first);
             let (_, name, due) = first;

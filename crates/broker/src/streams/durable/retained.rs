@@ -14,7 +14,6 @@
 //! publication is refused, and a message of another broker is dropped. All three are counted and logged. Without a log
 //! the map works in the same way, in memory.
 
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::output::Output;
@@ -110,9 +109,6 @@ impl RetainedStore {
     /// Records an event that is published here, if it is a retained message.
     #[inline]
     pub(crate) fn retain_local(&mut self, event: &Event, journal: &mut Journal, cx: &mut Context) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if !self.keeps_retained() {
             return;
         }
@@ -126,9 +122,6 @@ impl RetainedStore {
     /// Records an event that has arrived for a client, at a leaf whose map subscribes to nothing itself.
     #[inline]
     pub(crate) fn retain_passing(&mut self, id: EventId, event: &Event, journal: &mut Journal, cx: &mut Context) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if cx.retains_on_demand() && self.keeps_retained() && id.origin != cx.identity.id && !id.is_request() {
             self.retain_event(id.origin, event, Duration::ZERO, journal, cx);
         }

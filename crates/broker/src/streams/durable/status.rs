@@ -4,7 +4,6 @@ use super::Durables;
 use super::retention::UNSENT_EVICTION;
 use super::state::crowding_problem;
 use super::subscriptions::check_readable;
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::journal::{Journal, Subscription};
@@ -114,9 +113,6 @@ impl Durables {
     }
 
     pub(crate) fn add_storage_status(&self, status: &mut StatusExt, journal: &Journal, net: &Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let subscriptions = &journal.ledger().subscriptions;
         status.durable_subscriptions = subscriptions.len() as u64;
         status.durable_waiting = subscriptions.values().map(|it| it.waiting).sum();

@@ -4,7 +4,6 @@ use super::compat::only_guards_unseen;
 use super::consumer::ConsumerSet;
 use super::homes::announce_home;
 use super::{Durables, Lower};
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::output::Output;
@@ -188,9 +187,6 @@ impl Durables {
         journal: &mut Journal,
         net: &mut Network,
     ) -> bool {
-        if IS_BARE_LEAF {
-            return false;
-        }
         let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.has(client)) else { return false };
         if consumer.clients().all(|it| it == client) {
             self.catch_up.queues.remove(name);
@@ -321,8 +317,7 @@ impl Durables {
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
             self.end_consumers(name, None, &mut net.cx);
         }
-        if !IS_BARE_LEAF
-            && let Some(Seek::Network { reach, .. }) = &seek
+        if let Some(Seek::Network { reach, .. }) = &seek
             && self.is_used_by_table(name)
         {
             // A table also needs the history of the sources that this broker meets after the backfill.

@@ -17,7 +17,7 @@ use super::scope::{StoredScope, is_publication};
 use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
-use crate::common::{Checkpoint, IS_BARE_LEAF};
+use crate::common::Checkpoint;
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use enroute_filter::{Event, Filter};
@@ -337,7 +337,7 @@ impl Ledger {
                     (ledger.keys, rest) = decode(section).map(|(it, rest)| (KeyTable::from_entries(it), rest))?
                 }
                 EXPIRY_SECTION => (ledger.last_expiry, rest) = decode(section)?,
-                STATES_SECTION if !IS_BARE_LEAF => {
+                STATES_SECTION => {
                     let numbers;
                     (numbers, rest) = decode(section)?;
                     ledger.states = States::from_blocks(numbers, &mut blocks)?;
@@ -351,7 +351,7 @@ impl Ledger {
                 ARCHIVE_SECTION => (ledger.archive, rest) = decode(section)?,
                 DISPENSABLE_SECTION => (ledger.dispensable, rest) = decode(section)?,
                 SPANS_SECTION => (ledger.spans, rest) = decode(section)?,
-                SET_SECTION if !IS_BARE_LEAF => {
+                SET_SECTION => {
                     let (name, pages);
                     ((name, pages), rest) = decode::<(Arc<str>, usize)>(section)?;
                     let table = FilterTable::from_pages(blocks.by_ref().take(pages));
@@ -415,13 +415,13 @@ impl Ledger {
             encode(&(SPANS_SECTION, &self.spans), &mut bytes);
         }
         let mut blocks = Vec::new();
-        for (name, subscription) in self.subscriptions.iter().filter(|_| !IS_BARE_LEAF) {
+        for (name, subscription) in self.subscriptions.iter() {
             if let Some(table) = &subscription.set {
                 encode(&(SET_SECTION, name, table.pages().len()), &mut bytes);
                 blocks.extend(table.pages().cloned());
             }
         }
-        if !IS_BARE_LEAF && self.states.bytes() > 0 {
+        if self.states.bytes() > 0 {
             encode(&(STATES_SECTION, self.states.numbers()), &mut bytes);
             blocks.extend(self.states.blocks().cloned());
         }
@@ -475,8 +475,6 @@ impl Ledger {
                 self.set_bytes -= self.subscriptions.remove(name).and_then(|it| it.set).map_or(0, |set| set.bytes());
                 self.states.remove(name);
             }
-            // A bare leaf has no log, and so neither sets nor stored tables.
-            LogRecord::State(_) | LogRecord::SetCreated { .. } | LogRecord::SetEdited { .. } if IS_BARE_LEAF => {}
             LogRecord::State(record) => self.states.apply(record),
             LogRecord::Acknowledged { name, upto, acked, events, next } => self.change(name, |subscription| {
                 subscription.acknowledge((Position::default(), *upto), *events, *next);

@@ -58,7 +58,6 @@ pub(crate) use states::StateRecord;
 pub use summary::{BlockFilter, SummaryBuilder};
 
 use super::shared::FOREVER;
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::Origin;
 use crate::envelope::Stream;
@@ -175,9 +174,6 @@ impl Journal {
 
     /// Appends an entry, and applies it to the ledger.
     pub(super) fn append(&mut self, record: &LogRecord, event: Option<&Event>, action: OnCommit, cx: &mut Context) {
-        if IS_BARE_LEAF {
-            return;
-        }
         self.begin_incarnation(cx);
         let at = Position::from(cx.next_event_id());
         self.ledger.apply(at, record, event);
@@ -345,12 +341,12 @@ impl Journal {
 
     /// Whether only the history of a new stored table reaches back to a time.
     pub(super) fn is_only_table_history(&self, time: Time, cx: &Context) -> bool {
-        !IS_BARE_LEAF && !self.table_history.is_zero() && !self.has_old_subscriptions && time <= cx.started_at
+        !self.table_history.is_zero() && !self.has_old_subscriptions && time <= cx.started_at
     }
 
     /// The age of the oldest event that a local subscription can want.
     pub(super) fn interested_since(&self, cx: &Context) -> Duration {
-        if IS_BARE_LEAF { self.subscribed_since(cx) } else { self.subscribed_since(cx) + self.table_history }
+        self.subscribed_since(cx) + self.table_history
     }
 
     /// The time since this log's first run began.

@@ -4,7 +4,6 @@ use super::standby::answer_timeout;
 use super::{Barrier, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
@@ -102,9 +101,6 @@ impl Replays {
     }
 
     pub(super) fn fetch_for_replay(&mut self, key: &Key, source: BrokerId, base: &mut Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         if !self.pass_head(key, source, base, net) {
             return;
         }
@@ -201,9 +197,6 @@ impl Replays {
 
     /// Handles one message of a response to a replay's fetch.
     fn on_replay_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let Position { incarnation, number } = part.fetch_id;
         let Some((key, source)) = self.fetches.get(&number).filter(|_| incarnation == net.cx.identity.incarnation)
         else {

@@ -11,7 +11,6 @@ use super::Sources;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::ReaderState;
-use crate::common::IS_BARE_LEAF;
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, StreamMessage};
 use crate::interest::Network;
@@ -179,9 +178,6 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let (origin, now) = (response.origin, net.cx.now);
         self.check_leaf_fetches(origin, outlets.pacer, net);
         let interest_version = self.interest_version_for(origin, net);

@@ -11,7 +11,6 @@ use super::positions::Probe;
 use super::source::{ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
-use crate::common::IS_BARE_LEAF;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
@@ -560,7 +559,7 @@ impl Sources {
             // position is spared it, because every replay from the start would report it for good.
             let is_deleted =
                 |it: &Loss| response.at != Position::default() && response.at < it.until && it.until <= until;
-            let losses = outlets.journal.positions(&net.cx).losses().filter(|it| !IS_BARE_LEAF && is_deleted(it));
+            let losses = outlets.journal.positions(&net.cx).losses().filter(|it| is_deleted(it));
             let end = losses.map(|it| it.range.until).fold(until, Position::max);
             let lost = (is_damage || until < end).then_some(LostRange { after: response.previous, until: end });
             self.respond_with_loss(&mut response, until, lost, age, outlets, net);

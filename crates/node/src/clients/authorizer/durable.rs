@@ -54,7 +54,7 @@ impl ClientAuthorizer {
     }
 
     pub(super) fn is_barred_from_set(&self, name: &str) -> bool {
-        !cfg!(enroute_bare_leaf) && !self.permit.may_use_set(name)
+        !self.permit.may_use_set(name)
     }
 
     /// The owner of this client's idempotency keys. It is not the peer id, which may change when a client restarts.

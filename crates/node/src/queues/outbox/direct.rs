@@ -17,7 +17,7 @@ pub(crate) type Target = (DirectInbox, Arc<Semaphore>);
 
 /// Passes on a single receipt for which no task waits. Returns false if it has to be queued.
 pub(super) fn try_answer(state: &State, Receipts { first, count, receipt }: Receipts) -> bool {
-    let is_next = !cfg!(enroute_bare_leaf) && count == 1 && state.writer.is_some() && state.replies.len() == 0;
+    let is_next = count == 1 && state.writer.is_some() && state.replies.len() == 0;
     let answered = state.inbox.as_ref().filter(|(inbox, _)| is_next && inbox.push_receipt(first, receipt));
     answered.map(|(_, window)| window.add_permits(1)).is_some()
 }
@@ -25,7 +25,7 @@ pub(super) fn try_answer(state: &State, Receipts { first, count, receipt }: Rece
 /// Returns false if the session's task has to be woken. The caller holds the outbox's lock, so that task cannot take
 /// later deliveries first.
 pub(super) fn try_deliver(state: &mut State) -> bool {
-    if cfg!(enroute_bare_leaf) || !is_possible(state) {
+    if !is_possible(state) {
         return false;
     }
     let shared = state.take_shared(0);

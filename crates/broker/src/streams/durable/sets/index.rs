@@ -3,7 +3,6 @@
 use super::outline::{MAX_CONJUNCTIONS, Outline};
 use crate::Time;
 use crate::common::CleanupBudget;
-use crate::common::IS_BARE_LEAF;
 use enroute_covering::filter_covers;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -207,7 +206,7 @@ impl SetIndex {
 
     /// Matches an event that was published at `latest` or before.
     pub(crate) fn matches(&mut self, event: &Event, latest: Time) -> Vec<Hit> {
-        let Some((engine, scratch, slots)) = self.matcher.as_deref_mut().filter(|_| !IS_BARE_LEAF) else {
+        let Some((engine, scratch, slots)) = self.matcher.as_deref_mut() else {
             return Vec::new();
         };
         engine.matches(event, scratch, slots);

@@ -20,7 +20,6 @@ pub(super) use recovery::LastEvent;
 
 use super::Durables;
 use super::redelivery::ScheduledTask;
-use crate::common::IS_BARE_LEAF;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, SetMessage, Stage};
@@ -89,9 +88,6 @@ impl Durables {
 
     /// Frees some filters of deleted sets, and schedules the next step.
     pub(super) fn free_deleted_sets(&mut self, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let freed = self.sets.free_some();
         if !freed.is_empty() {
             withdraw(freed, net);

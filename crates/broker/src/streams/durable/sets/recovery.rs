@@ -2,7 +2,7 @@
 
 use super::SetClock;
 use super::index::{Member, SetIndex};
-use crate::common::{IS_BARE_LEAF, PREFETCH_BATCH};
+use crate::common::PREFETCH_BATCH;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::durable::Durables;
@@ -68,9 +68,6 @@ impl LastEvent {
 impl Durables {
     /// Indexes the sets of the recovered ledger, and appends the messages that its last event lacks.
     pub(crate) fn recover_sets(&mut self, last: LastEvent, journal: &mut Journal, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let mut is_readable = true;
         for (name, subscription) in &journal.ledger().subscriptions {
             if let Some(table) = &subscription.set {

@@ -1,6 +1,5 @@
 //! The replay that fills the archive from this hub's own leaves, and the classification of sources.
 
-use crate::common::IS_BARE_LEAF;
 use crate::envelope::reserved::{ARCHIVE_CLIENT, PARTIAL_STREAM_BIT};
 use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Stream};
 use crate::interest::Network;
@@ -123,9 +122,6 @@ impl Replays {
 
     /// Appends what the replay has brought, and lets it continue if the disk keeps up.
     pub(crate) fn fill_archive(&mut self, base: &mut Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         for (mut entry, event) in std::mem::take(&mut self.to_archive) {
             if entry.age == Age::default() && event.is_some() {
                 entry.age.downtime = base.sources.delay_of((entry.source, Stream::Durable), entry.at);

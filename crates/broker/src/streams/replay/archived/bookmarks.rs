@@ -1,7 +1,6 @@
 //! Tells the receiver of a replay how far it has read the archives. A bookmark follows the events that it covers.
 
 use super::Phase;
-use crate::common::IS_BARE_LEAF;
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{Stream, is_same_run, to_bookmark};
@@ -38,9 +37,6 @@ impl Replays {
 
     /// Sends their bookmarks to the readers that have had none since a position.
     pub(crate) fn refresh_bookmarks(&mut self, since: Position, base: &Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let is_stale = |replay: &Replay| {
             replay.window.has_room()
                 && replay.reading.as_ref().is_some_and(|it| it.sent.get(&net.cx.identity.id) < Some(&since))
@@ -74,9 +70,6 @@ impl Replays {
         base: &Base,
         net: &mut Network,
     ) {
-        if IS_BARE_LEAF {
-            return;
-        }
         let is_backfill = self.is_backfill(key.0);
         let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
         let (is_live, own) = (reading.phase == Phase::Live, net.cx.identity.id);

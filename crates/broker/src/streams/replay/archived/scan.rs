@@ -1,7 +1,6 @@
 //! Brings a replay to the end of the archive, from memory or with filtered reads from the log.
 
 use super::{Finding, Phase};
-use crate::common::IS_BARE_LEAF;
 use crate::common::PeerFilter;
 use crate::envelope::{Stream, to_bookmark};
 use crate::interest::Network;
@@ -30,9 +29,6 @@ impl Replay {
 impl Replays {
     /// Scans further, if the replay is behind and has room.
     pub(in crate::streams::replay) fn scan_archive(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
-        if IS_BARE_LEAF {
-            return;
-        }
         self.begin_scan(key, base, net);
         let Some(replay) = self.replays.get_mut(key).filter(|it| it.window.has_room()) else { return };
         let start = before(net.cx.uptime(), replay.reach(net.cx.now));
