@@ -133,7 +133,7 @@ impl Archive {
     pub(super) fn is_catching_up(&self, net: &Network) -> bool {
         let is_copying =
             |(id, hub): (&BrokerId, &Hub)| hub.following.has_more && net.router.topology().route(*id).is_some();
-        (!self.is_settled() || self.stand_in.is_busy() || self.hubs.iter().any(is_copying))
+        !self.is_settled() || self.stand_in.is_busy() || self.hubs.iter().any(is_copying)
     }
 
     /// Settles the archive, or schedules the next attempt. Returns whether it is settled.
