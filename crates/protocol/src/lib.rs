@@ -37,7 +37,8 @@ pub use extension::KeyedEvent;
 pub use extension::RevocationInfo;
 pub use extension::{
     Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange,
-    PeekedEvent, Problem, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,
+    PeekedEvent, Problem, ProducerClaim, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt,
+    chain_digest,
 };
 pub use extension::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use extension::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};

@@ -36,7 +36,7 @@ pub use filter_set::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCom
 pub use fleet::{FleetBroker, FleetStatus, Presence};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
-pub use producer::{ProducerInfo, chain_digest};
+pub use producer::{ProducerClaim, ProducerInfo, chain_digest};
 pub(crate) use rejection::describe_limit;
 pub use rejection::{Rejection, RejectionKind};
 pub use retained::{RetainedPage, RetainedQuery, RetainedStatus};
@@ -157,6 +157,14 @@ pub enum CommandExt {
         /// The operation.
         command: Box<SetCommand>,
     },
+    /// Like [`Command::Publisher`](crate::Command::Publisher), with fencing. The reply is `ReplyExt::ProducerClaim`.
+    #[doc(hidden)]
+    ClaimProducer {
+        /// The producer id.
+        name: Arc<str>,
+        /// The token of the claim to restore, which is refused if a later claim has replaced it. `None` takes the id over.
+        token: Option<crate::Position>,
+    },
 }
 
 impl CommandExt {
@@ -179,6 +187,7 @@ impl CommandExt {
             CommandExt::ListDevices { .. } | CommandExt::Status => "",
             CommandExt::Durable { name, .. }
             | CommandExt::FilterSet { name, .. }
+            | CommandExt::ClaimProducer { name, .. }
             | CommandExt::DescribeProducer { name }
             | CommandExt::DeleteProducer { name } => name,
             CommandExt::ListDurable { after } | CommandExt::ListRevocations { after } => {
@@ -264,4 +273,7 @@ pub enum ReplyExt {
         /// Whether another page follows.
         has_more: bool,
     },
+    /// A producer id that the client now holds.
+    #[doc(hidden)]
+    ProducerClaim(Box<ProducerClaim>),
 }

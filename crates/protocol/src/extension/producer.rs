@@ -1,5 +1,6 @@
 //! Idempotent producers.
 
+use crate::Position;
 use serde::{Deserialize, Serialize};
 
 /// The events that a broker has stored under one producer id.
@@ -12,6 +13,20 @@ pub struct ProducerInfo {
     /// The [`chain_digest`] of events 1 to `last`. It is `None` if the producer skipped a number, or if a release
     /// without digests stored some of the events.
     pub digest: Option<u64>,
+}
+
+/// A broker's answer to a claim on a producer id. Only this project's clients use it, and it may change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct ProducerClaim {
+    /// The fencing token. A later claim at the same broker gets a higher one.
+    pub token: Option<Position>,
+    /// The events that the broker has.
+    pub stored: ProducerInfo,
+    /// Some sequence numbers in ascending order, each with the [`chain_digest`] of the events up to it.
+    pub prefixes: Vec<(u64, u64)>,
 }
 
 /// Extends the digest of a producer's events by one encoded event. The digest of no events is 0.
