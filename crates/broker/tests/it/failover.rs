@@ -14,7 +14,6 @@ const ASKER: u64 = 3;
 /// The replicated broker "set", and its ordinary neighbour "other".
 fn pair() -> (World, [BrokerId; 2]) {
     let mut world = World::new();
-    world.is_extended = true;
     world.config_ext.retained.is_kept_from_start = true;
     let (set, other) = (world.start_replicated("set"), world.start_with_log("other"));
     world.link(set, other);
@@ -296,7 +295,6 @@ fn concurrent_lookups_agree_on_one_home_although_a_fence_delays_an_answer() {
         for lead_us in (0..30_000).step_by(500) {
             for is_set_first in [false, true] {
                 let mut world = World::new();
-                world.is_extended = true;
                 let (set, other, far) =
                     (world.start_replicated("set"), world.start_with_log(first), world.start("far"));
                 // The answer of a distant broker keeps both lookups open.

@@ -5,6 +5,7 @@ mod groups;
 mod interest;
 mod invariants;
 mod leaves;
+mod releases;
 mod requests;
 mod retained;
 mod routing;

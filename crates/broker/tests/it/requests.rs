@@ -1,6 +1,6 @@
 //! Requests and replies in fixed scenarios. `netsim explore` covers random ones.
 
-use crate::support::{Inbox, SECOND, World, event, int, parse, with_leaves};
+use crate::support::{Inbox, Release, SECOND, World, event, int, parse, with_leaves};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -117,7 +117,7 @@ fn an_offline_leaf_does_not_report_no_responders() {
 fn requests_are_not_sent_to_an_old_parent() {
     let mut world = World::new();
     let old = world.start("old");
-    world.old_releases.insert(old);
+    world.present_as(old, Release::V0_1_0);
     world.await_subscribe(old, 3, "s", "x > 0");
     let leaf = world.start_leaf("leaf");
     world.attach(leaf, old);

@@ -2,7 +2,7 @@
 
 mod demand;
 
-use crate::support::{HOUR, SECOND, World, decode, parse};
+use crate::support::{HOUR, Release, SECOND, World, decode, parse};
 use enroute_broker::*;
 use enroute_filter::{Event, EventBuilder, Filter};
 use std::collections::BTreeMap;
@@ -11,12 +11,6 @@ use std::time::Duration;
 
 /// Longer than the delay of any announcement and a few retries.
 const CONVERGENCE_TIME: Duration = Duration::from_secs(900);
-
-fn world() -> World {
-    let mut world = World::new();
-    world.is_extended = true;
-    world
-}
 
 /// A retained message without a time. An empty payload deletes.
 fn undated(topic: &str, payload: &str) -> EventBuilder {
@@ -97,7 +91,7 @@ impl World {
 
 #[test]
 fn acknowledged_messages_survive_a_crash_and_retention() {
-    let mut world = world();
+    let mut world = World::new();
     let a = world.start_gateway("a");
     for (topic, payload) in [("kept", "old"), ("kept", "new"), ("deleted", "old"), ("deleted", "")] {
         world.retain(a, topic, payload);
@@ -121,7 +115,7 @@ fn acknowledged_messages_survive_a_crash_and_retention() {
 
 #[test]
 fn the_log_of_an_earlier_release_is_migrated_before_retention_deletes_it() {
-    let mut world = world();
+    let mut world = World::new();
     // A broker without a map stores retained messages as release 0.1.1 did: as durable events only.
     let a = world.start_with_log("a");
     for (topic, payload) in [("old", "1"), ("deleted", "2"), ("deleted", ""), ("expired", "3")] {
@@ -148,7 +142,7 @@ fn the_log_of_an_earlier_release_is_migrated_before_retention_deletes_it() {
 
 #[test]
 fn an_offline_leaf_migrates_its_own_log_once() {
-    let mut world = world();
+    let mut world = World::new();
     let leaf = world.start_leaf_with_log("leaf");
     world.retain(leaf, "a", "1");
     let entries_read = [0, 1].map(|_| {
@@ -164,7 +158,7 @@ fn an_offline_leaf_migrates_its_own_log_once() {
 
 #[test]
 fn a_gateway_catches_up_with_a_broker_without_a_map_which_stores_nothing() {
-    let mut world = world();
+    let mut world = World::new();
     let (a, plain) = (world.start_gateway("a"), world.start_with_log("plain"));
     world.link(a, plain);
     world.advance(SECOND);
@@ -186,7 +180,7 @@ fn a_gateway_catches_up_with_a_broker_without_a_map_which_stores_nothing() {
 
 #[test]
 fn a_leaf_gets_only_the_latest_of_what_it_has_missed_and_is_silent_while_idle() {
-    let mut world = world();
+    let mut world = World::new();
     let (a, hub, leaf) = (world.start_gateway("a"), world.start("hub"), world.start_leaf_with_log("leaf"));
     world.keep(leaf);
     world.link(a, hub);
@@ -215,7 +209,7 @@ fn a_leaf_gets_only_the_latest_of_what_it_has_missed_and_is_silent_while_idle() 
 
 #[test]
 fn a_new_gateway_downloads_the_map_once_and_then_reports_that_it_has_caught_up() {
-    let mut world = world();
+    let mut world = World::new();
     let line = world.line(3);
     for &broker in &line {
         world.keep(broker);
@@ -236,9 +230,9 @@ fn a_new_gateway_downloads_the_map_once_and_then_reports_that_it_has_caught_up()
 
 #[test]
 fn a_leaf_below_a_parent_of_an_earlier_release_gets_live_messages_and_sends_nothing_unknown() {
-    let mut world = world();
+    let mut world = World::new();
     let (hub, leaf) = (world.start("hub"), world.start_leaf("leaf"));
-    world.old_releases.insert(hub);
+    world.present_as(hub, Release::V0_1_0);
     world.keep(leaf);
     world.attach(leaf, hub);
     world.advance(SECOND);
@@ -250,7 +244,7 @@ fn a_leaf_below_a_parent_of_an_earlier_release_gets_live_messages_and_sends_noth
 
 #[test]
 fn a_parent_keeps_the_map_only_for_a_leaf_that_may_read() {
-    let mut world = world();
+    let mut world = World::new();
     let (a, hub, leaf) = (world.start_gateway("a"), world.start("hub"), world.start_leaf("leaf"));
     world.link(a, hub);
     world.attach(leaf, hub);
@@ -268,7 +262,7 @@ fn a_parent_keeps_the_map_only_for_a_leaf_that_may_read() {
 
 #[test]
 fn wrong_clocks_and_forged_attributes_take_no_topic_from_its_publisher() {
-    let mut world = world();
+    let mut world = World::new();
     let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
     let now = world.now;
     world.broker(b).set_wall_clock(1_000 * HOUR, now);
@@ -289,7 +283,7 @@ fn wrong_clocks_and_forged_attributes_take_no_topic_from_its_publisher() {
 
 #[test]
 fn bounds_apply_in_both_directions_and_a_wider_one_brings_the_rest() {
-    let mut world = world();
+    let mut world = World::new();
     let (a, guest) = (world.start_gateway("a"), world.start_gateway("guest"));
     for (broker, topic) in [(a, "public/1"), (a, "private/1"), (guest, "guest/1"), (guest, "private/2")] {
         world.retain(broker, topic, "x");
@@ -310,7 +304,7 @@ fn bounds_apply_in_both_directions_and_a_wider_one_brings_the_rest() {
 
 #[test]
 fn a_full_map_evicts_tombstones_then_refuses_and_drops_and_a_higher_limit_repairs_it() {
-    let mut world = world();
+    let mut world = World::new();
     let large = world.start_gateway("large");
     world.config_ext.retained.max_messages = 2;
     let small = world.start_gateway("small");
@@ -338,7 +332,7 @@ fn a_full_map_evicts_tombstones_then_refuses_and_drops_and_a_higher_limit_repair
 
 #[test]
 fn a_gateway_without_a_log_recovers_its_map_and_passes_it_on() {
-    let mut world = world();
+    let mut world = World::new();
     let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
     world.retain(a, "kept", "1");
     for (payload, expected) in [("2", &[("kept", "1"), ("t", "2")][..]), ("", &[("kept", "1")])] {

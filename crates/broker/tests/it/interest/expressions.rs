@@ -1,6 +1,6 @@
 //! Expression tests are evaluated at the publisher's broker, for every kind of subscription and in every direction.
 
-use crate::support::{HOUR, SECOND, SETTLE_TIME, World, durable_subscription, parse};
+use crate::support::{HOUR, Release, SECOND, SETTLE_TIME, World, durable_subscription, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
 
@@ -33,9 +33,8 @@ fn chain() -> (World, [BrokerId; 4]) {
 /// A [`chain`] in which some brokers state their capabilities. The others behave like release 0.1.2.
 fn chain_where(states: [bool; 4]) -> (World, [BrokerId; 4]) {
     let mut world = World::new();
-    world.is_extended = true;
     let [left, a, b, right] = [(0, "left"), (1, "a"), (2, "b"), (3, "right")].map(|(place, name)| {
-        world.config_ext.run = states[place].then(RunConfig::default);
+        world.release = if states[place] { Release::Current } else { Release::V0_1_2 };
         if matches!(place, 1 | 2) { world.start_with_log(name) } else { world.start_leaf_with_log(name) }
     });
     world.link(a, b);
@@ -236,7 +235,7 @@ fn each_publisher_gets_its_own_form_of_a_full_sync() {
         let (mut world, [_, new, to, _]) = chain_where([true; 4]);
         let late = world.start_with_log("late");
         world.await_publish(late, 9, event(0));
-        world.config_ext.run = None;
+        world.release = Release::V0_1_2;
         let old = world.start_with_log("old");
         world.link(old, to);
         subscribe_keywords(&mut world, to, count);

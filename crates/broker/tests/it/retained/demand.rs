@@ -4,7 +4,7 @@ use super::*;
 
 /// A hub and two sites.
 fn sites(is_wanted_only: bool) -> (World, [BrokerId; 3]) {
-    let mut world = world();
+    let mut world = World::new();
     let hub = world.start_gateway("hub");
     world.config_ext.keep_alive = 60 * SECOND;
     (world.config_ext.retained.is_wanted_only, world.config_ext.keep_unwanted_local) = (is_wanted_only, true);

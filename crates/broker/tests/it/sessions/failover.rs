@@ -4,7 +4,7 @@ use super::*;
 
 /// The replicated broker "set", its neighbour and its leaf, each with a gateway.
 fn network() -> (World, [BrokerId; 3]) {
-    let mut world = new_world();
+    let mut world = World::new();
     let brokers = [world.start_replicated("set"), world.start_with_log("other"), world.start_leaf_with_log("leaf")];
     for broker in brokers {
         watch(&mut world, broker);

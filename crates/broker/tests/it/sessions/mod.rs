@@ -23,12 +23,6 @@ struct Holder {
     opening: u64,
 }
 
-fn new_world() -> World {
-    let mut world = World::new();
-    world.is_extended = true;
-    world
-}
-
 fn change(build: impl FnOnce(&mut SessionChange)) -> SessionChange {
     let mut change = SessionChange::default();
     build(&mut change);

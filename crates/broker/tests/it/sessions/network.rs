@@ -1,7 +1,7 @@
 //! Claims across brokers and leaves.
 
 use super::*;
-use crate::support::{HOUR, event};
+use crate::support::{HOUR, Release, event};
 
 pub(super) fn leaf(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
     let leaf = world.start_leaf_with_log(name);
@@ -18,7 +18,7 @@ fn rejection(reply: Option<Reply>) -> Option<RejectionKind> {
 
 #[test]
 fn a_session_at_a_nested_leaf_is_taken_over_from_a_leaf_of_another_broker() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     let (site, other) = (leaf(&mut world, "site", a), leaf(&mut world, "other", b));
     let home = leaf(&mut world, "home", site);
@@ -41,7 +41,7 @@ fn a_session_at_a_nested_leaf_is_taken_over_from_a_leaf_of_another_broker() {
 
 #[test]
 fn a_holder_that_does_not_release_is_fenced() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     let old = Holder::open(&mut world, a, "s", OpenMode::Clean, with_will());
     let new = Holder::open(&mut world, b, "s", OpenMode::Clean, SessionChange::default());
@@ -54,7 +54,7 @@ fn a_holder_that_does_not_release_is_fenced() {
 
 #[test]
 fn concurrent_claims_of_a_new_name_create_one_session() {
-    let mut world = new_world();
+    let mut world = World::new();
     let brokers: [_; 3] = cores(&mut world);
     let claims = brokers.map(|broker| Holder::claim(&mut world, broker, "s", OpenMode::Resume, persistent()));
     world.advance(8 * SECOND);
@@ -64,7 +64,7 @@ fn concurrent_claims_of_a_new_name_create_one_session() {
 
 #[test]
 fn an_unreachable_home_blocks_only_its_sessions_until_a_clean_start() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     Holder::resume(&mut world, a, "s").release(&mut world);
     world.kill(a);
@@ -89,7 +89,7 @@ fn an_unreachable_home_blocks_only_its_sessions_until_a_clean_start() {
 
 #[test]
 fn a_broker_that_returns_reports_only_the_sessions_that_have_not_moved() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     for name in ["moved", "dead"] {
         Holder::open(&mut world, a, name, OpenMode::Clean, with_will());
@@ -108,7 +108,7 @@ fn a_broker_that_returns_reports_only_the_sessions_that_have_not_moved() {
 #[test]
 fn a_broker_that_returns_waits_for_its_leaf_but_not_for_long() {
     for (returns, expected) in [(true, &["dead"][..]), (false, &["dead", "moved"])] {
-        let mut world = new_world();
+        let mut world = World::new();
         let [a] = cores(&mut world);
         let site = leaf(&mut world, "site", a);
         for name in ["moved", "dead"] {
@@ -133,7 +133,7 @@ fn a_broker_that_returns_waits_for_its_leaf_but_not_for_long() {
 
 #[test]
 fn the_holders_of_a_shared_session_take_turns_and_inherit_unacknowledged_events() {
-    let mut world = new_world();
+    let mut world = World::new();
     let brokers: [_; 2] = cores(&mut world);
     let [first, second] = brokers.map(|broker| Holder::open(&mut world, broker, "s", OpenMode::Shared, persistent()));
     second.update(&mut world, subscribe("all", "x > 0"));
@@ -149,7 +149,7 @@ fn the_holders_of_a_shared_session_take_turns_and_inherit_unacknowledged_events(
 
 #[test]
 fn a_leaf_hears_nothing_of_other_claims_and_idle_links_carry_nothing() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     let site = leaf(&mut world, "site", a);
     Holder::resume(&mut world, site, "own").release(&mut world);
@@ -165,7 +165,7 @@ fn a_leaf_hears_nothing_of_other_claims_and_idle_links_carry_nothing() {
 
 #[test]
 fn a_leaf_with_a_silent_uplink_still_opens_sessions_and_the_later_claim_wins() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a] = cores(&mut world);
     let site = leaf(&mut world, "site", a);
     let old = Holder::open(&mut world, a, "s", OpenMode::Clean, with_will());
@@ -182,7 +182,7 @@ fn a_leaf_with_a_silent_uplink_still_opens_sessions_and_the_later_claim_wins() {
 
 #[test]
 fn a_leaf_with_a_silent_uplink_resumes_its_own_sessions_and_replaces_no_other() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a] = cores(&mut world);
     let site = leaf(&mut world, "site", a);
     for (home, name) in [(a, "other"), (site, "own")] {
@@ -198,13 +198,13 @@ fn a_leaf_with_a_silent_uplink_resumes_its_own_sessions_and_replaces_no_other() 
 
 #[test]
 fn a_restricted_leaf_cannot_take_a_session_and_an_old_parent_is_not_asked() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a] = cores(&mut world);
     let holder = Holder::resume(&mut world, a, "s");
     let restricted = leaf(&mut world, "restricted", a);
     let link = LinkId(world.status(a).leaves[0].link);
     world.input_ext(a, InputExt::LeafTrust { link, is_restricted: true });
-    world.old_releases.insert(a);
+    world.present_as(a, Release::V0_1_0);
     let below_old = leaf(&mut world, "below old", a);
     for leaf in [restricted, below_old] {
         let claim = Holder::claim(&mut world, leaf, "s", OpenMode::Resume, persistent());
@@ -216,7 +216,7 @@ fn a_restricted_leaf_cannot_take_a_session_and_an_old_parent_is_not_asked() {
 
 #[test]
 fn a_home_that_stays_away_for_a_month_is_forgotten() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     Holder::resume(&mut world, a, "s").release(&mut world);
     world.kill(a);
@@ -229,7 +229,7 @@ fn a_home_that_stays_away_for_a_month_is_forgotten() {
 
 #[test]
 fn a_claim_continues_as_soon_as_routes_avoid_a_paused_broker() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, paused, b] = cores(&mut world);
     world.cut(a, b);
     world.link_with_cost(a, b, 1_000_000);
@@ -246,7 +246,7 @@ fn a_claim_continues_as_soon_as_routes_avoid_a_paused_broker() {
 
 #[test]
 fn a_claim_needs_no_second_attempt_when_the_silent_broker_becomes_unreachable() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, paused] = cores(&mut world);
     world.mute(a, paused);
     let claim = Holder::claim(&mut world, a, "s", OpenMode::Resume, persistent());
@@ -259,10 +259,8 @@ fn a_claim_needs_no_second_attempt_when_the_silent_broker_becomes_unreachable() 
 
 #[test]
 fn retiring_a_nested_leaf_frees_its_sessions_at_every_broker() {
-    let mut world = new_world();
-    world.config_ext.run = Some(RunConfig::default());
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
-    world.input_ext(b, InputExt::LogFormat(LOG_FORMAT));
     let [depot, van] = ["depot", "van"].map(|name| world.start_leaf_with_log(name));
     for (leaf, parent) in [(depot, a), (van, depot)] {
         world.attach(leaf, parent);

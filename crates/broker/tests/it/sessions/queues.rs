@@ -1,7 +1,7 @@
 //! One session at its home.
 
 use super::*;
-use crate::support::{HOUR, durable_subscription, event};
+use crate::support::{HOUR, Release, durable_subscription, event};
 
 fn publish_all(world: &mut World, broker: BrokerId, values: impl IntoIterator<Item = i64>) {
     for x in values {
@@ -19,7 +19,7 @@ fn restart(world: &mut World, broker: BrokerId) {
 fn a_queue_keeps_its_order_and_numbers_through_filter_changes_and_restarts() {
     // The second amount passes through checkpoints.
     for padding in [0, 120] {
-        let mut world = new_world();
+        let mut world = World::new();
         let [home] = cores(&mut world);
         let holder = Holder::resume(&mut world, home, "s");
         holder.update(&mut world, subscribe("low", "x < 10 AND x > 0"));
@@ -42,7 +42,7 @@ fn a_queue_keeps_its_order_and_numbers_through_filter_changes_and_restarts() {
 
 #[test]
 fn other_events_pass_in_order_only_while_there_is_a_holder() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     let holder = Holder::resume(&mut world, home, "s");
     holder.update(&mut world, subscribe("all", "x > 0"));
@@ -59,7 +59,7 @@ fn other_events_pass_in_order_only_while_there_is_a_holder() {
 
 #[test]
 fn a_broker_without_a_log_queues_in_memory_up_to_the_limit() {
-    let mut world = new_world();
+    let mut world = World::new();
     let home = world.start("core0");
     let holder = Holder::resume(&mut world, home, "s");
     holder.update(&mut world, subscribe("all", "x > 0"));
@@ -76,7 +76,7 @@ fn a_broker_without_a_log_queues_in_memory_up_to_the_limit() {
 
 #[test]
 fn a_new_subscription_gets_no_older_event_that_arrives_late() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home, source] = cores(&mut world);
     let holder = Holder::resume(&mut world, home, "s");
     holder.update(&mut world, subscribe("low", "x = 1"));
@@ -99,7 +99,7 @@ fn retention_counts_what_it_takes_from_a_queue_or_keeps_it() {
     for (policy, expected, lost) in
         [(RetentionPolicy::Evict, &[(3, 3)][..], 2), (RetentionPolicy::Refuse, &[(1, 1), (2, 2), (3, 3)], 0)]
     {
-        let mut world = new_world();
+        let mut world = World::new();
         world.config_ext.retention = policy;
         let [home] = cores(&mut world);
         Holder::resume(&mut world, home, "s").update(&mut world, subscribe("all", "x > 0"));
@@ -117,7 +117,7 @@ fn retention_counts_what_it_takes_from_a_queue_or_keeps_it() {
 
 #[test]
 fn adoption_merges_backlogs_in_order_and_deletes_the_subscriptions() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     for (name, filter) in [("low", "x < 3"), ("high", "x > 1")] {
         let command = durable_subscription(name, filter);
@@ -141,7 +141,7 @@ fn adoption_merges_backlogs_in_order_and_deletes_the_subscriptions() {
 
 #[test]
 fn an_alarm_counts_downtime_and_repeats_until_it_is_handled() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     let holder = Holder::resume(&mut world, home, "s");
     holder.update(&mut world, change(|it| it.alarm = Some(Some(HOUR))));
@@ -163,7 +163,7 @@ fn an_alarm_counts_downtime_and_repeats_until_it_is_handled() {
 
 #[test]
 fn a_refused_change_has_no_effect() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     let holder = Holder::resume(&mut world, home, "s");
     let mut too_many = subscribe("a", "x = 1");
@@ -182,7 +182,7 @@ fn a_refused_change_has_no_effect() {
 
 #[test]
 fn a_full_disk_acknowledges_nothing_and_still_admits_clean_sessions() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     world.disks.get_mut(&home).unwrap().is_full = true;
     let holder = Holder::open(&mut world, home, "s", OpenMode::Clean, with_will());
@@ -196,7 +196,7 @@ fn a_full_disk_acknowledges_nothing_and_still_admits_clean_sessions() {
 
 #[test]
 fn the_values_of_all_sessions_are_limited_so_that_they_fit_into_a_checkpoint() {
-    let mut world = new_world();
+    let mut world = World::new();
     let home = world.start("core0");
     // The sessions share this value's memory.
     let value = SessionEntry::value(vec![0_u8; (3 << 20) - 1_024]);
@@ -214,7 +214,7 @@ fn the_values_of_all_sessions_are_limited_so_that_they_fit_into_a_checkpoint() {
 
 #[test]
 fn a_failed_log_does_not_confirm_a_subscription_of_a_persistent_session() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     let holder = Holder::resume(&mut world, home, "s");
     world.input(home, Input::StorageFailed { reason: "the disk is broken".into() });
@@ -225,7 +225,7 @@ fn a_failed_log_does_not_confirm_a_subscription_of_a_persistent_session() {
 
 #[test]
 fn a_full_disk_lets_a_session_resume_with_its_queue_but_creates_no_persistent_one() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     let holder = Holder::resume(&mut world, home, "s");
     holder.update(&mut world, subscribe("all", "x > 0"));
@@ -240,7 +240,7 @@ fn a_full_disk_lets_a_session_resume_with_its_queue_but_creates_no_persistent_on
 
 #[test]
 fn the_status_lists_the_longest_queues_after_the_durable_subscriptions() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
     let command = durable_subscription("work", "x > 0");
     world.input(home, Input::Command { client: ClientId(1), request: RequestId(1), command });
@@ -260,7 +260,7 @@ fn the_status_lists_the_longest_queues_after_the_durable_subscriptions() {
 
 #[test]
 fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
-    let mut world = new_world();
+    let mut world = World::of(Release::V0_1_2);
     let [home] = cores(&mut world);
     let publish_state_and_alarm = |world: &mut World, x| {
         let state = event("x", x).to_builder().attribute("mqtt.retain", true).build().unwrap();
@@ -272,10 +272,9 @@ fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
     publish_state_and_alarm(&mut world, 10);
     assert_eq!(holder.take(&mut world), [(1, 10), (2, 11)]);
     holder.update(&mut world, change(|it| it.ack = vec![1]));
-    world.config_ext.run = Some(RunConfig::default());
+    world.release = Release::Current;
     for (x, expected) in [(20, &[(2, 11), (0, 20), (3, 21)][..]), (30, &[(2, 11), (3, 21), (0, 30), (4, 31)])] {
         restart(&mut world, home);
-        world.input_ext(home, InputExt::LogFormat(LOG_FORMAT));
         let holder = Holder::resume(&mut world, home, "s");
         publish_state_and_alarm(&mut world, x);
         assert_eq!(holder.take(&mut world), expected);
@@ -284,7 +283,7 @@ fn retained_qos_0_messages_only_pass_and_an_older_log_keeps_its_numbers() {
 
 #[test]
 fn a_change_is_confirmed_only_when_it_is_stored() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [broker] = cores(&mut world);
     let holder = Holder::resume(&mut world, broker, "device");
     holder.update(&mut world, change(|it| it.put.push(("first".into(), SessionEntry::value("1")))));
@@ -295,9 +294,8 @@ fn a_change_is_confirmed_only_when_it_is_stored() {
 
 #[test]
 fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [home] = cores(&mut world);
-    world.input_ext(home, InputExt::LogFormat(LOG_FORMAT));
     let filters = vec![NamedFilter::new("a", parse(&format!("x = '{}'", "a".repeat(2_000))))];
     world
         .call(home, 1, CommandExt::FilterSet { name: "set".into(), command: SetCommand::Put(filters.into()).into() })
@@ -311,7 +309,6 @@ fn sessions_sets_and_stored_tables_share_the_room_in_a_checkpoint() {
     world.kill(home);
     world.config_ext.retained.max_bytes = (992 << 20) - 10_000;
     let [home] = cores(&mut world);
-    world.input_ext(home, InputExt::LogFormat(LOG_FORMAT));
 
     let holder = Holder::resume(&mut world, home, "s");
     let value = |bytes| change(|it| it.put.push(("a".into(), SessionEntry::value(vec![0; bytes]))));

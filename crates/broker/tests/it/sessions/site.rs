@@ -20,7 +20,7 @@ fn problems(world: &mut World, broker: BrokerId) -> Vec<String> {
 
 #[test]
 fn each_site_has_its_own_client_ids_but_shares_other_names() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let brokers = [hub, site(&mut world, "north", hub), site(&mut world, "south", hub)];
     world.crossings.clear();
@@ -36,7 +36,7 @@ fn each_site_has_its_own_client_ids_but_shares_other_names() {
 
 #[test]
 fn a_site_with_a_silent_uplink_opens_sessions_at_once_also_at_its_lower_leaves() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let top = site(&mut world, "top", hub);
     let lower = leaf(&mut world, "lower", top);
@@ -56,7 +56,7 @@ fn a_site_with_a_silent_uplink_opens_sessions_at_once_also_at_its_lower_leaves()
 
 #[test]
 fn a_session_keeps_its_queue_while_the_setting_is_switched_on_and_off() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let edge = leaf(&mut world, "edge", hub);
     let holder = Holder::resume(&mut world, edge, ID);
@@ -84,7 +84,7 @@ fn a_session_keeps_its_queue_while_the_setting_is_switched_on_and_off() {
 
 #[test]
 fn a_session_outside_a_new_site_neither_blocks_its_client_nor_ends() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let edge = leaf(&mut world, "edge", hub);
     for broker in [hub, edge] {
@@ -98,7 +98,7 @@ fn a_session_outside_a_new_site_neither_blocks_its_client_nor_ends() {
 
 #[test]
 fn the_wills_of_a_restarted_site_do_not_wait_for_its_parent() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let edge = site(&mut world, "edge", hub);
     Holder::open(&mut world, edge, ID, OpenMode::Clean, with_will());
@@ -112,7 +112,7 @@ fn the_wills_of_a_restarted_site_do_not_wait_for_its_parent() {
 
 #[test]
 fn repeated_evictions_and_a_silent_uplink_are_problems_without_the_setting() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let [north, south] = ["north", "south"].map(|name| leaf(&mut world, name, hub));
     for _ in 0..5 {
@@ -136,7 +136,7 @@ fn records_often(world: &mut World, broker: BrokerId) -> bool {
 
 #[test]
 fn an_idle_site_appends_nothing_and_its_sessions_never_expire_early() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [hub] = cores(&mut world);
     let (edge, plain) = (site(&mut world, "edge", hub), leaf(&mut world, "plain", hub));
     assert_eq!([hub, edge, plain].map(|it| records_often(&mut world, it)), [true, false, false]);
@@ -161,7 +161,7 @@ fn an_idle_site_appends_nothing_and_its_sessions_never_expire_early() {
 #[test]
 fn a_leaf_records_its_running_time_until_its_events_have_expired() {
     for has_checkpoint in [false, true] {
-        let mut world = new_world();
+        let mut world = World::new();
         let [hub] = cores(&mut world);
         let edge = site(&mut world, "edge", hub);
         publish(&mut world, edge, Mode::Durable, event("enroute.ttl", 400));

@@ -64,7 +64,7 @@ fn totals(world: &mut World, brokers: &[BrokerId]) -> (u64, u64) {
 #[test]
 fn two_imported_sessions_become_one_with_each_event_once_and_in_order() {
     for order in [[0, 1], [1, 0]] {
-        let mut world = new_world();
+        let mut world = World::new();
         let (brokers, filters) = (cores::<2>(&mut world), ["x < 4", "x > 2"]);
         for index in order {
             subscribe_as_before(&mut world, brokers[index], filters[index]);
@@ -84,7 +84,7 @@ fn two_imported_sessions_become_one_with_each_event_once_and_in_order() {
 #[test]
 fn a_converted_backlog_joins_a_newer_session_and_survives_its_restart() {
     for (old_home, new_home) in [(0, 1), (2, 1), (0, 3), (2, 3)] {
-        let mut world = new_world();
+        let mut world = World::new();
         let [a, b] = cores(&mut world);
         let brokers = [a, b, leaf(&mut world, "below a", a), leaf(&mut world, "below b", b)];
         subscribe_as_before(&mut world, brokers[old_home], "x > 0");
@@ -106,7 +106,7 @@ fn a_converted_backlog_joins_a_newer_session_and_survives_its_restart() {
 #[test]
 fn a_connected_client_is_disconnected_only_for_subscriptions_that_it_lacks() {
     for filter in ["x > 0", "x > 100"] {
-        let mut world = new_world();
+        let mut world = World::new();
         let [a, b] = cores(&mut world);
         subscribe_as_before(&mut world, a, "x > 0");
         publish_all(&mut world, a, [1, 2]);
@@ -123,7 +123,7 @@ fn a_connected_client_is_disconnected_only_for_subscriptions_that_it_lacks() {
 
 #[test]
 fn a_clean_start_discards_the_converted_backlog_and_that_is_counted() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b] = cores(&mut world);
     subscribe_as_before(&mut world, a, "x > 0");
     publish_all(&mut world, a, [1, 2]);
@@ -136,7 +136,7 @@ fn a_clean_start_discards_the_converted_backlog_and_that_is_counted() {
 
 #[test]
 fn a_superseded_session_waits_for_the_events_of_an_unreachable_source() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a, b, source] = cores(&mut world);
     subscribe_as_before(&mut world, a, "x > 0");
     publish_all(&mut world, source, [1]);
@@ -158,7 +158,7 @@ fn a_superseded_session_waits_for_the_events_of_an_unreachable_source() {
 #[test]
 fn a_transfer_survives_a_crash_of_either_home_at_any_moment() {
     for (crashed, delay) in (0..2).flat_map(|crashed| (0..12).map(move |delay| (crashed, delay))) {
-        let mut world = new_world();
+        let mut world = World::new();
         let brokers @ [a, b] = cores(&mut world);
         subscribe_as_before(&mut world, a, "x > 0");
         publish_all(&mut world, a, [1, 2]);
@@ -178,7 +178,7 @@ fn a_transfer_survives_a_crash_of_either_home_at_any_moment() {
 
 #[test]
 fn a_converted_session_that_is_resumed_in_a_partition_inherits_from_the_newer_one() {
-    let mut world = new_world();
+    let mut world = World::new();
     let [a] = cores(&mut world);
     let site = leaf(&mut world, "site", a);
     subscribe_as_before(&mut world, site, "x > 0");

@@ -21,7 +21,6 @@ fn id(name: &str) -> BrokerId {
 impl Fleet {
     fn new(has_archive: bool) -> Fleet {
         let mut fleet = Fleet { world: World::new(), bookmark: Vec::new() };
-        (fleet.world.is_extended, fleet.world.config_ext.run) = (true, Some(RunConfig::default()));
         fleet.world.config_ext.keep_alive = 60 * SECOND;
         fleet.world.config_ext.archive = has_archive.then(ArchiveConfig::default);
         fleet.start_hub("a");
@@ -30,8 +29,7 @@ impl Fleet {
     }
 
     fn start_hub(&mut self, name: &str) {
-        let hub = self.world.start_with_log(name);
-        self.world.input_ext(hub, InputExt::LogFormat(LOG_FORMAT));
+        self.world.start_with_log(name);
         if ["a", "b"].iter().all(|hub| self.world.brokers.contains_key(&id(hub))) {
             self.world.link(id("a"), id("b"));
         }
@@ -40,7 +38,6 @@ impl Fleet {
 
     fn start_leaf(&mut self, name: &str, hub: &str) {
         let leaf = self.world.start_leaf_with_log(name);
-        self.world.input_ext(leaf, InputExt::LogFormat(LOG_FORMAT));
         self.world.attach(leaf, id(hub));
         self.world.advance(SETTLE_TIME);
     }
@@ -394,9 +391,6 @@ fn a_hub_passes_a_hole_in_its_archive_only_when_the_leaf_is_retired() {
 fn a_new_hub_archives_a_leaf_that_parks_within_its_first_second() {
     let mut fleet = Fleet::new(true);
     let (hub, van) = (fleet.world.start_with_log("lone"), fleet.world.start_leaf_with_log("van"));
-    for broker in [hub, van] {
-        fleet.world.input_ext(broker, InputExt::LogFormat(LOG_FORMAT));
-    }
     fleet.world.attach(van, hub);
     fleet.world.advance(SECOND / 4);
     fleet.world.publish_in(Mode::Durable, van, 1);

@@ -19,7 +19,6 @@ impl Home {
     fn new() -> Home {
         let mut world = World::new();
         let id = world.start_with_log("home");
-        world.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
         let mut home = Home { world, id, published: Default::default() };
         for tenant in 0..TENANTS {
             home.attach(tenant, None);
@@ -117,10 +116,9 @@ fn a_consumer_reads_only_where_its_backlog_is() {
 
 #[test]
 fn a_checkpoint_of_either_format_covers_an_event_that_is_not_stored_yet() {
-    for format in [1, LOG_FORMAT] {
-        let mut world = World::new();
+    for release in [Release::V0_1_2, Release::Current] {
+        let mut world = World::of(release);
         let id = world.start_with_log("home");
-        world.input_ext(id, InputExt::LogFormat(format));
         world.subscribe_durably(id, 1);
         world.disconnect(id, 1);
         world.advance(SETTLE_TIME);

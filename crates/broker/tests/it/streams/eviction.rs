@@ -3,18 +3,6 @@
 use crate::support::*;
 use enroute_broker::*;
 
-pub(super) fn new_world() -> World {
-    let mut world = World::new();
-    (world.is_extended, world.config_ext.run) = (true, Some(RunConfig::default()));
-    world
-}
-
-pub(super) fn start(world: &mut World, name: &str) -> BrokerId {
-    let broker = world.start_with_log(name);
-    world.input_ext(broker, InputExt::LogFormat(LOG_FORMAT));
-    broker
-}
-
 /// Ends the current segment, and returns its last position.
 pub(super) fn seal(world: &mut World, broker: BrokerId) -> Position {
     world.advance(SETTLE_TIME);
@@ -31,8 +19,8 @@ pub(super) fn evict(world: &mut World, broker: BrokerId, upto: Position) {
 
 #[test]
 fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
-    let mut world = new_world();
-    let broker = start(&mut world, "a");
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
     world.subscribe_durably(broker, 1);
     world.disconnect(broker, 1);
     world.publish_in(Mode::Durable, broker, -1);
@@ -61,8 +49,8 @@ fn a_wider_filter_does_not_hide_the_eviction_of_a_later_event() {
 
 #[test]
 fn a_wider_filter_of_a_drained_subscription_matches_no_earlier_event() {
-    let mut world = new_world();
-    let broker = start(&mut world, "a");
+    let mut world = World::new();
+    let broker = world.start_with_log("a");
     world.subscribe_durably(broker, 1);
     world.disconnect(broker, 1);
     world.publish_in(Mode::Durable, broker, -1);
@@ -75,8 +63,8 @@ fn a_wider_filter_of_a_drained_subscription_matches_no_earlier_event() {
 #[test]
 fn a_deleted_segment_is_a_gap_only_if_it_had_an_unread_event() {
     for unread in [0, 1] {
-        let mut world = new_world();
-        let [source, reader] = ["source", "reader"].map(|name| start(&mut world, name));
+        let mut world = World::new();
+        let [source, reader] = ["source", "reader"].map(|name| world.start_with_log(name));
         world.link(source, reader);
         world.subscribe_durably(reader, 1);
         world.publish_in(Mode::Durable, source, 1);
@@ -88,7 +76,7 @@ fn a_deleted_segment_is_a_gap_only_if_it_had_an_unread_event() {
         }
         let upto = seal(&mut world, source);
         world.kill(source);
-        start(&mut world, "source");
+        world.start_with_log("source");
         world.publish_in(Mode::Durable, source, 3);
         evict(&mut world, source, upto);
         world.link(source, reader);
@@ -99,14 +87,14 @@ fn a_deleted_segment_is_a_gap_only_if_it_had_an_unread_event() {
 
 #[test]
 fn an_old_loss_in_a_tables_history_is_no_gap_for_other_subscriptions() {
-    let mut world = new_world();
-    let late = start(&mut world, "late");
+    let mut world = World::new();
+    let late = world.start_with_log("late");
     world.publish_in(Mode::Durable, late, 1);
     let upto = seal(&mut world, late);
     evict(&mut world, late, upto);
     world.publish_in(Mode::Durable, late, 2);
     world.advance(HOUR);
-    let home = start(&mut world, "home");
+    let home = world.start_with_log("home");
     let table = |command| CommandExt::Durable { name: "table".into(), command };
     _ = world.call(home, 2, CommandExt::State("table".into(), StateCommand::Read(0)));
     let (filter, start) = (parse("x > 0"), StartPosition::Ago(2 * HOUR));

@@ -1,6 +1,6 @@
 //! Filter sets.
 
-use super::eviction::{evict, new_world, seal, start};
+use super::eviction::{evict, seal};
 use crate::support::*;
 use enroute_broker::*;
 
@@ -14,14 +14,14 @@ struct Home {
 
 impl Home {
     fn new() -> Home {
-        let mut world = new_world();
-        Home { id: start(&mut world, "home"), world }
+        let mut world = World::new();
+        Home { id: world.start_with_log("home"), world }
     }
 
     fn restart(&mut self, lost_entries: usize) {
         self.world.kill(self.id);
         self.world.disks.get_mut(&self.id).unwrap().lose_last(lost_entries);
-        start(&mut self.world, "home");
+        self.world.start_with_log("home");
         self.world.advance(SECOND);
     }
 
@@ -133,11 +133,10 @@ fn retention_reports_lost_messages_and_keeps_the_filters() {
 #[test]
 fn a_source_sends_only_what_the_current_filters_want() {
     for is_leaf in [false, true] {
-        let mut world = new_world();
-        let source = start(&mut world, "source");
+        let mut world = World::new();
+        let source = world.start_with_log("source");
         let join = |world: &mut World| {
             let id = if is_leaf { world.start_leaf_with_log("home") } else { world.start_with_log("home") };
-            world.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
             if is_leaf {
                 world.attach(id, source)
             } else {
@@ -203,7 +202,7 @@ fn a_set_and_an_ordinary_subscription_never_become_each_other() {
 
 #[test]
 fn a_log_of_format_1_gets_no_set() {
-    let mut world = new_world();
+    let mut world = World::of(Release::V0_1_2);
     let mut home = Home { id: world.start_with_log("home"), world };
     assert_eq!(rejection(home.call(SetCommand::Put(FilterBatch::default()))), RejectionKind::Unsupported);
 }
@@ -236,10 +235,10 @@ fn the_size_of_the_log_limits_the_sets() {
 
 /// A home that was cut off while event 1 was published, the filter "new" was put, and any further events followed.
 fn with_delayed_events(events: i64) -> (Home, BrokerId) {
-    let mut world = new_world();
+    let mut world = World::new();
     world.config_ext.boot_clock = Some((1, 1_000 * SECOND));
-    let source = start(&mut world, "source");
-    let mut home = Home { id: start(&mut world, "home"), world };
+    let source = world.start_with_log("source");
+    let mut home = Home { id: world.start_with_log("home"), world };
     home.world.link(home.id, source);
     home.put(&["old"], "x > 0");
     home.world.publish_in(Mode::Durable, source, 9);

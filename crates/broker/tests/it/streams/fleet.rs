@@ -37,7 +37,6 @@ impl Fleet {
     /// A network whose readers have received the durable event 1 from `van`, and did not want its next one.
     fn new(place: Place) -> Fleet {
         let mut fleet = Fleet { world: World::new(), place };
-        (fleet.world.is_extended, fleet.world.config_ext.run) = (true, Some(RunConfig::default()));
         fleet.world.config_ext.keep_alive = 60 * SECOND;
         for name in ["hub", "far", "shop", "depot", "van"] {
             fleet.start(name);
@@ -57,9 +56,11 @@ impl Fleet {
 
     fn start(&mut self, name: &str) {
         self.world.config_ext.name = format!("{name}-1");
-        let broker =
-            if self.is_core(name) { self.world.start_with_log(name) } else { self.world.start_leaf_with_log(name) };
-        self.world.input_ext(broker, InputExt::LogFormat(LOG_FORMAT));
+        if self.is_core(name) {
+            self.world.start_with_log(name)
+        } else {
+            self.world.start_leaf_with_log(name)
+        };
         self.connect(name);
     }
 
@@ -393,7 +394,6 @@ fn a_new_leafs_reliable_run_is_a_gap_only_where_subscribers_were_cut_off() {
     fleet.stop("new");
     fleet.connect("far");
     let later = fleet.world.start_with_log("later");
-    fleet.world.input_ext(later, InputExt::LogFormat(LOG_FORMAT));
     fleet.world.subscribe_durably(later, CONSUMER);
     fleet.world.link(later, id("hub"));
     fleet.world.advance(SETTLE_TIME);

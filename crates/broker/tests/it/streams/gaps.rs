@@ -2,7 +2,7 @@
 //! never returns.
 
 use super::durable::publish;
-use crate::support::{Disk, HOUR, SETTLE_TIME, World, durable_subscription, event, parse};
+use crate::support::{Disk, HOUR, Release, SETTLE_TIME, World, durable_subscription, event, parse};
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::time::Duration;
@@ -12,7 +12,7 @@ const CONSUMER: u64 = 5;
 /// The places of the source and the reader. A leaf attaches to the hub.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
-    source_is_leaf: bool,
+    pub(crate) source_is_leaf: bool,
     reader_is_leaf: bool,
 }
 
@@ -34,8 +34,11 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(layout: Layout) -> Site {
-        let mut world = World::new();
-        world.is_extended = true;
+        Site::of(Release::default(), layout)
+    }
+
+    pub(crate) fn of(release: Release, layout: Layout) -> Site {
+        let mut world = World::of(release);
         let hub = world.start_with_log("hub");
         let [source, reader] = ["source", "reader"].map(BrokerId::of_peer);
         // This leaves room for a clock that goes back.
@@ -94,6 +97,17 @@ impl Site {
         (self.world.consumed(self.reader, CONSUMER), self.world.gaps(self.reader, CONSUMER).len())
     }
 
+    /// Checks the events after one restore. With lineage, the source's record of the loss can be a second gap.
+    fn assert_restored(&self, events: &[i64]) {
+        let (most, gaps) = (1 + usize::from(self.has_lineage()), self.world.gaps(self.reader, CONSUMER));
+        assert_eq!(self.consumed().0, events, "{:?}", self.layout);
+        assert!((1..=most).contains(&gaps.len()), "{:?}: {gaps:?}", self.layout);
+    }
+
+    pub(crate) fn has_lineage(&self) -> bool {
+        self.world.release == Release::Current
+    }
+
     pub(crate) fn backup(&self) -> Disk {
         self.world.disks[&self.source].clone()
     }
@@ -149,9 +163,9 @@ fn ordinary_restarts_report_no_gap() {
 }
 
 #[test]
-fn a_reader_ahead_of_a_restored_copy_gets_one_gap_and_the_new_events() {
+fn a_reader_ahead_of_a_restored_copy_gets_a_gap_and_the_new_events() {
     for restarts_after_copy in [false, true] {
-        in_each_layout(|site, layout| {
+        in_each_layout(|site, _| {
             let backup = site.backup();
             if restarts_after_copy {
                 site.restart(site.source);
@@ -166,7 +180,7 @@ fn a_reader_ahead_of_a_restored_copy_gets_one_gap_and_the_new_events() {
             site.restart(site.reader);
             site.publish([5]);
             site.consume();
-            assert_eq!(site.consumed(), (vec![1, 2, 4, 5], 1), "{layout:?}");
+            site.assert_restored(&[1, 2, 4, 5]);
         });
     }
 }
@@ -185,7 +199,8 @@ fn the_gap_after_a_clone_covers_what_the_original_published_meanwhile() {
     original.measured_downtime = Some(Duration::ZERO);
     site.restore(original);
     site.publish([4]);
-    assert_eq!(site.consumed().0, [1, 3, 4]);
+    // Lineage leads the reader back to the fork.
+    assert_eq!(site.consumed().0, if site.has_lineage() { &[1, 3, 2, 4][..] } else { &[1, 3, 4] });
     assert!(site.world.gaps(site.reader, CONSUMER).iter().any(|gap| gap.after < skipped.id && skipped.id <= gap.until));
 }
 
@@ -216,7 +231,7 @@ fn a_recorded_loss_is_reported_to_a_reader_that_was_before_it() {
 
 #[test]
 fn events_with_lower_positions_arrive_after_a_restore_with_an_earlier_clock() {
-    in_each_layout(|site, layout| {
+    in_each_layout(|site, _| {
         site.world.kill(site.source);
         // The other brokers forget the source, so nothing makes it choose a higher incarnation.
         site.world.advance(2 * site.world.config.grace);
@@ -225,11 +240,11 @@ fn events_with_lower_positions_arrive_after_a_restore_with_an_earlier_clock() {
         site.publish([2]);
         site.world.advance(2 * site.world.config.grace);
         site.publish([3]);
-        assert_eq!(site.consumed(), (vec![1, 2, 3], 1), "{layout:?}");
+        site.assert_restored(&[1, 2, 3]);
         site.restart(site.reader);
         site.publish([4]);
         site.consume();
-        assert_eq!(site.consumed(), (vec![1, 2, 3, 4], 1), "{layout:?}");
+        site.assert_restored(&[1, 2, 3, 4]);
     });
 }
 
@@ -240,6 +255,10 @@ fn a_source_that_stays_away_is_reported_once_and_loses_nothing_if_it_returns() {
         site.publish([2]);
         site.world.advance(site.world.config.stream_age / 2);
         assert_eq!(site.consumed(), (vec![1], 0), "{layout:?}");
+        if layout.source_is_leaf && site.world.release == Release::Current {
+            // The roster lets readers wait a week for a leaf.
+            site.world.advance(7 * 24 * HOUR);
+        }
         site.world.advance(HOUR);
         assert!(matches!(site.world.gaps(site.reader, CONSUMER), [gap] if gap.is_unreachable()), "{layout:?}");
         assert_eq!(site.world.status(site.reader).counters.gaps, 1, "{layout:?}");
@@ -361,7 +380,8 @@ fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_no
 
 #[test]
 fn a_late_event_from_before_a_restore_reveals_the_loss() {
-    let mut site = Site::new(LAYOUTS[0]);
+    // With lineage, the reader has moved on to the new run before that event arrives.
+    let mut site = Site::of(Release::V0_1_2, LAYOUTS[0]);
     site.consume();
     site.publish([1]);
     let backup = site.backup();

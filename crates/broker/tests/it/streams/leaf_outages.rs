@@ -7,7 +7,6 @@ use enroute_broker::*;
 /// have subscribers that have received three events.
 fn network(mode: Mode) -> (World, [BrokerId; 3], [BrokerId; 2]) {
     let mut world = World::new();
-    world.is_extended = true;
     let [a, b] = ["a", "b"].map(|name| world.start_with_log(name));
     let [sensor, site, device] = ["sensor", "site", "device"].map(|name| world.start_leaf_with_log(name));
     world.link(a, b);

@@ -7,7 +7,6 @@ use std::time::Duration;
 /// Two core brokers, each with a plain and a durable subscription, and a leaf below the first.
 fn site() -> (World, [BrokerId; 2], BrokerId) {
     let mut world = World::new();
-    world.is_extended = true;
     let core = ["a", "b"].map(|name| world.start_with_log(name));
     world.link(core[0], core[1]);
     let leaf = world.start_leaf_with_log("leaf");

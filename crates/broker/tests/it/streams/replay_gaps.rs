@@ -1,8 +1,9 @@
 //! A replay is complete or reports a gap, at core brokers and at leaves.
 
 use super::durable::{acknowledge_all, publish};
+use super::eviction::{evict, seal};
 use super::gaps::{LAYOUTS, Site};
-use crate::support::{HOUR, Inbox, SECOND, SETTLE_TIME, event, parse, replay_command};
+use crate::support::{HOUR, Inbox, Release, SECOND, SETTLE_TIME, event, parse, replay_command};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -204,7 +205,9 @@ fn a_replay_after_an_id_that_is_unknown_or_deleted_reports_a_gap() {
         let [first, second] = [0, 1].map(|index| inbox(&site).durable[index].1.id);
         site.restore(backup);
         site.publish([3]);
-        for (after, expected) in [(first, 0), (second, 1)] {
+        // A leaf has pushed event 2 to its hub, whose trail then reveals the loss to every reader.
+        let is_recorded = site.has_lineage() && layout.source_is_leaf;
+        for (after, expected) in [(first, usize::from(is_recorded)), (second, 1)] {
             replay(&mut site, Duration::ZERO, vec![after]);
             assert_eq!(replayed(&site), (vec![3], vec![expected]), "{layout:?}");
         }
@@ -273,11 +276,11 @@ fn an_unreachable_source_is_counted_once_when_it_is_given_up() {
 
 #[test]
 fn a_parent_of_release_0_1_1_is_not_asked_for_a_relay() {
-    let mut site = Site::new(LAYOUTS[2]);
+    let mut site = Site::of(Release::V0_1_2, LAYOUTS[2]);
+    site.world.release = Release::default();
     site.publish([1]);
-    site.world.is_extended = false;
-    site.world.cut(site.reader, site.hub);
-    site.connect(site.reader);
+    site.world.present_as(site.hub, Release::V0_1_1);
+    site.restart(site.reader);
     site.world.crossings.clear();
     replay(&mut site, HOUR, vec![]);
     assert_eq!(replayed(&site), (vec![], vec![1]));
@@ -290,8 +293,9 @@ fn a_new_broker_that_starts_at_the_oldest_event_gets_no_gap_for_earlier_ones() {
         let mut site = Site::new(layout);
         site.world.kill(site.reader);
         site.publish([1]);
-        let disk = site.world.disks.get_mut(&site.source).expect("a log");
-        disk.released = disk.end();
+        let upto = seal(&mut site.world, site.source);
+        evict(&mut site.world, site.source, upto);
+        seal(&mut site.world, site.source);
         site.restart(site.source);
         site.publish([2]);
         site.world.advance(HOUR);

@@ -9,7 +9,6 @@ const VALVE: u64 = 2;
 /// A hub and a leaf with one retrieving subscription, which has received message 1.
 fn site() -> (World, BrokerId, BrokerId) {
     let mut world = World::new();
-    (world.is_extended, world.config_ext.run) = (true, Some(RunConfig::default()));
     (world.config_ext.retained.is_wanted_only, world.config_ext.retained.is_kept_from_start) = (true, true);
     let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
     world.attach(leaf, hub);

@@ -1,7 +1,7 @@
 //! Catch-up and replays on slow and distant links: their bytes, their duration, and the delay of other events.
 
 use super::durable::acknowledge_all;
-use crate::support::{HOUR, SECOND, SETTLE_TIME, World, event, frame_bytes, replay_command};
+use crate::support::{HOUR, Release, SECOND, SETTLE_TIME, World, event, frame_bytes, replay_command};
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::ops::RangeInclusive;
@@ -36,9 +36,7 @@ struct Site {
 
 impl Site {
     fn new(direction: Direction, (kbit, round_trip): (u64, u64)) -> Site {
-        let mut world = World::new();
-        world.is_extended = true;
-        Site::in_world(world, direction, (kbit, round_trip))
+        Site::in_world(World::new(), direction, (kbit, round_trip))
     }
 
     fn in_world(mut world: World, direction: Direction, (kbit, round_trip): (u64, u64)) -> Site {
@@ -294,8 +292,7 @@ fn a_catch_up_between_core_brokers_survives_lost_messages() {
 #[test]
 fn brokers_that_do_not_pace_still_catch_up() {
     for direction in DIRECTIONS {
-        let mut world = World::new();
-        world.hides_pacing = true;
+        let world = World::of(Release::V0_1_1);
         let mut site = Site::in_world(world, direction, (1_000, 100));
         site.cut();
         site.publish(2..=3_000);
@@ -355,7 +352,6 @@ fn both_ends_show_a_backlog_until_it_has_arrived() {
 fn a_replay_waits_for_the_first_events_of_a_distant_leaf() {
     for (published, is_muted) in [(0, false), (3, false), (3, true)] {
         let mut world = World::new();
-        world.is_extended = true;
         let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
         world.slow_down(hub, leaf, 64, 3 * SECOND);
         world.attach(leaf, hub);

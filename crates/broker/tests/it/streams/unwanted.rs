@@ -6,7 +6,7 @@ use enroute_broker::*;
 /// Two core brokers, and a leaf below the first. The second has a durable subscription for `x >= 100`.
 fn site() -> (World, [BrokerId; 2], BrokerId) {
     let mut world = World::new();
-    (world.is_extended, world.config_ext.keep_unwanted_local) = (true, true);
+    world.config_ext.keep_unwanted_local = true;
     let core = ["a", "b"].map(|name| world.start_with_log(name));
     world.link(core[0], core[1]);
     let leaf = world.start_leaf_with_log("leaf");

@@ -1,18 +1,17 @@
 //! An uplink carries only what its own site needs.
 
+use crate::support::Release;
 use crate::support::*;
 use enroute_broker::*;
 
 fn hub() -> (World, BrokerId) {
     let mut world = World::new();
-    (world.is_extended, world.config_ext.run) = (true, Some(RunConfig::default()));
     let hub = world.start_with_log("hub");
     (world, hub)
 }
 
 fn join(world: &mut World, name: &str, parent: BrokerId) -> BrokerId {
     let leaf = world.start_leaf_with_log(name);
-    world.input_ext(leaf, InputExt::LogFormat(LOG_FORMAT));
     world.attach(leaf, parent);
     world.advance(SETTLE_TIME);
     leaf
@@ -84,10 +83,9 @@ fn a_delayed_request_skips_no_event_of_its_subscription() {
 
 #[test]
 fn a_hub_of_an_earlier_release_serves_a_new_subscription() {
-    let mut world = World::new();
-    world.is_extended = true;
+    let mut world = World::of(Release::V0_1_2);
     let hub = world.start_with_log("hub");
-    world.config_ext.run = Some(RunConfig::default());
+    world.release = Release::Current;
     let leaf = join(&mut world, "leaf", hub);
     publish(&mut world, hub, 1..=50);
     world.subscribe_durably(leaf, 2);

@@ -1,6 +1,8 @@
 //! The text of outputs in transcripts.
 
 use super::World;
+use super::world::is_control;
+use enroute_broker::output::Output;
 use enroute_broker::*;
 
 /// Formats an output as one line.
@@ -10,6 +12,9 @@ pub(super) fn describe(world: &World, id: BrokerId, output: &Output) -> String {
     let me = name(id);
     match output {
         Output::Send { link, message } => format!("{me} -> {}: {}", peer(*link), describe_message(message, &name)),
+        Output::Forward { link, frame } if is_control(frame) => {
+            format!("{me} -> {}: control frame of {}", peer(*link), name(frame.id.origin))
+        }
         Output::Forward { link, frame } => {
             let destinations: Vec<String> = frame.destinations.iter().map(|&id| name(id)).collect();
             let (to, id, destinations) = (peer(*link), frame.id.sequence, destinations.join(" "));
@@ -33,13 +38,17 @@ pub(super) fn describe(world: &World, id: BrokerId, output: &Output) -> String {
         Output::TakenOver { client, name } => format!("{me} tells client {} that {name} is taken over", client.0),
         Output::CaughtUp { client, name } => format!("{me} tells client {} that {name} has caught up", client.0),
         Output::Append { at, entry } => format!("{me} appends {} bytes at {}", entry.len(), at.number),
-        Output::Checkpoint(checkpoint) => format!("{me} begins a part of its log with {} bytes", checkpoint.len()),
-        Output::Fetch { read: _, after, bytes: _ } => format!("{me} reads its log after {after:?}"),
+        Output::Checkpoint(checkpoint) => {
+            format!("{me} begins a part of its log with {} bytes", checkpoint.to_bytes().len())
+        }
+        Output::Fetch { after, .. } => format!("{me} reads its log after {after:?}"),
         Output::Gap { client, gap } => format!("{me} tells client {} that it may lack {gap}", client.0),
         Output::CloseLink { link, reason } => format!("{me} closes the link to {}: {reason}", peer(*link)),
         Output::StoreIncarnation(incarnation) => format!("{me} stores incarnation {incarnation}"),
         Output::IdentityInUse => format!("{me} says that its identity is in use"),
         Output::Notice(notice) => format!("{me} notes: {notice}"),
+        Output::Warning(warning) => format!("{me} warns: {warning}"),
+        other => format!("{me} outputs {other:?}"),
     }
 }
 

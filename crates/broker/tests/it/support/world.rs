@@ -1,6 +1,7 @@
 //! A small simulated network in virtual time.
 
-use super::{Disk, SECOND, identity};
+use super::{Disk, Release, SECOND, identity};
+use enroute_broker::output::Output;
 use enroute_broker::*;
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +17,8 @@ enum InFlight {
     Event(EventFrame),
     /// The log has stored all entries up to this position.
     Stored(Position),
-    /// A log read with its number, its start and its size limit.
-    Read(u64, After, usize),
+    /// A log read with its number, its start, its size limit and its filter.
+    Read(u64, After, usize, Option<ReadFilter>),
 }
 
 /// The latency of a disk read or write.
@@ -26,6 +27,11 @@ const DISK_LATENCY: Duration = Duration::from_millis(2);
 /// The size on a link of an event frame with this body.
 pub(crate) fn frame_bytes(body: &[u8]) -> u64 {
     45 + body.len() as u64
+}
+
+/// Whether a frame carries a control message instead of an event.
+pub(super) fn is_control(frame: &EventFrame) -> bool {
+    frame.id.sequence >= 3 << 62
 }
 
 /// A connection between two brokers: the link number at each end.
@@ -82,12 +88,12 @@ pub(crate) struct World {
     pub(crate) incarnations: BTreeMap<BrokerId, u64>,
     /// The brokers whose log reads fail, with the number of attempts.
     pub(crate) unreadable: BTreeMap<BrokerId, u64>,
-    /// The brokers that present themselves as the first release.
-    pub(crate) old_releases: BTreeSet<BrokerId>,
-    /// Whether the others present themselves as release 0.1.2, and not as 0.1.1.
-    pub(crate) is_extended: bool,
-    /// Whether the brokers take each other for release 0.1.1, which paces nothing.
-    pub(crate) hides_pacing: bool,
+    /// The release of the brokers that start from now on.
+    pub(crate) release: Release,
+    /// The release that each broker presents to its peers.
+    releases: BTreeMap<BrokerId, Release>,
+    /// The number of starts so far, which identifies a run.
+    starts: u64,
     slow_links: BTreeMap<[BrokerId; 2], SlowLink>,
     /// The time at which one end of a slow link has sent all that is queued.
     busy_until: BTreeMap<LinkId, Time>,
@@ -117,15 +123,25 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn nonce(&self, broker: BrokerId) -> u64 {
         let incarnation = self.incarnations.get(&broker).copied().unwrap_or(0);
-        match (self.replicated.contains(&broker), self.is_extended) {
-            (true, _) => replicated_start_nonce(incarnation as u16),
-            (false, true) => extended_start_nonce(incarnation as u16),
-            (false, false) => start_nonce(incarnation as u32),
+        match self.replicated.contains(&broker) {
+            true => replicated_start_nonce(incarnation as u16),
+            false => self.releases.get(&broker).unwrap_or(&self.release).start_nonce(incarnation),
         }
     }
 
+    /// A world of the current release, unless [`Release::VARIABLE`] names another.
     pub(crate) fn new() -> World {
-        World { delay: DELAY, ..World::default() }
+        World::of(Release::default())
+    }
+
+    /// A world for a test that needs one particular release.
+    pub(crate) fn of(release: Release) -> World {
+        World { delay: DELAY, release, ..World::default() }
+    }
+
+    /// Makes a broker look like another release to new neighbours, until its next start.
+    pub(crate) fn present_as(&mut self, broker: BrokerId, release: Release) {
+        self.releases.insert(broker, release);
     }
 
     /// Starts the next incarnation of a core broker. Its configured peers count as tried immediately.
@@ -141,10 +157,14 @@ impl World {
     fn start_with(&mut self, name: &str, config: Config) -> BrokerId {
         let id = BrokerId::of_peer(name);
         *self.incarnations.entry(id).or_insert(0) += 1;
+        self.present_as(id, self.release);
         let identity = Identity { start_nonce: self.nonce(id), ..identity(name, self.incarnations[&id]) };
         self.start_as(identity, config);
         if let Some(recovered) = self.disks.get_mut(&id).map(|disk| disk.recover(self.now)) {
             self.input(id, Input::Recovered(recovered));
+            if self.release == Release::Current {
+                self.input_ext(id, InputExt::LogFormat(LOG_FORMAT));
+            }
         }
         self.input(id, Input::PeersTried);
         id
@@ -173,7 +193,12 @@ impl World {
         let id = identity.id;
         self.names.insert(identity.id, identity.peer_id.to_string());
         let mut broker = Broker::new(identity, config, self.now);
-        broker.configure(self.config_ext.clone());
+        let mut config_ext = self.config_ext.clone();
+        self.starts += 1;
+        if self.release == Release::Current {
+            config_ext.run.get_or_insert_default().random = self.starts;
+        }
+        broker.configure(config_ext);
         self.brokers.insert(id, broker);
         id
     }
@@ -221,10 +246,7 @@ impl World {
                 role,
                 peer_id: self.names[&other].as_str().into(),
                 incarnation: self.brokers[&other].incarnation(),
-                start_nonce: match self.old_releases.contains(&other) {
-                    true => 7,
-                    false => self.nonce(other),
-                },
+                start_nonce: self.nonce(other),
                 dialled_by: from,
                 dial: self.dials,
                 cost,
@@ -323,8 +345,7 @@ impl World {
                             Input::Event { link, frame }
                         }
                         InFlight::Stored(upto) => self.store(broker, upto),
-                        InFlight::Read(read, after, bytes) => {
-                            let filter = self.brokers.get(&broker).and_then(|it| it.read_filter(read));
+                        InFlight::Read(read, after, bytes, filter) => {
                             let fetched = match self.unreadable.get_mut(&broker) {
                                 Some(_) if filter.as_ref().is_some_and(|it| it.is_optional()) => Fetched::default(),
                                 Some(tries) => {
@@ -351,32 +372,19 @@ impl World {
     pub(crate) fn input(&mut self, id: BrokerId, input: Input) {
         let Some(broker) = self.brokers.get_mut(&id) else { return };
         let mut out = Vec::new();
-        broker.handle(input, self.now, &mut out);
+        broker.process(input, self.now, &mut out);
         self.dispatch(id, out);
     }
 
     pub(crate) fn input_ext(&mut self, id: BrokerId, input: InputExt) {
         let mut out = Vec::new();
-        self.brokers.get_mut(&id).expect("it runs").handle_ext(input, self.now, &mut out);
+        self.brokers.get_mut(&id).expect("it runs").process_ext(input, self.now, &mut out);
         self.dispatch(id, out);
     }
 
     fn dispatch(&mut self, id: BrokerId, out: Vec<Output>) {
-        let out_ext = self.brokers.get_mut(&id).map(Broker::take_outputs_ext).unwrap_or_default();
         for output in out {
             self.output(id, output);
-        }
-        for output in out_ext {
-            match output {
-                OutputExt::Reply { client, request, reply } => {
-                    self.inboxes.entry((id, client)).or_default().replies_ext.insert(request.0, reply);
-                }
-                OutputExt::Dropped { client, events } => {
-                    self.inboxes.entry((id, client)).or_default().dropped.push(events)
-                }
-                OutputExt::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
-                _ => {}
-            }
         }
     }
 
@@ -427,11 +435,12 @@ impl World {
             }
             Output::Checkpoint(checkpoint) => {
                 let disk = self.disks.get_mut(&id).expect("it has a log");
-                (disk.checkpoint, disk.counted, disk.stored) = (checkpoint, disk.entries.len(), disk.entries.len());
+                (disk.checkpoint, disk.counted, disk.stored) =
+                    (checkpoint.to_bytes(), disk.entries.len(), disk.entries.len());
             }
-            Output::Fetch { read, after, bytes } => {
+            Output::Fetch { read, after, bytes, filter } => {
                 self.sent += 1;
-                let reading = InFlight::Read(read, after, bytes);
+                let reading = InFlight::Read(read, after, bytes, filter);
                 self.in_flight.insert((self.now + DISK_LATENCY, self.sent), (id, LinkId(0), reading));
             }
             Output::Gap { client, gap } => self.inboxes.entry((id, client)).or_default().gaps.push(gap),
@@ -443,6 +452,12 @@ impl World {
                 self.in_use.insert(id);
             }
             Output::Notice(notice) => self.notices.push((id, notice)),
+            Output::ReplyExt { client, request, reply } => {
+                self.inboxes.entry((id, client)).or_default().replies_ext.insert(request.0, reply);
+            }
+            Output::Dropped { client, events } => self.inboxes.entry((id, client)).or_default().dropped.push(events),
+            Output::Release { upto } => self.disks.get_mut(&id).expect("it has a log").released = upto,
+            _ => {}
         }
     }
 
@@ -485,7 +500,8 @@ impl World {
                 *self.frame_bytes.entry(end).or_default() += frame.event.len();
             }
             bytes = frame_bytes(&frame.event);
-            if self.hides_pacing && frame.id.sequence >= 3 << 62 {
+            // Release 0.1.1 counts its control frames down from the top, which shows that it paces nothing.
+            if self.releases.get(&frame.id.origin) == Some(&Release::V0_1_1) && is_control(frame) {
                 frame.id.sequence |= 1 << 60;
             }
         }
