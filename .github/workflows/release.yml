@@ -8,22 +8,10 @@ on:
 permissions: {}
 
 jobs:
-  # The tests install packages of Debian 12, and create namespaces.
   test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged
+    uses: ./.github/workflows/check.yml
     permissions:
       contents: read
-    steps:
-      - uses: actions/checkout@v4
-        with: {persist-credentials: false}
-      - uses: actions/setup-node@v4
-        with: {node-version: 20}
-      - run: .github/prepare
-      - run: .ci/run
 
   # Only the platform whose tests ran is published. The programs need the glibc of this system or a newer one.
   release:

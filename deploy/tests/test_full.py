@@ -91,4 +91,4 @@ def test_docker_compose_accepts_the_file():
 
 
 def test_actionlint_accepts_the_workflow():
-    run("actionlint", manual.REPOSITORY / ".github/workflows/release.yml")
+    run("actionlint", *manual.REPOSITORY.glob(".github/workflows/*.yml"))

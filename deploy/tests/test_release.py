@@ -58,8 +58,9 @@ def test_a_release_has_every_artifact_and_its_checksum(repository):
 
 
 def test_the_workflow_only_calls_scripts():
-    workflow = yaml.safe_load((REPOSITORY / ".github/workflows/release.yml").read_text())
-    commands = [step["run"] for job in workflow["jobs"].values() for step in job["steps"] if "run" in step]
+    workflows = [yaml.safe_load(file.read_text()) for file in REPOSITORY.glob(".github/workflows/*.yml")]
+    jobs = [job for workflow in workflows for job in workflow["jobs"].values() if "uses" not in job]
+    commands = [step["run"] for job in jobs for step in job["steps"] if "run" in step]
     assert commands
     for command in commands:
         assert os.access(REPOSITORY / command.split()[0], os.X_OK) and not set(command) & set("\n;|&"), command
