@@ -42,6 +42,8 @@ pub(crate) enum Capability {
     FeedStarts = 11,
     /// Feeds and relays that keep positions in the hubs' archives.
     Bookmarks = 17,
+    /// A leaf's questions about the sources that were unreachable.
+    Inquiries = 19,
 }
 
 /// A set of capabilities.

@@ -59,6 +59,7 @@ impl Broker {
         net.interest.drop_waits_of_client(client, &mut net.cx);
         streams.durables.on_client_disconnected(client, &mut streams.journal, net);
         streams.end_replays(client, net);
+        net.cx.delays.forget_client(client);
         local.groups.leave_groups(client, &mut local.requests, net);
         if local.clients.remove_client(client, net) {
             self.collect_garbage();

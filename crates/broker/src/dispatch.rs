@@ -167,6 +167,9 @@ impl Broker {
             | Timer::SettleArchive
             | Timer::StandIn
             | Timer::ReportRetired(_)
+            | Timer::CheckDelays
+            | Timer::CheckIdleDelays
+            | Timer::EndReliableStream(..)
             | Timer::SendBookmarks
             | Timer::StoreOffsets
             | Timer::LookupDeadline
@@ -253,6 +256,7 @@ impl Broker {
                 }
             }
             InputExt::LeafRights { link, readable } => {
+                net.interest.leaves.note_rights(link, &readable);
                 retained.on_leaf_rights(link, &readable, net);
                 local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
             }
@@ -445,7 +449,7 @@ impl Broker {
                 if has_restarted {
                     self.drop_peer_state(origin);
                     self.streams.expect_prompt(origin, &mut self.net);
-                    self.streams.end_reliable_stream(origin, record.version.incarnation, &self.local, &mut self.net.cx);
+                    self.streams.on_source_restarted(origin, record.version.incarnation, &self.local, &mut self.net.cx);
                 }
                 self.net.interest.note_newcomer(origin, &self.net.router, &self.net.cx);
                 for link in &record.links {

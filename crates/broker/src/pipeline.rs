@@ -286,7 +286,7 @@ impl Broker {
                 frame.hop_limit = hop_limit;
                 self.net.router.split(frame, from, &mut self.net.cx);
             }
-            None => self.net.cx.counters.lost_hop_limit += frame.destinations.len() as u64,
+            None => crate::routing::count_drop(&frame, |it| &mut it.lost_hop_limit, &mut self.net.cx),
         }
     }
 

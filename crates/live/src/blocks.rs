@@ -87,6 +87,9 @@ pub(crate) struct Blocks {
     key_hash: u64,
     options_hash: u64,
     losses: Losses,
+    /// The sources whose events the table waits for, and how many of those the operator has accepted as lost.
+    delays: u64,
+    accepted_delays: u64,
     /// Whether the last block has the current header.
     has_header: bool,
 }
@@ -106,6 +109,8 @@ impl Blocks {
             key_hash,
             options_hash,
             losses: Losses::default(),
+            delays: 0,
+            accepted_delays: 0,
             has_header: false,
         }
     }
@@ -134,8 +139,17 @@ impl Blocks {
     pub(crate) fn accept_losses(&mut self, until: Option<u64>) -> bool {
         if until.is_some_and(|until| self.losses.noticed_at <= until) {
             (self.losses.accepted, self.losses.is_partial, self.has_header) = (self.losses.total, false, false);
+            // The first report shows how many delays the last run has left.
+            self.accepted_delays = if self.stored.is_empty() { 0 } else { u64::MAX };
         }
         self.losses.is_partial
+    }
+
+    pub(crate) fn set_delays(&mut self, sources: u64, now: u64) {
+        self.accepted_delays = self.accepted_delays.min(sources);
+        if sources > std::mem::replace(&mut self.delays, sources).max(self.accepted_delays) {
+            (self.losses.noticed_at, self.has_header) = (now, false);
+        }
     }
 
     /// Notes new losses, and returns the number to report. Readers learn of this run's evictions separately.
@@ -145,7 +159,9 @@ impl Blocks {
         if losses != self.losses {
             (self.losses, self.has_header) = (Losses { noticed_at: now, ..losses }, false);
         }
-        lost.saturating_sub(losses.accepted) + u64::from(losses.is_partial)
+        lost.saturating_sub(losses.accepted)
+            + u64::from(losses.is_partial)
+            + self.delays.saturating_sub(self.accepted_delays)
     }
 
     pub(crate) fn has_work(&self, latest: &Latest) -> bool {

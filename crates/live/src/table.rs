@@ -354,6 +354,15 @@ impl Table {
         }
     }
 
+    /// Sets the number of sources whose events a stored table waits for. The next [`Table::set_gaps`] reports them with
+    /// the losses, but they are not stored.
+    #[doc(hidden)]
+    pub fn set_delays(&mut self, sources: u64, now: Duration) {
+        if let Some((blocks, _)) = &mut self.stored {
+            blocks.set_delays(sources, millis(now));
+        }
+    }
+
     /// Whether some row has come from another broker than this one.
     pub fn has_rows_of_others(&self, broker: BrokerId) -> bool {
         self.contents.latest.rows.iter().any(|(_, row)| ![broker, FROM_MAP].contains(&row.id.origin))

@@ -67,3 +67,7 @@ pub use status::{
 };
 pub use trace::{BrokerTrace, SubscriptionTrace, Trace, Verdict};
 pub use types::{BrokerId, ClientId, EventId, LinkId, Position, RequestId, Role, Time, Version};
+
+/// The name of a stored table's durable subscription is this prefix and the table's name.
+#[doc(hidden)]
+pub const TABLE_SUBSCRIPTION_PREFIX: &str = "enroute.table.";

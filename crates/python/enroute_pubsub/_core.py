@@ -57,6 +57,11 @@ class BaseClient:
         """The current state of the connection."""
         return Connection(*self._native.connection())
 
+    @property
+    def delayed_sources(self) -> frozenset[str]:
+        """The ids of the brokers that a gap has reported as unreachable, until their events have arrived."""
+        return frozenset(self._native.delayed_sources())
+
     def _subscribe(
         self,
         filter: str | Filter,

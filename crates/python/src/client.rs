@@ -404,6 +404,11 @@ impl Client {
         Ok((state, broker, status.interruptions(), status.lost(), error))
     }
 
+    fn delayed_sources(&self) -> Result<Vec<String>, Failure> {
+        let connection = self.0.get()?.client.connection();
+        Ok(connection.borrow().delayed_sources().map(|source| source.to_string()).collect())
+    }
+
     /// The gaps that no subscription has returned.
     fn take_gaps(&self) -> Result<Vec<GapFields>, Failure> {
         let client = &self.0.get()?.client;

@@ -47,6 +47,8 @@ def test_an_unreachable_source_is_reported_as_a_gap(start_broker):
         source.kill()
         with pytest.raises(enroute.IncompleteHistoryError):
             list(node.subscribe("TRUE", since="start").history())
+        (delayed,) = node.delayed_sources
+    assert gaps[0].after.startswith(delayed)
     assert gaps[0].unreachable
 
 

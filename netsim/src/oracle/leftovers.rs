@@ -60,7 +60,7 @@ impl World {
             let machine = &mut self.hosts[host];
             let Some(core) = &mut machine.core else { continue };
             let Counters { lost_no_path, lost_hop_limit, lost_overflow, .. } = core.brief_status().counters;
-            let counted = lost_no_path + lost_hop_limit + lost_overflow;
+            let counted = lost_no_path + lost_hop_limit + lost_overflow + core.status_ext().counters.unrouted_messages;
             let given_up = counted - std::mem::replace(&mut machine.dropped_copies, counted);
             let held = held.get(&machine.id).copied().unwrap_or(0);
             if held > given_up && self.settings.clones.is_empty() {

@@ -74,6 +74,7 @@ impl World {
             usage.count_delivery((host, replaying), delivery, self.now);
         }
         match output {
+            Output::ReplyExt { reply: enroute_broker::ReplyExt::SourceComplete(_), .. } => {}
             Output::ReplyExt { client, .. } | Output::Reply { client, .. } | Output::DeliverDurably { client, .. }
                 if self.mqtt.owns(client) =>
             {

@@ -95,14 +95,16 @@ export class Client {
 
   /** Subscribes. Once this resolves, the subscription receives every matching event while it is connected. */
   async subscribe<T = JsonObject>(filter: string | Filter, options: SubscribeOptions = {}): Promise<Subscription<T>> {
-    checkOptions(options, ["signal", "params", "onGap", "since"]);
+    checkOptions(options, ["signal", "params", "onGap", "onComplete", "since"]);
     const { signal } = options;
     const wire = wireFilter(filter, options.params);
     // This keeps an invalid filter away from a shared stream.
     const validation = await explain(this.#transport, wire, { signal });
     if (this.#isClosed) throw closedError();
 
-    const feed = this.#feedFor(sinceText(options.since));
+    const since = sinceText(options.since);
+    // A shared stream is replaced whenever a subscription starts or ends, and would forget its delayed sources.
+    const feed = options.onComplete ? new Feed(this.#transport, since) : this.#feedFor(since);
     const subscription: QueuedSubscription<T> = new QueuedSubscription(wire, validation, options, () => {
       feed.remove(subscription);
       this.#receivers.delete(subscription);

@@ -186,6 +186,7 @@ export class Feed {
   /** Opens a stream. With a position, it resumes from there and waits for the broker as long as necessary. */
   #open(subscriptions: QueuedSubscription[], position?: string): Promise<EventStream> {
     const query: [string, string][] = [["document", ""]];
+    if (subscriptions.some(({ onComplete }) => onComplete)) query.push(["complete", ""]);
     // Unlike `since`, the header lets a broker that cannot replay go on with live events.
     const headers = { "last-event-id": this.#since === undefined ? position : undefined };
     if (this.#since !== undefined) query.push(["since", position ?? this.#since]);
@@ -243,6 +244,8 @@ export class Feed {
         }
       } else if ("gap" in item) {
         for (const subscription of source.subscriptions) subscription.reportGap({ kind: "missing", ...item.gap });
+      } else if ("complete" in item) {
+        for (const subscription of source.subscriptions) subscription.reportComplete(item.complete.source);
       } else if ("lost" in item) {
         const count = item.lost - source.lost;
         source.lost = item.lost;

@@ -9,6 +9,7 @@ import type { Call, Transport } from "./transport.js";
 export type StreamItem =
   | (WireEvent & { subscriptions: string[]; position: string })
   | { gap: WireGap }
+  | { complete: { source: string } }
   | { lost: number }
   | { missing: string[] }
   | { warning: string }
@@ -65,6 +66,7 @@ export class EventStream {
     } else if (line.startsWith("data: ")) {
       const item = parse(line.slice("data: ".length)) as StreamItem;
       if ("id" in item) item.position = this.position = this.#nextPosition;
+      else if ("gap" in item || "complete" in item) this.position = this.#nextPosition;
       this.#items.push(item);
     }
   }

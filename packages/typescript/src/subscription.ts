@@ -17,6 +17,11 @@ import type { Validation, WireFilter } from "./filter.js";
 export interface SubscribeOptions extends ReceiveOptions {
   /** First replays the durable events since a time, a duration such as `"2h"`, an event id or a `resumeToken`. */
   since?: Date | string | undefined;
+  /**
+   * Receives the id of a broker that a gap has reported as `unreachable`, once its events have arrived. Some may still
+   * be queued. It needs a gateway of release 0.1.4 or later. If it throws, `next` throws that error.
+   */
+  onComplete?: (source: string) => void;
 }
 
 /** A plain subscription. It reconnects by itself, and then receives the durable events that it has missed. */
@@ -49,6 +54,7 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
   resumeToken = "";
   /** Whether a stream has included the filter. */
   isActive = false;
+  readonly onComplete: ((source: string) => void) | undefined;
   readonly #onGap: (gap: Gap) => void;
   readonly #onEnd: () => void;
   readonly #changed = new Condition();
@@ -58,11 +64,12 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
   #end: { error: unknown } | "closed" | undefined;
   #removeAbortCallback = (): void => undefined;
 
-  constructor(filter: WireFilter, { canonical, warnings }: Validation, options: ReceiveOptions, onEnd: () => void) {
+  constructor(filter: WireFilter, { canonical, warnings }: Validation, options: SubscribeOptions, onEnd: () => void) {
     this.filter = filter;
     this.expanded = "text" in filter && Object.keys(filter.params).length === 0 ? filter.text : canonical;
     this.warnings = warnings;
     this.#onGap = options.onGap ?? gapLogger();
+    this.onComplete = options.onComplete;
     this.#onEnd = onEnd;
   }
 
@@ -137,6 +144,14 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
   reportGap(gap: Gap): void {
     try {
       if (!this.#end) this.#onGap(gap);
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  reportComplete(source: string): void {
+    try {
+      if (!this.#end) this.onComplete?.(source);
     } catch (error) {
       this.fail(error);
     }

@@ -56,6 +56,7 @@ export class Broker {
     let log = "";
     this.#process.stderr.on("data", (data) => (log += data));
     for await (const line of createInterface({ input: this.#process.stdout })) {
+      if (line.includes("/tcp/")) this.address = line.split(" ").at(-1);
       if (line.startsWith("gateway ")) return;
     }
     await closed;

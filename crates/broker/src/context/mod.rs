@@ -1,5 +1,6 @@
 //! The state that every subsystem uses: identity, configuration, time, timers, counters, ids and outputs.
 
+mod delays;
 mod duplicates;
 mod round_trips;
 mod timers;
@@ -16,6 +17,7 @@ use enroute_matcher::SubscriptionId;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) use delays::{Delay, Delays, Outage, Waiter};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
 
@@ -39,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) statements: Statements,
     pub(crate) counters: Counters,
     pub(crate) counters_ext: CountersExt,
+    pub(crate) delays: Delays,
     /// The outputs of the current input. It is empty between inputs.
     pub(crate) out: Vec<Output>,
     pub(crate) ids: Ids,
@@ -76,6 +79,7 @@ impl Context {
             statements: Statements::default(),
             counters: Counters::default(),
             counters_ext: CountersExt::default(),
+            delays: Delays::default(),
             out: Vec::new(),
             ids: Ids::default(),
             duplicates: DuplicateWindow::default(),
@@ -104,6 +108,7 @@ impl Context {
         if self.config_ext.run.is_some() {
             own.with(Capability::Lineage)
                 .with(Capability::IndexedTests)
+                .with(Capability::Inquiries)
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)
                 .with(Capability::Bookmarks)

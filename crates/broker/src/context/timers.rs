@@ -89,6 +89,12 @@ pub(crate) enum Timer {
     StandIn,
     /// The archive has had time to bring the last events of this retired leaf.
     ReportRetired(BrokerId),
+    /// An input may have ended the delay of a reader.
+    CheckDelays,
+    /// The delays have not been checked for a long time.
+    CheckIdleDelays,
+    /// A source has begun this incarnation, and has not stated the scope of its lost reliable events in time.
+    EndReliableStream(BrokerId, u64),
     /// The idle readers of the archive get their bookmarks.
     SendBookmarks,
     /// The offsets in other brokers' durable streams are stored.

@@ -34,6 +34,13 @@ impl Lane {
     }
 }
 
+/// Whether dropping a frame loses no event. Streams, sessions and lookups repeat their messages or report the failure.
+#[doc(hidden)]
+pub fn is_recoverable(frame: &EventFrame) -> bool {
+    Lane::of(frame) != Lane::Live
+        || reply::read_id(frame.id).is_none() && matches!(frame.event[..], [CONTROL_MARKER, 80 | 81 | 190 | 191, ..])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,7 @@ mod reply;
 pub(crate) mod reserved;
 mod retained;
 mod roster;
+mod run_scope;
 pub(crate) mod session;
 mod signal;
 mod stream;
@@ -25,7 +26,7 @@ pub use group::group_event_of;
 pub(crate) use group::{
     Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,
 };
-pub use lane::Lane;
+pub use lane::{Lane, is_recoverable};
 pub(crate) use lookup::{Location, LookupMessage};
 pub(crate) use marker::{
     GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,
@@ -36,7 +37,8 @@ pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
-pub(crate) use signal::{Missed, Request, Signal};
+pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
+pub(crate) use signal::{Inquiry, Missed, Request, Signal};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, Stream, StreamEnvelope,
     StreamMessage, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,
@@ -154,7 +156,7 @@ mod tests {
         };
         let (seven, all) = ([1, 2, 3, 4, 5, 6, 9], filter.to_bytes());
         let cases: [(StreamMessage, u8, &[u64], &[u8]); _] = [
-            (StreamMessage::Prompt { prompt: a, stated }, 16, &[1, 2], b""),
+            (StreamMessage::Prompt { prompt: a, stated, scope: None }, 16, &[1, 2], b""),
             (StreamMessage::Fetch { prompt: a, fetch_id: b, after: c, since: age, stated }, 17, &seven, b""),
             (StreamMessage::Live { previous: a, event: event.clone() }, 18, &[1, 2], b"e"),
             (StreamMessage::FetchResponse(part(FetchStatus::Continues)), 19, &seven, b"e"),
@@ -168,7 +170,7 @@ mod tests {
                 &all,
             ),
             (StreamMessage::ReplayResponse(part(FetchStatus::CaughtUp)), 27, &seven, b"e"),
-            (StreamMessage::Offer { prompt: a, head: b }, 29, &[1, 2, 3, 4], b""),
+            (StreamMessage::Offer { prompt: a, head: b, scope: None }, 29, &[1, 2, 3, 4], b""),
             (StreamMessage::ProxyEnded { prompt: a }, 30, &[1, 2], b""),
             (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),

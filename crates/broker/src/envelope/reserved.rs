@@ -45,6 +45,7 @@
 //! | a leaf's broker id as a client id | the feed and the relays of that leaf |
 //! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
 //! | lease request numbers with [`MATCH_ALL_BIT`] | the leaf accepts a match-all filter |
+//! | a stored gap of the subscription with the empty name | the start or end of a delay |
 //! | broker id [`PARENT`] | at a leaf broker, the rest of the network |
 //!
 //! # Defined by `enroute-protocol`
@@ -104,6 +105,8 @@ pub(super) mod signal_kind {
     pub(crate) const CONTINUE_AUDIT: u64 = 14;
     pub(crate) const ROSTER: u64 = 15;
     pub(crate) const ARCHIVE: u64 = 16;
+    pub(crate) const INQUIRY: u64 = 40;
+    pub(crate) const OUTCOME: u64 = 41;
     /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
     pub(crate) const NO_PROBE: u64 = 0;
 }

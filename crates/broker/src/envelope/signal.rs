@@ -10,7 +10,9 @@
 //! | credit | kind of request, its id, size |
 //! | hold | 1 to hold, 0 to continue |
 //! | audit | as in a feed request; then the filter |
-//! | missed | source, after, until, first, microseconds |
+//! | missed | source, after, until, first, microseconds; a [`RunScope`] may follow |
+//! | inquiry | source, feed |
+//! | outcome | source, feed, number, 1 for a loss |
 //! | audited | id |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
@@ -21,10 +23,11 @@
 use super::reserved::signal_kind::*;
 use super::stream::{FeedRequest, Numbers, micros};
 use super::{ArchiveMessage, content};
-use super::{RosterMessage, Verdict, Witness};
+use super::{RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, Position};
 use smallvec::{SmallVec, smallvec};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A request that is answered by a sequence of messages.
@@ -50,6 +53,26 @@ pub(crate) struct Missed {
     pub(crate) age: Duration,
 }
 
+/// A leaf broker asks to be notified when it has been sent the events of a source that was unreachable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Inquiry {
+    pub(crate) source: BrokerId,
+    /// The feed or relay that lacks them, or `None` for plain subscriptions.
+    pub(crate) feed: Option<Position>,
+}
+
+impl Inquiry {
+    fn numbers(self) -> impl Iterator<Item = u64> {
+        let feed = self.feed.unwrap_or_default();
+        [self.source.0, feed.incarnation, feed.number].into_iter()
+    }
+
+    fn read(numbers: &mut Numbers) -> Option<Inquiry> {
+        let (source, feed) = (BrokerId(numbers.number()?), numbers.position()?);
+        Some(Inquiry { source, feed: (feed != Position::default()).then_some(feed) })
+    }
+}
+
 /// See the [module documentation](self).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
@@ -68,7 +91,14 @@ pub(crate) enum Signal {
     Hold(bool),
     /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
     Audit(FeedRequest),
-    Missed(Missed),
+    Missed(Missed, Option<Arc<RunScope>>),
+    Inquiry(Inquiry),
+    /// The events have been sent, by the message with this number, or are no longer expected.
+    Outcome {
+        inquiry: Inquiry,
+        number: u64,
+        is_lost: bool,
+    },
     /// The leaf has the event that a report names as its first. The audit continues after it, under a new id.
     ContinueAudit {
         id: Position,
@@ -127,7 +157,11 @@ impl Signal {
             Signal::Credit(request, size) => (CREDIT, request.numbers().into_iter().chain([*size]).collect()),
             Signal::Hold(holds) => (HOLD, smallvec![u64::from(*holds)]),
             Signal::Audit(request) => (AUDIT, request.numbers().collect()),
-            Signal::Missed(Missed { source, after, until, first, age }) => {
+            Signal::Inquiry(inquiry) => (INQUIRY, inquiry.numbers().collect()),
+            Signal::Outcome { inquiry, number, is_lost } => {
+                (OUTCOME, inquiry.numbers().chain([*number, u64::from(*is_lost)]).collect())
+            }
+            Signal::Missed(Missed { source, after, until, first, age }, _) => {
                 let positions = [after, until, first].into_iter().flat_map(|at| [at.incarnation, at.number]);
                 (MISSED, [source.0].into_iter().chain(positions).chain([micros(*age)]).collect())
             }
@@ -158,13 +192,22 @@ impl Signal {
             CREDIT => Signal::Credit(Request::read(&mut numbers)?, numbers.number()?),
             HOLD => Signal::Hold(numbers.number()? != 0),
             AUDIT => Signal::Audit(FeedRequest::read(numbers)?),
-            MISSED => Signal::Missed(Missed {
-                source: BrokerId(numbers.number()?),
-                after: numbers.position()?,
-                until: numbers.position()?,
-                first: numbers.position()?,
-                age: numbers.duration()?,
-            }),
+            MISSED => Signal::Missed(
+                Missed {
+                    source: BrokerId(numbers.number()?),
+                    after: numbers.position()?,
+                    until: numbers.position()?,
+                    first: numbers.position()?,
+                    age: numbers.duration()?,
+                },
+                RunScope::read(&numbers.rest),
+            ),
+            INQUIRY => Signal::Inquiry(Inquiry::read(&mut numbers)?),
+            OUTCOME => Signal::Outcome {
+                inquiry: Inquiry::read(&mut numbers)?,
+                number: numbers.number()?,
+                is_lost: numbers.number()? != 0,
+            },
             CONTINUE_AUDIT => Signal::ContinueAudit {
                 id: numbers.position()?,
                 source: BrokerId(numbers.number()?),

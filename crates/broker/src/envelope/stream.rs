@@ -46,7 +46,7 @@
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
 use super::{ArchiveMessage, content};
-use super::{LostRange, Signal, for_request};
+use super::{LostRange, RunScope, Signal, for_request};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventFrame, Position};
 use bytes::{Buf, Bytes};
@@ -286,6 +286,7 @@ pub(crate) enum StreamMessage {
     Prompt {
         prompt: Position,
         stated: Capabilities,
+        scope: Option<Arc<RunScope>>,
     },
     /// The reader requests its events after a position. A first fetch has no position and reaches back by `since`.
     Fetch {
@@ -319,6 +320,7 @@ pub(crate) enum StreamMessage {
     Offer {
         prompt: Position,
         head: Position,
+        scope: Option<Arc<RunScope>>,
     },
     /// The sender of this prompt is no longer the leaf broker's proxy. The leaf itself then repeats its offers.
     ProxyEnded {
@@ -409,7 +411,10 @@ impl StreamMessage {
     pub(crate) fn encode(&self, stream: Stream, named: Option<BrokerId>, is_packed: bool) -> Bytes {
         let head = Header { named, stream, is_packed };
         match self {
-            StreamMessage::Prompt { prompt, stated } => head.write(PROMPT, &[*prompt], statement(*stated), &[]),
+            StreamMessage::Prompt { prompt, stated, scope } => {
+                let stated = statement(*stated);
+                head.write(PROMPT, &[*prompt], stated, &RunScope::write(stated.and(scope.as_deref())))
+            }
             StreamMessage::Fetch { prompt, fetch_id, after, since, stated } => {
                 let more = [micros(*since)].into_iter().chain(statement(*stated));
                 head.write(FETCH, &[*prompt, *fetch_id, *after], more, &[])
@@ -421,7 +426,9 @@ impl StreamMessage {
                 head.write(REPLAY, &[*fetch_id, *after], [micros(*since)], &for_request(filter).to_bytes())
             }
             StreamMessage::ReplayResponse(part) => head.write_response(REPLAY_RESPONSE, part),
-            StreamMessage::Offer { prompt, head: upto } => head.write(OFFER, &[*prompt, *upto], [], &[]),
+            StreamMessage::Offer { prompt, head: upto, scope } => {
+                head.write(OFFER, &[*prompt, *upto], [], &RunScope::write(scope.as_deref()))
+            }
             StreamMessage::ProxyEnded { prompt } => head.write(PROXY_ENDED, &[*prompt], [], &[]),
             StreamMessage::Feed(request) => head.write_request(FEED, request),
             StreamMessage::Relay(request) => head.write_request(RELAY, request),
@@ -443,6 +450,7 @@ impl StreamMessage {
             StreamMessage::Signal(signal) => {
                 let (kind, numbers) = signal.numbers();
                 let rest = match signal {
+                    Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
                     Signal::Roster(message) => content::encode(message),
                     Signal::Archive(message) => content::encode(message),
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
@@ -463,9 +471,11 @@ impl StreamMessage {
         let named = if kind & NAMED_FLAG == 0 { None } else { Some(BrokerId(numbers.fixed()?)) };
         let message = match kind & !(DURABLE_FLAG | NAMED_FLAG) {
             PROMPT => match numbers.position()? {
-                prompt if prompt != Position::default() => {
-                    StreamMessage::Prompt { prompt, stated: numbers.capabilities() }
-                }
+                prompt if prompt != Position::default() => StreamMessage::Prompt {
+                    prompt,
+                    stated: numbers.capabilities(),
+                    scope: RunScope::read(&numbers.rest),
+                },
                 _ => StreamMessage::Signal(Signal::read(numbers.number()?, numbers)?),
             },
             FETCH => StreamMessage::Fetch {
@@ -485,7 +495,11 @@ impl StreamMessage {
                 since: numbers.duration()?,
                 filter: Arc::new(Filter::from_bytes(&numbers.rest).ok()?),
             },
-            OFFER => StreamMessage::Offer { prompt: numbers.position()?, head: numbers.position()? },
+            OFFER => StreamMessage::Offer {
+                prompt: numbers.position()?,
+                head: numbers.position()?,
+                scope: RunScope::read(&numbers.rest),
+            },
             PROXY_ENDED => StreamMessage::ProxyEnded { prompt: numbers.position()? },
             FEED => StreamMessage::Feed(FeedRequest::read(numbers)?),
             RELAY => StreamMessage::Relay(FeedRequest::read(numbers)?),

@@ -5,9 +5,9 @@
 
 use super::Router;
 use crate::context::{Context, Timer, stretch};
-use crate::envelope::is_housekeeping;
+use crate::envelope::{is_housekeeping, is_recoverable};
 use crate::output::{Output, put};
-use crate::{BrokerId, EventFrame, EventId, LinkId, Time};
+use crate::{BrokerId, Counters, EventFrame, EventId, LinkId, Time};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,6 +33,12 @@ pub(super) struct Parked {
 /// The estimated memory of a parked event. The overhead or the destinations can outweigh the event itself.
 fn parked_size(frame: &EventFrame) -> usize {
     frame.event.len() + frame.destinations.len() * size_of::<BrokerId>() + PARKED_OVERHEAD
+}
+
+/// Counts a dropped frame once for each destination: with `lost` if it has an event that nobody will send again.
+pub(crate) fn count_drop(frame: &EventFrame, lost: fn(&mut Counters) -> &mut u64, cx: &mut Context) {
+    let counter = if is_recoverable(frame) { &mut cx.counters_ext.unrouted_messages } else { lost(&mut cx.counters) };
+    *counter += frame.destinations.len() as u64;
 }
 
 /// A summary of the copies of an event that were sent.
@@ -130,7 +136,7 @@ impl Router {
         }
         let size = parked_size(&frame);
         if self.parked.bytes + size > cx.config.waiting_bytes {
-            cx.counters.lost_overflow += frame.destinations.len() as u64;
+            count_drop(&frame, |it| &mut it.lost_overflow, cx);
             return;
         }
         self.parked.bytes += size;
@@ -165,8 +171,9 @@ impl Router {
     pub(crate) fn on_parked_due(&mut self, cx: &mut Context) {
         while let Some(parked) = self.parked.events.pop_front_if(|parked| parked.deadline <= cx.now) {
             self.parked.bytes -= parked_size(&parked.frame);
-            let lost = self.send_copies(parked.frame, None, cx);
-            cx.counters.lost_no_path += lost.map_or(0, |frame| frame.destinations.len() as u64);
+            if let Some(frame) = self.send_copies(parked.frame, None, cx) {
+                count_drop(&frame, |it| &mut it.lost_no_path, cx);
+            }
         }
         self.schedule_park_deadline(cx);
     }

@@ -25,7 +25,7 @@ pub use preload::Members;
 pub(crate) use channel::{CHANNEL_WINDOW, ChannelEvent};
 pub(crate) use failover::FAILOVER_TIMEOUT;
 pub(crate) use flood::RecordUpdate;
-pub(crate) use forward::SentCopies;
+pub(crate) use forward::{SentCopies, count_drop};
 pub(crate) use incarnation::{accepts_authenticated, implausible_incarnation};
 pub(crate) use links::LinkCounts;
 pub(crate) use paths::Route;

@@ -21,6 +21,7 @@ use crate::envelope::reserved::RETRIEVAL_CLIENT;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::interest::Network;
 use crate::output::Output;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::subscribers::Clients;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use enroute_filter::{Event, Filter, Limits, ValueRef};
@@ -337,8 +338,7 @@ impl Retrieval {
             let older = clients.retrieving().filter(|(_, since, _)| *since <= self.path.found_at);
             let older: BTreeSet<ClientId> = older.map(|(client, ..)| client).collect();
             let gap = Gap::unreachable(cx.own_id(Position::default()));
-            cx.counters.gaps += u64::from(!older.is_empty());
-            cx.out.extend(older.into_iter().map(|client| Output::Gap { client, gap }));
+            report(gap, Cause::Loss, Audience::of(older), cx);
         }
         (self.outage.is_idle, self.outage.held_bytes, self.path.filter) = (true, 0, None);
     }

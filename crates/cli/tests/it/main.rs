@@ -4,6 +4,7 @@ mod closed_network;
 mod compatibility;
 mod config;
 mod consumers;
+mod delays;
 mod demo;
 mod documents;
 mod durable;

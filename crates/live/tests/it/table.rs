@@ -494,3 +494,19 @@ fn stored_blocks_stay_small_and_survive_a_crash_after_any_of_them() {
     blocks.extend(smaller.take_blocks().into_iter().map(|block| (block.number, block.bytes)));
     assert_eq!(start(options(), &blocks).map(|(losses, table)| (losses, table.stats().rows)), Ok((10, 90)));
 }
+
+#[test]
+fn an_accepted_delay_hides_neither_a_loss_nor_a_later_delay() {
+    let lost = |table: &mut Table, delays, gaps| {
+        table.set_delays(delays, Duration::from_secs(5));
+        table.set_gaps(gaps, Duration::from_secs(5));
+        table.stats().lost
+    };
+    let mut table = stored(options(), &[], None).table;
+    assert_eq!([1, 0, 1].map(|delays| lost(&mut table, delays, 0)), [1, 0, 1]);
+    let blocks = table.take_blocks();
+    let [mut before, mut after] =
+        [4, 6].map(|until| stored(options(), &blocks, Some(Duration::from_secs(until))).table);
+    assert_eq!(lost(&mut before, 1, 0), 1);
+    assert_eq!([(1, 0), (1, 1), (0, 1), (1, 1)].map(|(delays, gaps)| lost(&mut after, delays, gaps)), [0, 1, 1, 2]);
+}

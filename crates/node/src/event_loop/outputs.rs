@@ -152,6 +152,10 @@ impl EventLoop {
                 let frame = ServerFrameExt::Reply { request, reply: reply.clone() }.into();
                 self.enqueue(client, |outbox| outbox.push_bookmark(name, frame));
             }
+            Output::ReplyExt { client, request, reply: reply @ ReplyExt::SourceComplete(_) } => {
+                let frame = ServerFrameExt::Reply { request, reply }.into();
+                self.enqueue(client, |outbox| outbox.push_end_of_delay(frame));
+            }
             Output::ReplyExt { client, request, reply } => {
                 self.answer(client, ServerFrameExt::Reply { request, reply }.into());
             }

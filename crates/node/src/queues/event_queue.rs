@@ -7,7 +7,7 @@ use crate::config::FullLink;
 use crate::queues::backlog::{Backlog, Queued};
 use crate::queues::frame_queue::Chunk;
 use bytes::{Bytes, BytesMut};
-use enroute_broker::{EventFrame, Lane, is_housekeeping};
+use enroute_broker::{EventFrame, Lane, is_housekeeping, is_recoverable};
 use enroute_session::SlowSubscriber;
 use enroute_wire::{
     DataFrame, Frame, FrameReader, Kind, MAX_BLOCK_BYTES, Traffic, can_encode, encode_event_frame, event_frame_size,
@@ -38,6 +38,8 @@ struct State {
     sent_offset: usize,
     /// Whether a queued frame may be housekeeping. Otherwise no frame has to be decoded to count the events.
     has_housekeeping: bool,
+    /// The events that came after the queue was finished. They are not written, but are taken back.
+    late: Backlog,
 }
 
 /// Whether a queue has events, and whether more can come.
@@ -106,6 +108,7 @@ impl EventQueue {
             writing: Bytes::new(),
             sent_offset: 0,
             has_housekeeping: false,
+            late: Backlog::new(SlowSubscriber::DropNewest, max_events, max_bytes),
         });
         EventQueue { state, filled: Notify::new(), version }
     }
@@ -117,7 +120,15 @@ impl EventQueue {
             return state.waiting.drop_new();
         }
         state.has_housekeeping |= is_housekeeping(&frame.event);
-        state.waiting.put(event_frame_size(frame), |out| encode_event_frame(frame, out))
+        let State { waiting, late, .. } = &mut *state;
+        let counted = waiting.dropped;
+        let backlog = if waiting.finished { &mut *late } else { &mut *waiting };
+        let queued = backlog.put(event_frame_size(frame), |out| encode_event_frame(frame, out));
+        waiting.dropped += std::mem::take(&mut late.dropped);
+        if waiting.dropped != counted && is_recoverable(frame) {
+            waiting.dropped = counted;
+        }
+        queued
     }
 
     /// Wakes the link's event writer.
@@ -130,7 +141,7 @@ impl EventQueue {
         MutexGuard::map(self.state.lock(), |state| &mut state.waiting)
     }
 
-    /// Rejects new events. Queued ones are still written.
+    /// Ends the writing after the queued events. New ones wait for [`EventQueue::take_unsent`].
     pub(crate) fn finish(&self) {
         self.state.lock().waiting.finish();
         self.filled.notify_one();
@@ -192,6 +203,7 @@ impl EventQueue {
     pub(crate) fn take_unsent(&self) -> Vec<EventFrame> {
         let mut state = self.state.lock();
         state.waiting.finish();
+        state.late.finish();
         let (writing, sent_offset) = (std::mem::take(&mut state.writing), std::mem::take(&mut state.sent_offset));
         let mut unsent = Vec::new();
         let mut frames = FrameReader::new(Traffic::Data);
@@ -209,7 +221,7 @@ impl EventQueue {
             state.waiting.release_moved(piece.frames, piece.bytes.len());
             read(&piece.bytes);
         }
-        while let Some(piece) = state.waiting.take(usize::MAX) {
+        while let Some(piece) = state.waiting.take(usize::MAX).or_else(|| state.late.take(usize::MAX)) {
             read(&piece.bytes);
         }
         unsent
@@ -281,6 +293,19 @@ mod tests {
         assert_eq!(sequences(&unsent), [3, 4, 5]);
         assert_eq!(unsent[2], frame(5, 100), "as it was");
         assert!(!push(&queue, 6, 1), "what is taken back is closed");
+    }
+
+    #[test]
+    fn events_for_a_closing_link_are_taken_back_and_stream_messages_are_never_counted() {
+        let queue = queue(1, usize::MAX);
+        assert!(push(&queue, 1, 100));
+        push_durable(&queue, 2);
+        queue.finish();
+        assert!(push(&queue, 3, 100));
+        push_durable(&queue, 4);
+        assert_eq!(queue.dropped(), 0);
+        assert!(!push(&queue, 5, 100));
+        assert_eq!((queue.dropped(), sequences(&queue.take_unsent())), (1, vec![1, 3]));
     }
 
     /// Queues a live message of the durable stream.

@@ -165,7 +165,8 @@ pub struct DurableInfo {
     pub dead_letters: u64,
     /// Unacknowledged events that retention has deleted since the subscription was created.
     pub evicted: u64,
-    /// Gaps since the subscription was created: ranges of events that it may have wanted and that are lost.
+    /// Gaps since the subscription was created: ranges of events that it may have wanted and that are lost. Except for a
+    /// stored table, this includes the reports of unreachable sources.
     pub gaps: u64,
     /// Seconds for which consumers have held events without acknowledging or rejecting any.
     pub stalled_seconds: Option<u64>,
@@ -177,6 +178,8 @@ pub struct DurableInfo {
     /// The number of named filters, if this is a filter set. `filter` then covers all of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filters: Option<u64>,
+    /// The number of sources that were reported as unreachable, and whose events have not arrived yet.
+    pub delayed_sources: u64,
 }
 
 /// One page of a broker's durable subscriptions.

@@ -165,6 +165,10 @@ pub enum CommandExt {
         /// The token of the claim to restore, which is refused if a later claim has replaced it. `None` takes the id over.
         token: Option<crate::Position>,
     },
+    /// Asks for a [`ReplyExt::SourceComplete`] for the gaps of an earlier connection that began after these events. The
+    /// reply is `Stored`.
+    #[doc(hidden)]
+    AwaitSources(Vec<crate::EventId>),
 }
 
 impl CommandExt {
@@ -199,7 +203,7 @@ impl CommandExt {
             },
             CommandExt::RetireBroker { broker } => broker,
             CommandExt::State(name, _) => name,
-            CommandExt::Age => "",
+            CommandExt::Age | CommandExt::AwaitSources(_) => "",
             CommandExt::ListSessions { after } | CommandExt::ListFleet { after } => {
                 after.as_deref().unwrap_or_default()
             }
@@ -276,4 +280,7 @@ pub enum ReplyExt {
     /// A producer id that the client now holds.
     #[doc(hidden)]
     ProducerClaim(Box<ProducerClaim>),
+    /// A notification that the client has been sent all events of a source that was
+    /// [unreachable](crate::Gap::unreachable), apart from those in other gaps.
+    SourceComplete(crate::BrokerId),
 }

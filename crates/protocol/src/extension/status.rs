@@ -55,6 +55,10 @@ pub struct CountersExt {
     pub session_dropped: u64,
     /// Events from this broker's clients whose JSON payload has a value that filters cannot see.
     pub with_hidden_values: u64,
+    /// The [gaps](crate::Counters::gaps) that reported an unreachable source. Its events arrive if it returns.
+    pub source_outages: u64,
+    /// Messages of streams, sessions and lookups that were dropped for lack of a route. They are repeated, and not lost.
+    pub unrouted_messages: u64,
 }
 
 /// A condition that makes a broker degraded.

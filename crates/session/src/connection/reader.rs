@@ -209,6 +209,7 @@ impl Reader<'_> {
                 }
                 ServerFrame::Status { request: NOTIFICATION, json } => match enroute_wire::decode_reply_ext(&json) {
                     Ok(ReplyExt::SessionNotice(notice)) => self.session.inbox.sessions.on_notice(notice),
+                    Ok(ReplyExt::SourceComplete(source)) => self.session.gaps.end_delay(source),
                     Ok(ReplyExt::Bookmark { name, ids, covered }) => {
                         self.session.inbox.durable.bookmark(&name, &ids, covered)
                     }

@@ -3,6 +3,7 @@
 use crate::ClientError;
 use enroute_filter::Limits;
 use enroute_protocol::{BrokerId, Gap};
+use std::collections::BTreeMap;
 
 /// The state of a session's connection, and its losses. See [`Client::connection`](crate::Client::connection).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,10 +17,22 @@ pub struct ConnectionStatus {
     pub(crate) unpublished: u64,
     pub(crate) gaps: u64,
     pub(crate) last_gap: Option<Gap>,
+    /// The number of those gaps that have an end, and so are final.
+    pub(crate) bounded_gaps: u64,
+    pub(crate) delays: BTreeMap<BrokerId, SourceDelay>,
     /// Whether the broker understands extension commands.
     pub(crate) has_extensions: bool,
     /// The broker's limits on events.
     pub(crate) limits: Limits,
+}
+
+/// A source that has been reported as unreachable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SourceDelay {
+    /// The number of sessions that wait for it: this one, and those of redirected consumers.
+    pub(crate) sessions: usize,
+    /// The number of gaps before its last one.
+    pub(crate) earlier_gaps: u64,
 }
 
 /// Whether a session has a connection.
@@ -46,6 +59,8 @@ impl ConnectionStatus {
             unpublished: 0,
             gaps: 0,
             last_gap: None,
+            bounded_gaps: 0,
+            delays: BTreeMap::new(),
             has_extensions: false,
             limits: Limits::default(),
         }
@@ -94,6 +109,12 @@ impl ConnectionStatus {
     /// The most recent gap.
     pub fn last_gap(&self) -> Option<Gap> {
         self.last_gap
+    }
+
+    /// The sources that a gap has reported as [unreachable](Gap::is_unreachable), and that are not
+    /// [complete](crate::Client::source_complete) again.
+    pub fn delayed_sources(&self) -> impl Iterator<Item = BrokerId> {
+        self.delays.keys().copied()
     }
 
     /// The number of publications that failed because the session was disconnected and could not buffer them.

@@ -92,6 +92,10 @@ impl SessionState {
 
     /// Reports a gap to the consumers and to the application.
     pub(crate) fn on_gap(&self, gap: Gap) {
+        // Whoever takes the gap must find its source delayed.
+        if gap.is_unreachable() {
+            self.gaps.begin_delay(gap.after);
+        }
         self.inbox.report(Loss::Gap(gap));
         self.gaps.report(gap);
     }
@@ -202,6 +206,7 @@ where
                     let mut first = self.session.requests.active.restore_requests(connection.has_extensions());
                     let replays = self.session.inbox.durable.restore_commands();
                     first.extend(replays.into_iter().map(|command| Request::Restore { command: Box::new(command) }));
+                    first.extend(self.session.gaps.restore_request().filter(|_| connection.has_extensions()));
                     first.extend(self.session.requests.producer.failover_request(connection.broker()));
                     first.extend(self.session.offline.take());
                     (connection, first)

@@ -1,11 +1,12 @@
 //! Gaps on their way from the broker to the application.
 
-use crate::ConnectionStatus;
+use crate::connection::request::Request;
 use crate::mailbox::Mailbox;
-use enroute_protocol::Gap;
-use std::collections::VecDeque;
+use crate::{Client, ConnectionStatus};
+use enroute_protocol::{BrokerId, CommandExt, EventId, Gap};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// The most unread gaps that are kept apart. Further ones widen an earlier gap of the same broker.
 const MAX_SEPARATE_GAPS: usize = 4_096;
@@ -31,6 +32,8 @@ pub(crate) struct GapListeners {
     status: Weak<watch::Sender<ConnectionStatus>>,
     /// The gaps of the session that opened this one for a consumer.
     parent: Option<Weak<Gaps>>,
+    /// The start of the last gap of each source that this session's own broker has reported as unreachable.
+    awaited: BTreeMap<BrokerId, EventId>,
 }
 
 impl Gaps {
@@ -45,6 +48,45 @@ impl Gaps {
         self.lock().state.parent.get_or_insert_with(|| Arc::downgrade(parent));
     }
 
+    pub(crate) fn begin_delay(&self, after: EventId) {
+        let is_new = self.lock().state.awaited.insert(after.origin, after).is_none();
+        self.change_statuses(&|status| {
+            let delay = status.delays.entry(after.origin).or_default();
+            (delay.sessions, delay.earlier_gaps) = (delay.sessions + usize::from(is_new), status.gaps);
+        });
+    }
+
+    /// Handles the notice that a source is complete again.
+    pub(crate) fn end_delay(&self, source: BrokerId) {
+        if self.lock().state.awaited.remove(&source).is_none() {
+            return;
+        }
+        self.change_statuses(&|status| match status.delays.get_mut(&source) {
+            Some(delay) if delay.sessions > 1 => delay.sessions -= 1,
+            _ => _ = status.delays.remove(&source),
+        });
+    }
+
+    /// The request with which a new connection continues the delays. A broker before release 0.1.4 refuses it.
+    pub(crate) fn restore_request(&self) -> Option<Request> {
+        let starts: Vec<EventId> = self.lock().state.awaited.values().copied().collect();
+        let command = (!starts.is_empty()).then(|| Box::new(CommandExt::AwaitSources(starts)))?;
+        Some(Request::Extension { command, answer: oneshot::channel().0 })
+    }
+
+    fn change_statuses(&self, change: &dyn Fn(&mut ConnectionStatus)) {
+        let contents = self.lock();
+        let (status, parent) =
+            (contents.state.status.upgrade(), contents.state.parent.as_ref().and_then(Weak::upgrade));
+        drop(contents);
+        if let Some(status) = status {
+            status.send_modify(change);
+        }
+        if let Some(parent) = parent {
+            parent.change_statuses(change);
+        }
+    }
+
     pub(crate) fn report(&self, gap: Gap) {
         let mut contents = self.lock();
         push_gap(&mut contents.items, gap);
@@ -52,7 +94,10 @@ impl Gaps {
             (contents.state.status.upgrade(), contents.state.parent.as_ref().and_then(Weak::upgrade));
         self.wake(contents);
         if let Some(status) = status {
-            status.send_modify(|status| (status.gaps, status.last_gap) = (status.gaps + 1, Some(gap)));
+            status.send_modify(|status| {
+                (status.gaps, status.last_gap) = (status.gaps + 1, Some(gap));
+                status.bounded_gaps += u64::from(!gap.is_unreachable());
+            });
         }
         if let Some(parent) = parent {
             parent.report(gap);
@@ -60,10 +105,36 @@ impl Gaps {
     }
 }
 
+impl Client {
+    /// Waits until one of these sources is complete, and returns it, or `None` if the session ends first. This method is
+    /// cancel safe.
+    ///
+    /// A source is incomplete from a gap that reports it as [unreachable](Gap::is_unreachable) until the broker has sent
+    /// this client all of its events, apart from those in other gaps. Some of them may still be buffered. It stays
+    /// incomplete if it is retired, or if the broker is older than release 0.1.4.
+    pub async fn source_complete(&self, sources: &[BrokerId]) -> Option<BrokerId> {
+        let find = |status: &ConnectionStatus| sources.iter().copied().find(|it| !status.delays.contains_key(it));
+        let mut connection = self.connection();
+        find(&*connection.wait_for(|status| find(status).is_some()).await.ok()?)
+    }
+
+    /// Continues the delays of another session. Only the gateway needs this, for a browser that reconnects.
+    ///
+    /// # Errors
+    /// As [`Client::command_ext`]. The sources then stay incomplete.
+    #[doc(hidden)]
+    pub async fn await_sources(&self, sources: &[BrokerId]) -> Result<(), crate::ClientError> {
+        let starts: Vec<_> = sources.iter().map(|&origin| EventId { origin, incarnation: 0, sequence: 0 }).collect();
+        for after in &starts {
+            self.shared.gaps.begin_delay(*after);
+        }
+        self.command_ext(CommandExt::AwaitSources(starts)).await.map(drop)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use enroute_protocol::{BrokerId, EventId};
 
     fn gap(origin: u64, after: u64, until: u64) -> Gap {
         let id = |sequence| EventId { origin: BrokerId(origin), incarnation: 1, sequence };

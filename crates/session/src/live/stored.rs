@@ -2,6 +2,8 @@
 //!
 //! The table acknowledges an event only after the broker has stored the blocks with its effect. After a crash, each
 //! event is therefore in the blocks, is delivered again, or is counted among the subscription's gaps.
+//!
+//! An unreachable source makes the table incomplete too, but only until the table has taken in that source's events.
 
 use super::intake::{Arrival, EVENTS_PER_TURN};
 use super::retained::read_retained;
@@ -17,7 +19,7 @@ use enroute_filter::{Filter, Test};
 use enroute_live::{Block, Table, TableOptions};
 use enroute_protocol::{
     ASK_ATTRIBUTE, CommandExt, DurableInfo, DurableOptions, Refusal, ReplyExt, StartPosition, StateBytes, StateCommand,
-    TABLE_ATTRIBUTE, guard_tables,
+    TABLE_ATTRIBUTE, TABLE_SUBSCRIPTION_PREFIX, guard_tables,
 };
 use futures::future::{BoxFuture, OptionFuture, Shared};
 use std::io;
@@ -55,7 +57,7 @@ pub struct Storage {
 
 impl Storage {
     /// The name of a table's durable subscription is this prefix and the table's name.
-    pub const PREFIX: &str = "enroute.table.";
+    pub const PREFIX: &str = TABLE_SUBSCRIPTION_PREFIX;
 }
 
 /// A table's place in its broker's log.
@@ -75,6 +77,14 @@ struct Saved {
     is_full: Option<bool>,
     /// The new consumer, if the filter has changed.
     consumer: Option<Consumer>,
+}
+
+/// The end of a delay, which takes effect after the backlog of that moment.
+struct Recovery {
+    /// The delays that remain.
+    delays: u64,
+    /// The events that are left of that backlog.
+    backlog: u64,
 }
 
 pub(super) struct StoredFeed {
@@ -102,6 +112,10 @@ pub(super) struct StoredFeed {
     /// The session's gaps, and that number when the last save began. The subscription counts each of them only once.
     session_gaps: u64,
     counted_gaps: u64,
+    /// The number of sources whose events the table waits for.
+    delays: u64,
+    /// Set once the broker has the events of some of them.
+    recovery: Option<Recovery>,
     is_full: bool,
 }
 
@@ -161,6 +175,8 @@ impl StoredFeed {
             max_bytes: options.max_bytes,
             session_gaps: 0,
             counted_gaps: 0,
+            delays: 0,
+            recovery: None,
             is_full: false,
         };
         Ok((feed, is_new))
@@ -189,6 +205,9 @@ impl StoredFeed {
         let (age, (delivery, handle)) = (message.age(), message.split());
         (self.unacked, self.backlog) = (handle, self.backlog.saturating_sub(1));
         self.unacked_events += 1;
+        if let Some(recovery) = &mut self.recovery {
+            recovery.backlog = recovery.backlog.saturating_sub(1);
+        }
         self.unacked_bytes += delivery.event.as_bytes().len();
         self.events.push((delivery.id, delivery.event, age));
     }
@@ -219,7 +238,8 @@ impl StoredFeed {
 
     fn until_save(&self, table: &Table) -> Option<Duration> {
         let is_urgent = self.unacked_events >= SAVE_EVENTS || self.unacked_bytes >= SAVE_BYTES;
-        let needs_info = !self.is_caught_up || self.consumer.is_none() || self.session_gaps != self.counted_gaps;
+        let needs_info =
+            !self.is_caught_up || self.consumer.is_none() || self.session_gaps != self.counted_gaps || self.delays > 0;
         (self.saving.is_none() && (self.unacked.is_some() || needs_info || table.has_blocks()))
             .then(|| if is_urgent { Duration::ZERO } else { SAVE_INTERVAL.saturating_sub(self.last_save.elapsed()) })
     }
@@ -239,9 +259,22 @@ impl StoredFeed {
         (self.last_save, self.counted_gaps) = (Instant::now(), self.session_gaps);
     }
 
+    fn update_delays(&mut self, info: &DurableInfo) {
+        if let Some(recovery) = self.recovery.take_if(|it| it.backlog == 0) {
+            self.delays = recovery.delays;
+        }
+        if info.delayed_sources >= self.delays || info.waiting == 0 {
+            (self.delays, self.recovery) = (info.delayed_sources, None);
+        } else {
+            self.recovery.get_or_insert(Recovery { delays: info.delayed_sources, backlog: info.waiting });
+        }
+    }
+
     fn on_saved(&mut self, Saved { info, is_full, consumer }: Saved, table: &mut Table) {
         self.saving = None;
         self.consumer = consumer.or(self.consumer.take());
+        self.update_delays(&info);
+        table.set_delays(self.delays, UNIX_EPOCH.elapsed().unwrap_or_default());
         table.set_gaps(info.gaps, UNIX_EPOCH.elapsed().unwrap_or_default());
         match is_full.filter(|is_full| std::mem::replace(&mut self.is_full, *is_full) != *is_full) {
             Some(true) => {

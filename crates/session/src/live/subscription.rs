@@ -35,13 +35,17 @@ pub(super) struct SubscriptionFeed {
     has_volatile_events: bool,
     /// The session's losses and lost connections before the table started. Brokers report losses per session.
     earlier: (u64, u64),
+    /// The session's gaps at that time, including those of delays.
+    earlier_gaps: u64,
+    /// The number of sources whose events the table waits for.
+    delays: u64,
     /// The scope, as access rules have last narrowed it.
     narrowed: Option<Filter>,
 }
 
 fn losses(connection: &watch::Receiver<ConnectionStatus>) -> (u64, u64) {
     let status = connection.borrow();
-    (status.lost() + status.gaps(), status.interruptions())
+    (status.lost() + status.bounded_gaps, status.interruptions())
 }
 
 fn builder(client: &Client, filter: Filter) -> ConsumerBuilder {
@@ -77,6 +81,7 @@ async fn subscribe(client: &Client, options: &TableOptions) -> Result<Consumer, 
 impl SubscriptionFeed {
     pub(super) async fn start(client: &Client, options: &TableOptions) -> Result<SubscriptionFeed, ClientError> {
         let (scope, since, earlier) = (options.scope.clone(), options.since, losses(&client.connection()));
+        let earlier_gaps = client.connection().borrow().gaps();
         Ok(SubscriptionFeed {
             consumer: subscribe(client, options).await?,
             clearings: options.clearings(),
@@ -89,6 +94,8 @@ impl SubscriptionFeed {
             is_serving: since.is_none(),
             has_volatile_events: since.is_none(),
             earlier,
+            earlier_gaps,
+            delays: 0,
             narrowed: None,
         })
     }
@@ -151,7 +158,11 @@ impl SubscriptionFeed {
     ) -> Option<Filter> {
         let (lost, interruptions) = losses(connection);
         let (lost, interruptions) = (lost.saturating_sub(self.earlier.0), interruptions.saturating_sub(self.earlier.1));
-        table.set_lost(lost + if self.has_volatile_events { interruptions } else { 0 });
+        let delays =
+            connection.borrow().delays.values().filter(|it| it.earlier_gaps >= self.earlier_gaps).count() as u64;
+        // The end of a delay can overtake its events.
+        self.delays = if self.consumer.buffered_len() == 0 { delays } else { delays.max(self.delays) };
+        table.set_lost(lost + self.delays + if self.has_volatile_events { interruptions } else { 0 });
         if interruptions > 0 && !self.has_volatile_events {
             table.set_interrupted();
         }

@@ -16,8 +16,8 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         lost: lost.filter(|_| status == FetchStatus::Gap),
     };
     let mut messages = vec![
-        StreamMessage::Prompt { prompt: a, stated: Capabilities::NONE },
-        StreamMessage::Prompt { prompt: a, stated },
+        StreamMessage::Prompt { prompt: a, stated: Capabilities::NONE, scope: None },
+        StreamMessage::Prompt { prompt: a, stated, scope: None },
         StreamMessage::Fetch { prompt: a, fetch_id: b, after: c, since: span, stated },
         StreamMessage::Live { previous: a, event: Bytes::from_static(b"event") },
         StreamMessage::Ack { upto: a },
@@ -30,7 +30,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         since: span,
         filter: Arc::new(Filter::always()),
     });
-    messages.push(StreamMessage::Offer { prompt: a, head: b });
+    messages.push(StreamMessage::Offer { prompt: a, head: b, scope: None });
     messages.push(StreamMessage::ProxyEnded { prompt: a });
     messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
     messages.push(StreamMessage::SharedFeedEvent {
@@ -60,7 +60,13 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Credit(Request::Replay(a), 7),
         Signal::Hold(true),
         Signal::Audit(request),
-        Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
+        Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }, None),
+        Signal::Inquiry(crate::envelope::Inquiry { source: BrokerId(1), feed: None }),
+        Signal::Outcome {
+            inquiry: crate::envelope::Inquiry { source: BrokerId(1), feed: Some(a) },
+            number: 7,
+            is_lost: true,
+        },
         Signal::Audited(a),
         Signal::Standby(3),
         Signal::Capabilities { hop: BrokerId(1), capabilities: stated },

@@ -57,6 +57,8 @@ struct Leaf {
 /// All links to leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Leaves {
+    /// The links whose leaves may read only some events.
+    restricted: std::collections::BTreeSet<LinkId>,
     by_link: BTreeMap<LinkId, Leaf>,
     attached: BTreeMap<BrokerId, LinkId>,
     moved: BTreeSet<LinkId>,
@@ -209,6 +211,15 @@ impl Leaves {
     /// The link that leads to a leaf with streams.
     pub(crate) fn link_to_source(&self, leaf: BrokerId) -> Option<LinkId> {
         self.sources.link_to(leaf)
+    }
+
+    pub(crate) fn note_rights(&mut self, link: LinkId, readable: &[Filter]) {
+        self.restricted.retain(|other| *other != link && self.by_link.contains_key(other));
+        self.restricted.extend(readable.iter().any(|right| *right != Filter::always()).then_some(link));
+    }
+
+    pub(crate) fn may_read_all(&self, link: LinkId) -> bool {
+        !self.restricted.contains(&link)
     }
 
     /// The scope of the link that leads to a leaf with streams, unless it is empty.

@@ -19,9 +19,11 @@ use super::replay::Finding;
 use super::shared::{FOREVER, before, gap_of};
 use super::signals::RESPONSE_SILENCE;
 use super::sources::Response;
+use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
+use crate::envelope::RunScope;
 use crate::envelope::{
     FeedRequest, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage,
     has_reserved_constraint,
@@ -452,7 +454,10 @@ impl Auditor {
         let (first, age) = (first.unwrap_or_default(), net.cx.now.since(requested_at));
         let until = until.max(first).max(lost_until).max(loss.unwrap_or_default());
         let missed = Missed { source: origin.0, after, until, first, age };
-        base.pacer.send_signal(leaf, (leaf, origin.1), Signal::Missed(missed), net);
+        let leaves = &net.interest.leaves;
+        let may_know = leaves.link_to_source(leaf).is_some_and(|link| leaves.may_read_all(link));
+        let scope = base.sources.run_scopes.get(origin).filter(|_| may_know);
+        base.pacer.send_signal(leaf, (leaf, origin.1), Signal::Missed(missed, scope), net);
         base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
         self.close_audit_fetch(number, base.pacer, net);
     }
@@ -495,11 +500,11 @@ impl Auditor {
     }
 
     /// Sends this broker's new gaps to its leaves.
-    pub(super) fn send_gaps_to_leaves(&mut self, net: &mut Network) {
+    pub(super) fn send_gaps_to_leaves(&mut self, sources: &Sources, net: &mut Network) {
         for (stream, gap, latest) in std::mem::take(&mut self.gaps) {
             let (source, after, until) = (gap.until.origin, gap.after.into(), gap.until.into());
             let missed = Missed { source, after, until, first: Position::default(), age: net.cx.now.since(latest) };
-            send_to_leaves(stream, missed, net);
+            send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), net);
         }
     }
 }
@@ -514,11 +519,14 @@ impl Fetcher for Auditor {
     }
 }
 
-pub(super) fn send_to_leaves(stream: Stream, missed: Missed, net: &mut Network) {
-    let (leaves, body) = (&net.interest.leaves, StreamMessage::Signal(Signal::Missed(missed)).to_bytes(stream, None));
+/// Sends a gap to all leaves with subscriptions. Those with restricted rights do not learn what others advertise.
+pub(super) fn send_to_leaves(stream: Stream, missed: Missed, scope: Option<&Arc<RunScope>>, net: &mut Network) {
+    let leaves = &net.interest.leaves;
     for (link, _, filters) in leaves.interests() {
         if leaves.capabilities(link).supports(Capability::Signals) && filters.iter().next().is_some() {
-            leaves.send_to_child(link, net.cx.next_control_id(), body.clone(), &mut net.cx);
+            let signal = Signal::Missed(missed, scope.filter(|_| leaves.may_read_all(link)).cloned());
+            let body = StreamMessage::Signal(signal).to_bytes(stream, None);
+            leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
         }
     }
 }

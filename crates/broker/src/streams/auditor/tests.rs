@@ -45,7 +45,7 @@ fn audit(filter: &str) -> Vec<Signal> {
 
 #[test]
 fn an_audit_ends_at_the_first_missed_event() {
-    let [Signal::Missed(missed), Signal::Audited(_)] = audit("n >= 4")[..] else { panic!("no single report") };
+    let [Signal::Missed(missed, _), Signal::Audited(_)] = audit("n >= 4")[..] else { panic!("no single report") };
     assert_eq!([missed.after, missed.first, missed.until], [3, 4, 5].map(at));
 }
 

@@ -28,6 +28,7 @@ impl Streams {
         local: &mut Recipients,
         net: &mut Network,
     ) {
+        net.cx.check_delays_soon();
         let is_here = self.replays.acknowledge_replay(&(client, name.clone()), upto, base!(self), net)
             || local.groups.acknowledge_assignment(client, name, upto, &mut local.requests, net);
         if is_here {
@@ -173,6 +174,7 @@ impl Streams {
                 Ok(())
             }
             CommandExt::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
+            CommandExt::AwaitSources(starts) => super::recovery::await_sources(caller, starts, net),
             CommandExt::FollowRetained => {
                 local.clients.follow_retained(caller.0);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);
@@ -251,6 +253,7 @@ impl Streams {
     }
 
     pub(crate) fn on_log_gap(&mut self, after: Position, until: Position, net: &mut Network) {
+        self.sources.run_scopes.set(net.cx.own_stream(crate::envelope::Stream::Reliable), None, &net.cx);
         self.durables.on_log_gap(after, until, lower!(self), net);
     }
 

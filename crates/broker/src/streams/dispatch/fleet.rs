@@ -22,6 +22,7 @@ impl Streams {
 
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
         status.fleet = self.listing(net).status();
+        status.problems.extend(net.cx.delays.problem(net.cx.now));
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
     }
@@ -129,6 +130,7 @@ impl Streams {
     /// Reports what may be missing of a retired broker's events.
     pub(super) fn report_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         self.replays.archive_absence(broker, &base!(owned self));
+        net.cx.check_delays_soon();
         let origins = Stream::ALL.map(|stream| (broker, stream));
         for origin in origins {
             self.on_give_up_due(origin, local, net);
@@ -141,7 +143,7 @@ impl Streams {
         } else if was_listed && !is_reported {
             // It may have begun a stream of which this broker has never heard.
             let unknown = GivenUp { offset: Position::default(), is_from_log: false };
-            net.cx.counters.gaps += u64::from(self.report_given_up((broker, Stream::Durable), unknown, local, net));
+            self.report_given_up((broker, Stream::Durable), unknown, local, net);
         }
     }
 }

@@ -2,18 +2,18 @@
 
 use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
-use crate::context::Context;
+use crate::context::Waiter;
 use crate::envelope::{Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
 use crate::interest::Network;
-use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::auditor::send_to_leaves;
 use crate::streams::base::base;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::replay::{Relayed, is_relay};
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
-use crate::{BrokerId, ClientId, EventFrame, Gap, LinkId, Position, Time};
+use crate::{BrokerId, ClientId, EventFrame, LinkId, Position};
 use enroute_filter::Event;
 
 impl Streams {
@@ -21,6 +21,7 @@ impl Streams {
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.sources.forget_path(&mut self.pacer, &net.cx);
         self.leaf_streams.drop_feed_requests(net);
+        self.leaf_streams.inquiries = Default::default();
         self.journal.announce_lost_scope(net);
         state_capabilities(net);
         self.sources.send_streams_upstream(outlets!(self), net);
@@ -47,6 +48,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let from = frame.id.origin;
+        net.cx.check_delays_soon();
         let StreamEnvelope { stream, named, message } = envelope;
         if let Some(leaf) = named.filter(|leaf| *leaf != net.cx.identity.id) {
             let leaves = &net.interest.leaves;
@@ -116,7 +118,9 @@ impl Streams {
                     net,
                 );
             }
-            StreamMessage::Signal(Signal::Missed(missed)) if named.is_none() => {
+            StreamMessage::Signal(Signal::Missed(missed, scope)) if named.is_none() => {
+                send_to_leaves(stream, missed, scope.as_ref(), net);
+                self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
                 self.on_gap_from_parent(stream, missed, local, net);
             }
             StreamMessage::Signal(signal) => self.on_signal(from, [own; 2], signal, local, net),
@@ -127,30 +131,23 @@ impl Streams {
     /// Handles the finding of an audit.
     pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
         let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
-        let mut clients = local.clients.subscribed_by(latest);
-        if stream == Stream::Durable {
-            self.retrieval.on_missed(missed.source, missed.first);
-            clients.retain(|client| missed.first == Position::default() || !local.clients.retrieves_all(*client));
-        }
-        self.report_missed(stream, gap, latest, clients, &mut net.cx);
-    }
-
-    /// Reports missed events to the subscribers of this leaf.
-    fn report_missed(&mut self, stream: Stream, gap: Gap, latest: Time, clients: Vec<ClientId>, cx: &mut Context) {
-        let mut is_reported = !clients.is_empty();
-        cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
+        // Even a finding without an end is a loss, because it includes the events of this leaf's own outage.
         if stream == Stream::Reliable {
-            is_reported |= self.replays.report_reliable_gap(gap, latest, cx);
-            is_reported |= self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);
+            return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
-        cx.counters.gaps += u64::from(is_reported);
+        self.retrieval.on_missed(missed.source, missed.first);
+        let mut clients = local.clients.subscribed_by(latest, |_| true);
+        clients.retain(|client| missed.first == Position::default() || !local.clients.retrieves_all(*client));
+        report(gap, Cause::Loss, Audience::of(clients), &mut net.cx);
     }
 
-    /// Handles a gap of the core broker, which concerns the lower leaves too.
+    /// Handles a gap of the core broker. Feeds and relays have their own gaps for durable events.
     fn on_gap_from_parent(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
-        send_to_leaves(stream, missed, net);
-        if let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) {
-            self.report_missed(stream, gap, latest, local.clients.subscribed_by(latest), &mut net.cx);
+        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
+        let (cause, cx) = (Cause::of(gap, stream), &mut net.cx);
+        match stream {
+            Stream::Reliable => self.report_reliable_gap(gap, cause, latest, local, cx),
+            Stream::Durable => report(gap, cause, Audience::of(local.clients.subscribed_by(latest, |_| true)), cx),
         }
     }
 
@@ -164,6 +161,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let leaf = frame.id.origin;
+        net.cx.check_delays_soon();
         let is_core =
             |id| id == net.cx.identity.id || net.interest.uplink.is_none() && net.router.topology().route(id).is_some();
         // The complement of a hub's id is the source of its bookmarks.
@@ -215,7 +213,8 @@ impl Streams {
             self.sources.note_leaf_activity(origin, net.cx.now);
         }
         match message {
-            StreamMessage::Offer { prompt, head } => {
+            StreamMessage::Offer { prompt, head, scope } => {
+                self.sources.run_scopes.learn(origin, scope, &net.cx);
                 if stream == Stream::Durable {
                     self.replays.end_standby(leaf);
                 }
@@ -232,6 +231,7 @@ impl Streams {
             }
             StreamMessage::FetchResponse(part) => self.sources.on_leaf_delay(origin, part.at, part.age),
             StreamMessage::ReplayResponse(part) if named == Some(net.cx.identity.id) => {
+                self.replays.note_answer(leaf);
                 self.sources.on_leaf_response(origin, frame.id.incarnation, part, outlets!(self), net)
             }
             StreamMessage::Feed(request) => self.replays.feed_leaf(leaf, request, base!(self), net),
@@ -292,6 +292,7 @@ impl Streams {
         renew_path(leaf, net.interest.leaves.sources.remove(leaf), net);
         self.roster.on_leaf_gone(leaf, &mut self.journal, net);
         self.leaf_streams.forget_leaf(leaf);
+        net.cx.delays.open.remove(&Waiter::Leaf(leaf, None));
         self.replays.end_standby(leaf);
         net.cx.statements.set(leaf, Capabilities::NONE);
         self.replays.end_replays(ClientId(leaf.0), base!(self), net);

@@ -26,6 +26,7 @@ impl Streams {
         self.readers.restore_cursors(&self.journal);
         self.replays.archive = Archive::open(&self.journal, &net.cx);
         self.leaf_streams.restore(&self.journal);
+        self.restore_delays(net);
         if self.durables.has_durable_subscriptions() {
             self.journal.note_old_subscriptions(&mut net.cx);
         }
@@ -53,6 +54,7 @@ impl Streams {
     pub(crate) fn on_stored(&mut self, upto: Position, is_full: bool, local: &mut Recipients, net: &mut Network) {
         self.journal.announce_lost_scope(net);
         self.commit_upto(upto, local, net);
+        net.cx.check_delays_soon();
         self.durables.sessions.wake_unstored_sessions();
         self.leaf_streams.acknowledge_feed(&self.journal, net);
         self.durables.acknowledge_backfills(lower!(self), net);
@@ -102,6 +104,7 @@ impl Streams {
 
     /// Handles the result of a read.
     pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, local: &mut Recipients, net: &mut Network) {
+        net.cx.check_delays_soon();
         match self.sources.take_reading_response(read) {
             Some(response) => {
                 let found = self.journal.decode_read(fetched, &mut net.cx);

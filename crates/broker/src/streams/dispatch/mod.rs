@@ -7,6 +7,7 @@ mod leaves;
 mod log;
 mod publish;
 mod reading;
+mod recovery;
 mod stand_in;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use super::durable::Durables;
 use super::journal::{Deferral, Journal, OnCommit};
 use super::leaf::LeafStreams;
 use super::pacing::Pacer;
-use super::readers::Readers;
+use super::readers::{Readers, Supply};
 use super::replay::Replays;
 use super::retrieval::Retrieval;
 use super::roster::{Roster, say_hello};
@@ -112,6 +113,10 @@ impl Streams {
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
+            Timer::CheckDelays | Timer::CheckIdleDelays => self.check_delays(local, net),
+            Timer::EndReliableStream(source, incarnation) => {
+                self.end_reliable_stream(source, incarnation, local, &mut net.cx)
+            }
             Timer::StandIn => self.on_stand_in_due(net),
             Timer::ReportRetired(leaf) => self.on_retirement_due(leaf, local, net),
             Timer::SendBookmarks => {
@@ -136,6 +141,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let from = id.origin;
+        net.cx.check_delays_soon();
         if from != net.cx.identity.id && net.router.topology().route(from).is_some() {
             self.sources.note_release_of_sender(id, outlets!(self), net);
             if let StreamMessage::Prompt { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
@@ -159,7 +165,10 @@ impl Streams {
             self.sources.resume_own_stream(&mut self.pacer, &self.journal, net);
         }
         match message {
-            StreamMessage::Prompt { prompt, .. } => self.on_prompt(theirs, from, prompt, local, net),
+            StreamMessage::Prompt { prompt, scope, .. } => {
+                self.sources.run_scopes.learn(theirs, scope, &net.cx);
+                self.on_prompt(theirs, from, prompt, local, net)
+            }
             StreamMessage::Fetch { prompt, fetch_id, after, since, .. } => {
                 self.sources.on_fetch(
                     Response::new(from, requested, fetch_id, None, after),
@@ -255,7 +264,15 @@ impl Streams {
             Signal::ContinueAudit { id, source, after } if is_from_leaf => {
                 self.auditor.continue_audit(from, (source, stream), id, after, base!(self), net)
             }
-            Signal::Missed(missed) if is_leaf => self.on_missed(stream, missed, local, net),
+            Signal::Missed(missed, scope) if is_leaf => {
+                self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
+                self.on_missed(stream, missed, local, net)
+            }
+            Signal::Inquiry(inquiry) if is_from_leaf => self.on_inquiry(from, stream, inquiry, net),
+            Signal::Outcome { inquiry, number, is_lost } if is_leaf => {
+                let supply = if is_lost { Supply::Lost } else { Supply::Complete };
+                self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
+            }
             Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, &net.cx),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
@@ -291,7 +308,9 @@ impl Streams {
             | Signal::Standby(_)
             | Signal::Audit(_)
             | Signal::ContinueAudit { .. }
-            | Signal::Missed(_)
+            | Signal::Missed(..)
+            | Signal::Inquiry(_)
+            | Signal::Outcome { .. }
             | Signal::Audited(_)
             | Signal::Witness(_) => net.cx.counters.strays += 1,
         }
@@ -333,7 +352,7 @@ impl Streams {
             self.auditor.on_finding(leaf, finding, &self.replays.archive, base!(self), net);
         }
         self.replays.send_unsent(&mut self.pacer, net);
-        self.auditor.send_gaps_to_leaves(net);
+        self.auditor.send_gaps_to_leaves(&self.sources, net);
         for (id, body) in self.pacer.take_own_messages() {
             if let Some(message) = StreamMessage::read(&body) {
                 self.on_message(id, message, local, net);

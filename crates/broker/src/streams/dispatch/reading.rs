@@ -8,12 +8,13 @@ use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::Arrival;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::CURSOR_STORE_INTERVAL;
 use crate::streams::readers::{FollowUp, GivenUp, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
 use bytes::Bytes;
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 
 impl Streams {
     /// Handles a prompt from a source or its proxy. A new prompt means that the sender has lost its state for
@@ -28,7 +29,10 @@ impl Streams {
     ) {
         let present = net.router.topology().incarnation(origin.0);
         // The prompt can arrive before the link state that announces the new incarnation.
-        self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx);
+        match origin.1 {
+            Stream::Reliable => self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx),
+            Stream::Durable => self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx),
+        }
         let Some(is_new) = self.readers.admit_source(origin, proxy, &mut self.journal, net) else { return };
         if origin.1 == Stream::Durable && is_new {
             self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
@@ -57,6 +61,23 @@ impl Streams {
         match present.filter(|&present| prompt.incarnation < present) {
             Some(present) => self.end_reliable_stream(origin.0, present, local, &mut net.cx),
             None => self.readers.fetch(origin, &mut self.pacer, &self.journal, net),
+        }
+    }
+
+    /// Handles a sign of a source's new incarnation. If that broker records the scope of its reliable
+    /// events, their gap waits for the prompt that states it.
+    pub(crate) fn on_source_restarted(
+        &mut self,
+        source: BrokerId,
+        incarnation: u64,
+        local: &Recipients,
+        cx: &mut Context,
+    ) {
+        match self.sources.run_scopes.get((source, Stream::Reliable)) {
+            Some(_) => {
+                _ = cx.timers.start(Timer::EndReliableStream(source, incarnation), cx.now + cx.config.subscribe_wait)
+            }
+            None => self.end_reliable_stream(source, incarnation, local, cx),
         }
     }
 
@@ -195,10 +216,8 @@ impl Streams {
     }
 
     pub(super) fn on_give_up_due(&mut self, origin: Origin, local: &Recipients, net: &mut Network) {
-        if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net)
-            && self.report_given_up(origin, given_up, local, net)
-        {
-            self.readers.count_outage(origin, &mut net.cx);
+        if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net) {
+            self.report_given_up(origin, given_up, local, net);
         }
         if origin.1 == Stream::Durable
             && self.readers.cursors().get(&origin).is_some_and(|it| it.is_given_up() || it.is_final())
@@ -207,29 +226,25 @@ impl Streams {
         }
     }
 
-    /// Reports a gap without an end. Returns whether any subscription is concerned.
+    /// Reports a gap without an end.
     pub(super) fn report_given_up(
         &mut self,
         origin: Origin,
         GivenUp { offset, is_from_log }: GivenUp,
         local: &Recipients,
         net: &mut Network,
-    ) -> bool {
-        let gap = Gap::unreachable(event_id(origin.0, offset));
-        let clients = if is_from_log { Vec::new() } else { local.clients.subscribed_by(net.cx.now) };
+    ) {
+        let (gap, now) = (Gap::unreachable(event_id(origin.0, offset)), net.cx.now);
+        let has_others = origin.1 == Stream::Durable && self.replays.report_given_up(origin.0, offset, net);
+        let is_news = !(is_from_log && self.journal.log_history().was_unreachable(gap.after));
+        let mut audience = self.durables.audience(gap, |_, _| is_news, &mut self.journal, &mut net.cx);
         if !is_from_log {
-            self.auditor.queue_gap(origin.1, gap, net.cx.now);
+            self.auditor.queue_gap(origin.1, gap, now);
+            audience.clients.extend(local.clients.subscribed_by(now, |_| true));
+            audience.clients.extend(self.replays.begun_by(now, |_| origin.1 == Stream::Reliable));
         }
-        let mut is_reported = !clients.is_empty();
-        net.cx.out.extend(clients.into_iter().map(|client| Output::Gap { client, gap }));
-        is_reported |= match origin.1 {
-            Stream::Durable => self.replays.report_given_up(origin.0, offset, net),
-            Stream::Reliable => !is_from_log && self.replays.report_reliable_gap(gap, net.cx.now, &mut net.cx),
-        };
-        if !(is_from_log && self.journal.log_history().was_unreachable(gap.after)) {
-            is_reported |= self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, &mut net.cx);
-        }
-        is_reported
+        report(gap, Cause::Outage(origin.1), Audience { has_others, ..audience }, &mut net.cx);
+        self.store_cursors_after_gap(&mut net.cx);
     }
 
     /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
@@ -289,19 +304,46 @@ impl Streams {
     ) {
         let gap = gap_of(origin, between, lost);
         self.readers.note_gap((origin, stream), gap, cx);
-        let concerned = local.clients.subscribed_by(latest);
-        cx.out.extend(concerned.into_iter().map(|client| Output::Gap { client, gap }));
-        if stream == Stream::Reliable {
-            self.replays.report_reliable_gap(gap, latest, cx);
-        } else {
-            let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
-            self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
-        }
         self.auditor.queue_gap(stream, gap, latest);
-        if stream == Stream::Durable && self.journal.is_only_table_history(latest, cx) {
-            self.durables.store_gap_for_tables(gap, &self.readers, &mut self.journal, cx);
-        } else {
-            self.durables.store_gap_and_cursors(gap, &self.readers, &mut self.journal, cx);
+        if stream == Stream::Reliable {
+            return self.report_reliable_gap(gap, Cause::Loss, latest, local, cx);
+        }
+        let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
+        self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
+        let is_history = self.journal.is_only_table_history(latest, cx);
+        let mut audience =
+            self.durables.audience(gap, |_, created| !is_history || created.is_none(), &mut self.journal, cx);
+        audience.clients.extend(local.clients.subscribed_by(latest, |_| true));
+        audience.has_others = self.replays.archive.covers(origin);
+        report(gap, Cause::Loss, audience, cx);
+        self.store_cursors_after_gap(cx);
+    }
+
+    /// Reports a gap in reliable events to the subscriptions that existed at `latest`, unless they cannot match those.
+    pub(super) fn report_reliable_gap(
+        &mut self,
+        gap: Gap,
+        cause: Cause,
+        latest: Time,
+        local: &Recipients,
+        cx: &mut Context,
+    ) {
+        let scope = self.sources.run_scopes.of_gap(Stream::Reliable, gap);
+        let may_match = |filter: &Filter| scope.as_ref().is_none_or(|scope| scope.overlaps(filter));
+        // A history has no reliable events.
+        let is_history = self.journal.is_only_table_history(latest, cx);
+        let wants = |filter: &Filter, created| !is_history && created <= Some(latest) && may_match(filter);
+        let mut audience = self.durables.audience(gap, wants, &mut self.journal, cx);
+        audience.clients.extend(local.clients.subscribed_by(latest, may_match));
+        audience.clients.extend(self.replays.begun_by(latest, may_match));
+        report(gap, cause, audience, cx);
+        self.store_cursors_after_gap(cx);
+    }
+
+    /// Keeps a restart from repeating a gap for the durable subscriptions.
+    fn store_cursors_after_gap(&mut self, cx: &mut Context) {
+        if self.durables.has_durable_subscriptions() {
+            self.readers.store_cursors(&mut self.journal, cx);
         }
     }
 }

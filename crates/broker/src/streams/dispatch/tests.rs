@@ -1,13 +1,15 @@
 use super::*;
 use crate::streams::fixtures::{PEER, at};
 use crate::streams::shared::event_id;
-use crate::{Config, Position};
-use enroute_filter::Event;
+use crate::{ClientId, Config, Position, RequestId};
+use enroute_filter::{Event, Filter};
 
 #[test]
 fn a_late_prompt_for_an_ended_reliable_stream_is_reported_once() {
     let (mut streams, mut net) = (Streams::default(), Network::for_test("reader", Config::default()));
-    let (source, local) = (BrokerId(7), Recipients::default());
+    let (source, mut local) = (BrokerId(7), Recipients::default());
+    local.clients.on_client_connected(ClientId(1));
+    local.clients.on_subscribe(ClientId(1), RequestId(1), "all".into(), Filter::always(), &mut net);
     let origin = (source, Stream::Reliable);
     streams.on_prompt(origin, source, Position { incarnation: 1, number: 1 }, &local, &mut net);
     // The link state of incarnation 3 overtakes the prompt of incarnation 2.

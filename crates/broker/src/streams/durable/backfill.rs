@@ -144,6 +144,11 @@ impl Durables {
         self.backfills.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
     }
 
+    /// The client of the replay that fetches a subscription's history, while it runs.
+    pub(crate) fn backfill_client(&self, name: &str) -> Option<ClientId> {
+        self.backfills.iter().find(|(_, backfill)| *backfill.name == *name).map(|(client, _)| *client)
+    }
+
     /// Schedules the backfills that a restart has interrupted.
     pub(crate) fn schedule_backfills(&mut self, journal: &Journal, cx: &mut Context) {
         let backfilling = journal.ledger().subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());

@@ -11,6 +11,7 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{Journal, LogRecord, Matched, OnCommit, ReadResult, Subscription, before};
 use crate::{After, ClientId, Delivery, EventId, Gap, Position, Refusal, Reply, RequestId};
 use enroute_filter::{Event, ValueRef};
@@ -124,7 +125,7 @@ impl Durables {
         }
         if let LogRecord::GapForAll(gap) = entry.record {
             consumer.note_gap(entry.at, gap);
-            self.notify_consumers(name, gap, cx);
+            report(gap, Cause::Stored, Audience::of(consumer.clients()), cx);
         } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
             && let Some(event) = entry.event.clone()
         {
@@ -239,18 +240,6 @@ impl Durables {
         }
     }
 
-    /// Counts a gap of one subscription, and reports it to the current consumers and to the next ones.
-    pub(super) fn record_gap(&mut self, name: &Arc<str>, gap: Gap, journal: &mut Journal, cx: &mut Context) {
-        cx.counters.gaps += 1;
-        journal.append(&LogRecord::GapForOne { name: name.clone(), gap }, None, OnCommit::Nothing, cx);
-        self.notify_consumers(name, gap, cx);
-    }
-
-    pub(super) fn notify_consumers(&self, name: &Arc<str>, gap: Gap, cx: &mut Context) {
-        let clients = self.consumers.get(name).into_iter().flat_map(|consumer| consumer.clients());
-        cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
-    }
-
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
     pub(crate) fn deliver_stored(
         &mut self,
@@ -339,7 +328,7 @@ impl Durables {
         for consumer in self.consumers.values_mut().filter(|consumer| consumer.is_live) {
             consumer.offset = consumer.offset.max(at);
             consumer.note_gap(at, gap);
-            cx.out.extend(consumer.clients().map(|client| Output::Gap { client, gap }));
+            report(gap, Cause::Stored, Audience::of(consumer.clients()), cx);
         }
     }
 

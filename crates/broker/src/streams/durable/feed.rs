@@ -148,9 +148,9 @@ impl Durables {
             let is_new = lower.readers.advance(origin, resume, lower.journal, &mut net.cx);
             is_new.then(|| gap_of(origin.0, [after, resume], lost))
         };
-        if let Some(gap) = gap {
-            net.cx.counters.gaps += 1;
-            self.store_gap_and_cursors(gap, lower.readers, lower.journal, &mut net.cx);
+        if let Some(gap) = gap.filter(|_| self.has_durable_subscriptions()) {
+            self.record_gap_for_all(gap, lower.journal, &mut net.cx);
+            lower.readers.store_cursors(lower.journal, &mut net.cx);
         }
         lower.leaf_streams.acknowledge_feed(lower.journal, net);
     }

@@ -1,4 +1,4 @@
-//! Appends events and gaps for the subscriptions and sessions that want them.
+//! Appends events for the subscriptions and sessions that want them.
 
 use super::Durables;
 use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
@@ -7,9 +7,7 @@ use super::sets::{SetClock, append_cutoff};
 use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
-use crate::output::Output;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::streams::readers::Readers;
 use crate::subscribers::ANY_TIME;
 use crate::{EventId, Gap, Position, Time};
 use enroute_filter::Event;
@@ -137,8 +135,7 @@ impl Durables {
             return;
         }
         self.dropped.insert(id.origin, Gap { after: id, until: id });
-        cx.counters.gaps += 1;
-        self.store_gap(
+        self.record_gap_for_all(
             Gap { after: EventId { sequence: id.sequence.saturating_sub(1), ..id }, until: id },
             journal,
             cx,
@@ -149,36 +146,7 @@ impl Durables {
     /// Stores a gap for the events that were dropped after the first one.
     pub(super) fn report_dropped(&mut self, journal: &mut Journal, cx: &mut Context) {
         for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
-            cx.counters.gaps += 1;
-            self.store_gap(gap, journal, cx);
+            self.record_gap_for_all(gap, journal, cx);
         }
-    }
-
-    /// Stores a gap for all durable subscriptions. If the log has failed, only the current consumers are notified.
-    pub(super) fn store_gap(&mut self, gap: Gap, journal: &mut Journal, cx: &mut Context) {
-        self.sessions.note_session_gap(gap, cx);
-        if journal.failure().is_some() {
-            let clients = self.consumers.values().flat_map(|consumer| consumer.clients());
-            cx.out.extend(clients.map(|client| Output::Gap { client, gap }));
-        } else if !journal.ledger().subscriptions.is_empty() {
-            journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
-        }
-    }
-
-    /// Stores a gap for the durable subscriptions, and the current positions so that a restart does not repeat it.
-    /// Returns whether there are any such subscriptions.
-    pub(crate) fn store_gap_and_cursors(
-        &mut self,
-        gap: Gap,
-        readers: &Readers,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) -> bool {
-        let is_wanted = self.has_durable_subscriptions();
-        if is_wanted {
-            self.store_gap(gap, journal, cx);
-            readers.store_cursors(journal, cx);
-        }
-        is_wanted
     }
 }

@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::envelope::{LostRange, Trail};
 use crate::interest::Network;
 use crate::output::Output;
+use crate::streams::gaps::{Cause, Subscriptions, report};
 use crate::streams::journal::{Branch, Journal, LogRecord, OnCommit};
 
 impl Durables {
@@ -33,13 +34,11 @@ impl Durables {
 
     /// Counts a loss of this log, and stores it for the durable subscriptions, including later ones that start before it.
     fn report_own_loss(&mut self, range: LostRange, journal: &mut Journal, cx: &mut Context) {
-        cx.counters.gaps += 1;
         cx.counters_ext.log_gaps += 1;
         let gap = range.to_gap(cx.identity.id);
-        self.store_gap(gap, journal, cx);
-        if journal.ledger().subscriptions.is_empty() {
-            journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Nothing, cx);
-        }
+        let mut audience = self.audience(gap, |_, _| true, journal, cx);
+        audience.stored = audience.stored.map(|(_, journal)| (Subscriptions::All, journal));
+        report(gap, Cause::Loss, audience, cx);
     }
 
     /// Records a range of the log that is lost through damage or a restore.

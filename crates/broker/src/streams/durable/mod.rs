@@ -11,6 +11,7 @@ mod consumer;
 mod counting;
 mod delivery;
 mod feed;
+mod gaps;
 mod homes;
 mod inspect;
 mod intake;
@@ -34,6 +35,7 @@ pub(crate) use homes::{SESSIONS_NAME, announce_home};
 pub(crate) use intake::Arrival;
 pub(crate) use retained::Urgency;
 
+use super::gaps::{Audience, Cause, report};
 use super::journal::{Deferral, Journal, LogRecord, OnCommit, read_entry, report_unreadable_entry};
 use super::leaf::LeafStreams;
 use super::pacing::Pacer;
@@ -227,7 +229,9 @@ impl Durables {
     fn abandon(&mut self, action: OnCommit, journal: &mut Journal, cx: &mut Context) {
         match action {
             OnCommit::Confirm(client, ..) if !self.clients.contains_key(&client) => {}
-            OnCommit::Gap(gap) => self.store_gap(gap, journal, cx),
+            OnCommit::Gap(gap) => {
+                report(gap, Cause::Stored, Audience::of(self.consumers.values().flat_map(ConsumerSet::clients)), cx)
+            }
             OnCommit::Deliver(id, ..) => self.note_dropped(id, journal, cx),
             OnCommit::Scan => {
                 if let Some(scan) = self.waiting_scans.pop_front()

@@ -12,6 +12,7 @@ use crate::common::is_expired;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{Entry, Eviction, Journal, LogRecord, OnCommit, Subscription};
 use crate::streams::sources::Sources;
 use crate::{After, Gap, Position, Refusal, RejectionKind, RetentionPolicy, Time};
@@ -74,8 +75,10 @@ pub(super) struct Sweep {
     /// The last entry that had been appended at the start.
     started: Position,
     tallies: BTreeMap<Arc<str>, Tally>,
-    /// The position of the last gap that is recorded in the segment.
+    /// The position of the last loss that is recorded in the segment.
     last_missing: Position,
+    /// The gaps of open delays in the segment, with their positions.
+    delays: Vec<(Position, Gap)>,
     pub(super) has_unreadable: bool,
 }
 
@@ -109,6 +112,9 @@ impl Durables {
 
     pub(super) fn visit_for_sweep(&mut self, sweep: &mut Sweep, entry: &Entry, journal: &Journal, cx: &Context) {
         match &entry.record {
+            LogRecord::GapForAll(gap) if journal.log_history().is_delay(*gap) => sweep.delays.push((entry.at, *gap)),
+            // The events of this delay have arrived.
+            LogRecord::GapForAll(gap) if gap.is_unreachable() && !journal.log_history().was_unreachable(gap.after) => {}
             LogRecord::GapForAll(_) => sweep.last_missing = entry.at,
             record if let Some((name, ..)) = record.as_dead_letter() => {
                 let subscription = journal.ledger().subscriptions.get(name);
@@ -180,6 +186,7 @@ impl Durables {
             started: lower.journal.last_appended(),
             tallies: BTreeMap::new(),
             last_missing: Position::default(),
+            delays: Vec::new(),
             has_unreadable: false,
         };
         let mut after = upto;
@@ -209,6 +216,7 @@ impl Durables {
                 self.retention.blockers = Some((blockers, net.cx.now));
                 self.set_log_full(self.retention.is_over_size, lower, net);
             } else {
+                self.keep_delays(&sweep, lower.journal, &mut net.cx);
                 self.evict(sweep.upto, losses.into_iter().map(|(loss, _)| loss).collect(), lower, net);
             }
         }
@@ -226,14 +234,26 @@ impl Durables {
             || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.pacer, net))
     }
 
+    /// Stores the open delays of a segment again, for the subscriptions that have not acknowledged them.
+    fn keep_delays(&mut self, sweep: &Sweep, journal: &mut Journal, cx: &mut Context) {
+        for &(at, gap) in &sweep.delays {
+            for name in sweep.tallies.keys() {
+                if journal.ledger().subscriptions.get(name).is_some_and(|it| it.cursor() < at) {
+                    self.record_gap(name, gap, journal, cx);
+                }
+            }
+        }
+    }
+
     /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
     fn evict(&mut self, upto: Position, losses: Vec<Eviction>, lower: &mut Lower, net: &mut Network) {
         for Eviction { name, events, expired, dead_letters, gap } in &losses {
             net.cx.counters_ext.evicted += events;
             net.cx.counters_ext.expired += expired;
             if let Some(gap) = gap {
-                net.cx.counters.gaps += 1;
-                self.notify_consumers(name, *gap, &mut net.cx);
+                // The entry of the eviction stores the gap for later consumers.
+                let audience = Audience { has_others: true, ..Audience::of(self.consumers_of(name)) };
+                report(*gap, Cause::Loss, audience, &mut net.cx);
             }
             if events + dead_letters > 0 {
                 self.retention.last_eviction = Some((net.cx.now, name.clone()));

@@ -4,8 +4,7 @@ use super::Durables;
 use super::inspect::Caller;
 use crate::context::Context;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, StateRecord};
-use crate::streams::readers::Readers;
-use crate::{ClientId, Gap, Problem, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
+use crate::{ClientId, Problem, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
 
 /// A reply ends with the block that reaches this size.
 const PAGE_BYTES: usize = 256 << 10;
@@ -87,21 +86,6 @@ impl Durables {
             _ => return Err(RejectionKind::InvalidArgument.refusal("an earlier part of the block is missing")),
         }
         Ok(())
-    }
-
-    /// Stores a gap for the tables with a history, which are the subscriptions without a time of creation.
-    pub(crate) fn store_gap_for_tables(
-        &mut self,
-        gap: Gap,
-        readers: &Readers,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) {
-        let tables = journal.ledger().subscriptions.keys().filter(|name| !self.created.contains_key(*name));
-        for name in tables.cloned().collect::<Vec<_>>() {
-            self.record_gap(&name, gap, journal, cx);
-        }
-        readers.store_cursors(journal, cx);
     }
 
     /// Whether the table of a subscription is running.

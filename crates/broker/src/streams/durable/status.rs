@@ -81,6 +81,7 @@ impl Durables {
         info.dead_letters = details.dead_letters;
         info.evicted = details.evicted;
         info.gaps = details.gaps;
+        info.delayed_sources = self.delayed_sources(name, cx).len() as u64;
         info.stalled_seconds = counts.stalled.map(|stalled| stalled.as_secs());
         info.is_backfilling = details.backfill.is_some() && !self.is_backfill_waiting(name);
         info

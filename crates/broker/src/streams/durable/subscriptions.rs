@@ -7,6 +7,7 @@ use super::{Durables, Lower};
 use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::output::Output;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{Journal, LogRecord, OnCommit, Seek, Settings, Subscription};
 use crate::{Attachment, ClientId, FilterChange, Portion, Refusal, RejectionKind, Reply, RequestId};
 use enroute_covering::filter_covers;
@@ -156,7 +157,9 @@ impl Durables {
     fn repeat_gaps(&self, client: ClientId, name: &str, journal: &Journal, cx: &mut Context) {
         if let Some((subscription, consumer)) = journal.ledger().subscriptions.get(name).zip(self.consumers.get(name)) {
             let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
-            cx.out.extend(gaps.map(|&gap| Output::Gap { client, gap }));
+            for &gap in gaps {
+                report(gap, Cause::Stored, Audience::of([client]), cx);
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! The incarnations that wrote this log, and the ranges of it that are lost.
 
+use crate::envelope::{Origin, Stream};
 use crate::{EventId, Gap, Position};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +18,8 @@ pub(crate) struct History {
     /// Whether `incarnations` reaches back to the first entry of the log. It does not in a log that release 0.1.1
     /// began, or after [`MAX_RECORDS`] restarts.
     is_complete: bool,
-    /// The start of each gap that was reported because its source was unreachable, oldest first.
+    /// The start of each gap that was reported because its source was unreachable, oldest first. While such gaps are
+    /// only a [delay](super::delays), its [`mark`] precedes them.
     unreachable: VecDeque<EventId>,
 }
 
@@ -28,6 +30,15 @@ pub(crate) struct Incarnation {
     pub(crate) last: u64,
     /// The broker's total downtime before it.
     pub(crate) downtime: Duration,
+}
+
+/// Stands for an open delay among the starts of gaps. No event has this id.
+fn mark((origin, stream): Origin) -> EventId {
+    EventId { origin, incarnation: u64::MAX, sequence: stream as u64 }
+}
+
+fn read_mark(id: &EventId) -> Option<Origin> {
+    Stream::ALL.into_iter().map(|stream| (id.origin, stream)).find(|origin| mark(*origin) == *id)
 }
 
 impl History {
@@ -63,10 +74,39 @@ impl History {
     pub(super) fn note_missing(&mut self, gap: Gap) {
         if gap.is_unreachable() && !self.was_unreachable(gap.after) {
             self.unreachable.push_back(gap.after);
-            if self.unreachable.len() > MAX_RECORDS {
-                self.unreachable.pop_front();
+            if self.unreachable.len() > MAX_RECORDS + self.delays().count()
+                && let Some(oldest) = self.unreachable.iter().position(|id| read_mark(id).is_none())
+            {
+                self.unreachable.remove(oldest);
             }
         }
+    }
+
+    /// The streams for which the durable subscriptions wait.
+    pub(crate) fn delays(&self) -> impl Iterator<Item = Origin> {
+        self.unreachable.iter().filter_map(read_mark)
+    }
+
+    /// Whether a stored gap belongs to an open delay.
+    pub(crate) fn is_delay(&self, gap: Gap) -> bool {
+        gap.is_unreachable() && self.delays().any(|(source, _)| source == gap.after.origin)
+    }
+
+    pub(super) fn begin_delay(&mut self, origin: Origin) {
+        self.unreachable.push_back(mark(origin));
+    }
+
+    /// Forgets a delay and its gaps, so that the next outage is reported even if it starts at the same position.
+    pub(super) fn end_delay(&mut self, origin: Origin) {
+        if let Some(start) = self.unreachable.iter().position(|id| *id == mark(origin)) {
+            let later = self.unreachable.split_off(start).into_iter().skip(1);
+            self.unreachable.extend(later.filter(|id| id.origin != origin.0 || read_mark(id).is_some()));
+        }
+    }
+
+    /// Forgets a delay, whose gaps remain as losses.
+    pub(super) fn abandon_delay(&mut self, origin: Origin) {
+        self.unreachable.retain(|id| *id != mark(origin));
     }
 
     /// Whether the events after this one have already been reported as unreachable.

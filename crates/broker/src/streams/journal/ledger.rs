@@ -6,6 +6,7 @@
 
 use super::acked::{AckedRanges, before};
 use super::archive::ArchiveIndex;
+use super::delays::is_table;
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
 use super::filter_table::FilterTable;
 use super::history::History;
@@ -13,7 +14,7 @@ use super::keys::KeyTable;
 use super::lineage::Lineage;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
-use super::scope::{StoredScope, is_publication};
+use super::scope::{StoredScope, is_loss, is_publication};
 use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
@@ -300,6 +301,9 @@ pub(crate) struct Ledger {
     pub(super) keys: KeyTable,
     #[serde(skip)]
     pub(super) scope: StoredScope,
+    /// The [scope](super::reliable_scope) of the marked reliable events, if it is known.
+    #[serde(skip)]
+    pub(super) reliable_scope: Option<Filter>,
     /// At a leaf, the running time plus downtime at which the last event with a time to live expires.
     #[serde(skip)]
     pub(super) last_expiry: Option<Duration>,
@@ -432,6 +436,7 @@ impl Ledger {
     pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
         self.scope.apply(record, event);
         self.archive.apply(at, record);
+        self.reliable_scope.take_if(|_| is_loss(record));
         let concerns_readers = match self.lineage.runs.is_empty() {
             true => self.publishes && matches!(record, LogRecord::Run(_)),
             false => is_publication(record) && event.is_some(),
@@ -453,13 +458,16 @@ impl Ledger {
             LogRecord::GapForAll(gap) => {
                 self.history.note_missing(*gap);
                 self.last_missing = at;
-                for subscription in self.subscriptions.values_mut() {
-                    subscription.details.gaps += 1;
+                let is_delay = self.history.is_delay(*gap);
+                for (name, subscription) in &mut self.subscriptions {
+                    subscription.details.gaps += u64::from(!(is_delay && is_table(name)));
                     subscription.extend_span(at);
                 }
             }
             LogRecord::Subscribed { name, filter } => _ = self.define(name, filter, at),
             LogRecord::Defined { name, filter, settings, seek } => {
+                // A table fetches the history of other sources again, which reveals what is really lost.
+                let inherits_gaps = !is_table(name) || !self.history.gaps.is_empty();
                 let last_missing = self.last_missing;
                 let subscription = self.define(name, filter, at);
                 subscription.details.settings = settings.clone();
@@ -467,7 +475,7 @@ impl Ledger {
                     subscription.seek(seek, at);
                 }
                 // Its consumers will read a gap from the log that may be older than the subscription.
-                if subscription.cursor() < last_missing {
+                if inherits_gaps && subscription.cursor() < last_missing {
                     subscription.details.gaps = subscription.details.gaps.max(1);
                 }
             }
@@ -498,6 +506,7 @@ impl Ledger {
                     self.change(&eviction.name, |subscription| subscription.evict(eviction));
                 }
             }
+            LogRecord::GapForOne { name, gap } if name.is_empty() => self.apply_delay(*gap),
             LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
                 subscription.add_gap(*gap);
                 // A later seek across this gap must ask the sources again, or it would omit the events silently.
@@ -557,6 +566,7 @@ impl Ledger {
             LogRecord::Trail { source, trail } => _ = self.lineage.trails.insert(*source, trail.clone()),
             LogRecord::ReliableEvents { are_confirmed } => {
                 self.lineage.unconfirmed_reliable = (!are_confirmed).then_some(at.incarnation);
+                self.reliable_scope = super::reliable_scope::decode(event);
             }
             LogRecord::Roster(record) => self.apply_roster(record),
             LogRecord::HomeSeen { home, at } => _ = self.homes.insert(*home, *at),

@@ -12,6 +12,7 @@ mod acked;
 mod archive;
 mod commit;
 mod contacts;
+mod delays;
 mod directory;
 mod entry;
 mod fencing;
@@ -21,6 +22,7 @@ mod keys;
 mod ledger;
 mod lineage;
 mod read_filter;
+mod reliable_scope;
 mod retained;
 mod roster;
 mod running_time;
@@ -40,6 +42,7 @@ mod unlogged;
 pub(crate) use acked::before;
 pub(crate) use commit::{Deferral, OnCommit};
 pub(crate) use contacts::{CONTACT_INTERVAL, is_retired};
+pub(crate) use delays::{DelayChange, is_table};
 pub use entry::LOG_FORMAT;
 pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, read_entry};
 pub(crate) use filter_table::{FilterTable, row_size};
@@ -241,6 +244,7 @@ impl Journal {
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
         cx.out.push(Output::Checkpoint(self.ledger.to_checkpoint()));
         self.ledger.roster.extend(withheld.into_iter().flatten());
+        self.repeat_marker(cx);
     }
 
     pub(super) fn ledger(&self) -> &Ledger {

@@ -6,7 +6,9 @@ use super::entry::{LOG_FORMAT, LogRecord};
 use super::lineage::{Positions, Run};
 use crate::context::Context;
 use crate::envelope::Trail;
+use crate::interest::Network;
 use crate::{BrokerId, Position};
+use enroute_filter::Event;
 
 impl Journal {
     pub(crate) fn positions(&self, cx: &Context) -> Positions<'_> {
@@ -73,14 +75,13 @@ impl Journal {
         }
     }
 
-    /// Whether reliable events may be acknowledged now. The first call of an incarnation stores the marker, which lets
+    /// Whether a reliable event may be acknowledged now. The first call of an incarnation stores the marker, which lets
     /// the next start report those events to the readers that have never heard of them.
-    pub(crate) fn mark_reliable_events(&mut self, cx: &mut Context) -> bool {
-        if !self.records_lineage(cx) {
+    pub(crate) fn mark_reliable_events(&mut self, event: &Event, net: &mut Network) -> bool {
+        if !self.records_lineage(&net.cx) {
             return true;
         }
-        if self.ledger.lineage.unconfirmed_reliable != Some(cx.identity.incarnation) {
-            self.append(&LogRecord::ReliableEvents { are_confirmed: false }, None, OnCommit::Marker, cx);
+        if self.extend_marker(event, net) {
             self.awaited_marker = self.last_appended();
         }
         self.awaited_marker <= self.stored

@@ -103,6 +103,11 @@ impl LeafStreams {
         cx.own_position(self.feed.number | if self.feed.is_brief { BRIEF_FEED_BIT } else { 0 })
     }
 
+    /// The id of the feed, and the number of messages that it has brought.
+    pub(crate) fn feed_progress(&self, cx: &Context) -> (Position, u64) {
+        (self.feed(cx), self.feed.received)
+    }
+
     /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
     pub(crate) fn is_feed_behind(&self, pacer: &Pacer, net: &Network) -> bool {
         let core = core_of(net);

@@ -5,6 +5,7 @@
 
 mod audit;
 mod feed;
+mod inquiries;
 #[cfg(test)]
 mod tests;
 mod transit;
@@ -31,6 +32,7 @@ use transit::Transit;
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct LeafStreams {
+    pub(super) inquiries: inquiries::Inquiries,
     feed: Feed,
     /// The sources whose positions a brief feed request omits.
     dispensable: BTreeSet<BrokerId>,

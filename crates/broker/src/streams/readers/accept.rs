@@ -253,11 +253,11 @@ impl Readers {
     /// Lets a cursor accept live events.
     pub(crate) fn mark_caught_up(&mut self, origin: Origin, now: Time) -> FirstTime {
         let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
-        (cursor.needs_catch_up, cursor.is_given_up, cursor.is_outage_counted) = (false, false, false);
+        (cursor.needs_catch_up, cursor.is_given_up) = (false, false);
         cursor.incoming = None;
         cursor.interruptions.end(now);
         FirstTime {
-            in_this_run: !std::mem::replace(&mut cursor.has_caught_up, true),
+            in_this_run: cursor.caught_up_at.replace(cursor.offset).is_none(),
             ever: !std::mem::replace(&mut cursor.has_been_live, true),
         }
     }
@@ -289,12 +289,11 @@ impl Readers {
         }
     }
 
-    /// Remembers a gap that is being reported, and counts it.
-    pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap, cx: &mut Context) {
+    /// Remembers a gap that is being reported.
+    pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap, cx: &Context) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.last_gap = Some(gap);
             cursor.lost = Some((cx.now, cursor.lost.unwrap_or_default().1.max(gap.until.into())));
         }
-        cx.counters.gaps += 1;
     }
 }

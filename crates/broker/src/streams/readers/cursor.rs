@@ -48,14 +48,12 @@ pub(crate) struct Cursor {
     pub(super) lower_prompt: Option<(Position, Time)>,
     /// Whether the stream has been read to its end at least once, in this run or an earlier one.
     pub(super) has_been_live: bool,
-    /// Whether that has happened in this run.
-    pub(super) has_caught_up: bool,
+    /// The position at which that has last happened in this run.
+    pub(super) caught_up_at: Option<Position>,
     /// Whether the source has been reported as unreachable since it was last read to its end.
     pub(super) is_given_up: bool,
     /// The running time of that report, or of a later prompt.
     pub(super) given_up_at: Time,
-    /// Whether that outage has been counted as a gap.
-    pub(super) is_outage_counted: bool,
     /// Whether the source's [absence](super::absence) has outlasted its timeout without being a gap.
     pub(super) is_awaited: bool,
     /// Whether the source is no longer expected to return.
@@ -107,7 +105,11 @@ impl Cursor {
     }
 
     pub(crate) fn has_caught_up(&self) -> bool {
-        self.has_caught_up
+        self.caught_up_at.is_some()
+    }
+
+    pub(crate) fn caught_up_at(&self) -> Option<Position> {
+        self.caught_up_at
     }
 
     pub(crate) fn is_given_up(&self) -> bool {

@@ -16,7 +16,7 @@ mod unreachable;
 pub(crate) use accept::{FollowUp, Moved, Prompted, Skipped};
 pub(crate) use cursor::Cursor;
 pub(crate) use trail::request_prompt;
-pub(crate) use unreachable::GivenUp;
+pub(crate) use unreachable::{GivenUp, Supply};
 
 use super::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
 use super::pacing::{PACED_ACK_DELAY, Pacer};

@@ -4,12 +4,13 @@
 //! end. It keeps its position: if the source returns, the events still arrive, once and in order.
 
 use super::Readers;
-use crate::Position;
-use crate::context::{Context, Timer};
+use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
+use crate::streams::gaps::Cause;
 use crate::streams::journal::Journal;
 use crate::streams::sources::Sources;
+use crate::{BrokerId, Position};
 
 /// A source that has just been given up.
 #[derive(Debug)]
@@ -17,6 +18,15 @@ pub(crate) struct GivenUp {
     pub(crate) offset: Position,
     /// Whether this run of the broker has never heard from it.
     pub(crate) is_from_log: bool,
+}
+
+/// Whether a reader has the events of a source, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Supply {
+    Complete,
+    Delayed,
+    /// It may lack some, and the source is no longer expected.
+    Lost,
 }
 
 impl Readers {
@@ -75,10 +85,44 @@ impl Readers {
         Some(GivenUp { offset, is_from_log })
     }
 
-    /// Counts the gap of a source that is given up, once per outage. A shorter outage only delays events.
-    pub(crate) fn count_outage(&mut self, origin: Origin, cx: &mut Context) {
-        if let Some(cursor) = self.cursors.get_mut(&origin).filter(|cursor| cursor.is_given_up) {
-            cx.counters.gaps += u64::from(!std::mem::replace(&mut cursor.is_outage_counted, true));
+    /// The cause of a replay's gap for an unreachable source.
+    pub(crate) fn cause_of_absence(&self, source: BrokerId) -> Cause {
+        let is_given_up = self.cursors.get(&(source, Stream::Durable)).is_some_and(|cursor| cursor.is_given_up);
+        if is_given_up { Cause::Outage(Stream::Durable) } else { Cause::Absence }
+    }
+
+    /// The state of a stream at this core broker.
+    pub(crate) fn supply(&self, origin: Origin, sources: &Sources, journal: &Journal, net: &Network) -> Supply {
+        let has_all = self.is_drained(origin, journal, &net.cx) || self.is_current(origin, sources, journal, net);
+        if has_all { Supply::Complete } else { self.prospect(origin.0, journal, net) }
+    }
+
+    /// The state of a source for a reader that may lack some of its events.
+    pub(crate) fn prospect(&self, source: BrokerId, journal: &Journal, net: &Network) -> Supply {
+        let record = journal.roster_record(source);
+        let is_over = self.is_source_retired(source, journal, &net.cx) || journal.is_retired(source);
+        if is_over && !record.is_some_and(|it| it.is_online(net)) { Supply::Lost } else { Supply::Delayed }
+    }
+
+    /// Whether this broker follows a stream without a backlog, or knows that there is none to follow.
+    pub(crate) fn is_current(&self, origin: Origin, sources: &Sources, journal: &Journal, net: &Network) -> bool {
+        let (source, stream) = origin;
+        match self.cursors.get(&origin) {
+            _ if source == net.cx.identity.id => true,
+            // The end of a reliable stream has a gap of its own.
+            Some(cursor) if stream == Stream::Reliable && cursor.has_ended() => true,
+            Some(cursor) => {
+                !cursor.needs_catch_up
+                    && self.is_source_reachable(origin, sources, net)
+                    && !sources.expects_delayed_events(origin, net.cx.now)
+            }
+            None => {
+                let is_online = net.router.topology().route(source).is_some()
+                    || journal.roster_record(source).is_some_and(|it| it.is_online(net));
+                is_online
+                    && !(stream == Stream::Durable && journal.ledger().sources.contains_key(&source))
+                    && !net.interest.may_discover_sources(&net.router, &net.cx)
+            }
         }
     }
 }

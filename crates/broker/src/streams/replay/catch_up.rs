@@ -64,10 +64,7 @@ impl Replays {
             .filter(|(source, it)| !it.is_live && replay.asks(**source, &self.archive) && lacks(**source, it));
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
         for source in missing {
-            self.report_unreachable(key, source, net);
-            if !target.is_feed() {
-                base.readers.count_outage((source, Stream::Durable), &mut net.cx);
-            }
+            self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);
         }
         if let Some(replay) = self.replays.get_mut(key) {
             replay.is_caught_up = true;

@@ -8,6 +8,7 @@ use crate::envelope::{FeedRequest, Goodbye, Stream, StreamMessage, is_durable_co
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::Base;
+use crate::streams::gaps::Cause;
 use crate::streams::pacing::{Outgoing, Pacer};
 use crate::streams::shared::{drop_starts, event_id};
 use crate::{BrokerId, ClientId, EventId, LinkId, Position};
@@ -109,7 +110,7 @@ impl Replays {
             match progress.is_live {
                 true if target.is_feed() => self.send_mark(&key, event_id(source, head), Duration::ZERO),
                 false if !goodbye.is_reached(Stream::Durable, progress.offset) => {
-                    self.report_unreachable(&key, source, net);
+                    self.report_unreachable(&key, source, Cause::Absence, net);
                 }
                 _ => {}
             }

@@ -9,6 +9,7 @@ use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher};
+use crate::streams::gaps::Cause;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
 use crate::streams::signals::Incoming;
@@ -45,11 +46,11 @@ impl Replays {
             if !is_overdue {
                 self.overdue.insert(source, net.cx.now);
             }
-            self.report_unreachable(key, source, net);
+            self.report_unreachable(key, source, Cause::Absence, net);
         }
     }
 
-    fn is_overdue(&self, source: BrokerId, cx: &Context) -> bool {
+    pub(super) fn is_overdue(&self, source: BrokerId, cx: &Context) -> bool {
         self.overdue.get(&source).is_some_and(|since| cx.now.since(*since) < OVERDUE_TIME)
     }
 

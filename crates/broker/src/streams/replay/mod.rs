@@ -11,6 +11,7 @@
 //! [barrier](super::sources::barrier).
 
 mod archived;
+mod arrival;
 mod catch_up;
 mod feed;
 mod fetch;
@@ -30,13 +31,16 @@ pub(crate) use resume::BackfillGap;
 
 use super::archive::Archive;
 use super::base::Base;
+use super::gaps::{Audience, Cause, report};
 use super::pacing::{Flow, Outgoing};
 use super::shared::{FOREVER, event_id, gap_of};
 use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::{ARCHIVE_CLIENT, BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, RETRIEVAL_CLIENT};
+use crate::envelope::reserved::{
+    ARCHIVE_CLIENT, BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, RETRIEVAL_CLIENT, is_internal_client,
+};
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, LostRange, Stream, StreamMessage, Trail, from_bookmark, is_bookmark, is_same_run,
 };
@@ -358,37 +362,37 @@ impl Replays {
         }
     }
 
-    /// Reports a gap in reliable events to the clients whose replays began by `latest`. Returns whether there are any.
-    pub(super) fn report_reliable_gap(&self, gap: Gap, latest: Time, cx: &mut Context) -> bool {
-        let replays = self.replays.iter().filter(|(key, _)| key.0 != RETRIEVAL_CLIENT);
-        let concerned = replays.filter(|(_, replay)| replay.target == Target::Client && replay.created <= latest);
-        let clients: BTreeSet<ClientId> = concerned.map(|((client, _), _)| *client).collect();
-        cx.out.extend(clients.iter().map(|&client| Output::Gap { client, gap }));
-        !clients.is_empty()
+    /// The clients with a replay that began by `latest`, and that `wants` selects. They are owed reliable events too.
+    pub(super) fn begun_by(&self, latest: Time, wants: impl Fn(&Filter) -> bool) -> Vec<ClientId> {
+        let replays = self.replays.iter().filter(|(key, it)| it.target == Target::Client && !is_internal_client(key.0));
+        replays.filter(|(_, it)| it.created <= latest && wants(&it.filter)).map(|((client, _), _)| *client).collect()
     }
 
-    /// Reports a source that is given up to all replays that do not know yet. Returns whether any replay lacks it.
+    /// Reports a source that is given up to all replays that do not know yet. Returns whether a client or a leaf lacks it.
     pub(super) fn report_given_up(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
         // The source's next response ends the outage.
         self.suspend_live_replays(source, read);
-        let keys = self.askers_of(source);
-        let is_news = keys.iter().filter(|key| self.report_unreachable(key, source, net)).count() > 0;
-        is_news || self.replays.values().any(|replay| !replay.target.is_feed() && replay.sources.contains_key(&source))
+        for key in self.askers_of(source) {
+            self.report_unreachable(&key, source, Cause::Outage(Stream::Durable), net);
+        }
+        let mut external =
+            self.replays.iter().filter(|(key, it)| it.target.leaf().is_some() || !is_internal_client(key.0));
+        external.any(|(_, replay)| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
     }
 
-    /// Reports an unreachable source to a replay, once per outage. Returns whether it did.
-    fn report_unreachable(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> bool {
-        let Some(replay) = self.replays.get_mut(key) else { return false };
-        let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return false };
+    /// Reports an unreachable source to a replay, once per outage.
+    fn report_unreachable(&mut self, key: &Key, source: BrokerId, cause: Cause, net: &mut Network) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return };
         progress.is_reported = true;
         let (offset, nowhere) = (progress.offset, Position::default());
         match replay.target {
             Target::Client => {
-                net.cx.out.push(Output::Gap { client: key.0, gap: Gap::unreachable(event_id(source, offset)) });
+                report(Gap::unreachable(event_id(source, offset)), cause, Audience::of([key.0]), &mut net.cx);
             }
-            Target::Archive | Target::Audit(_) => return false,
+            Target::Archive | Target::Audit(_) => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(leaf, _) if offset == nowhere && !net.supports(leaf, Capability::Roster) => return false,
+            Target::Feed(leaf, _) if offset == nowhere && !net.supports(leaf, Capability::Roster) => {}
             Target::Feed(..) | Target::Relay(..) => {
                 let id = event_id(source, nowhere);
                 let (after, age) = (nowhere, Duration::ZERO);
@@ -401,7 +405,6 @@ impl Replays {
                 });
             }
         }
-        true
     }
 
     /// Reports to a replay that the events between two positions are lost. They have at least this age.
@@ -427,11 +430,10 @@ impl Replays {
             let gap = |feed, number| StreamMessage::FeedGap { feed, number, after, age, lost };
             return self.send_to_feed(key, until, 0, gap);
         }
-        net.cx.counters.gaps += 1;
-        net.cx.out.push(Output::Gap { client: key.0, gap: gap_of(until.origin, [after, until.into()], lost) });
+        report(gap_of(until.origin, [after, until.into()], lost), Cause::Loss, Audience::of([key.0]), &mut net.cx);
     }
 
-    fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
+    pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
         let from_first = self.replays.range((client, "".into())..);
         from_first.map(|(key, _)| key).take_while(move |key| key.0 == client)
     }

@@ -10,12 +10,13 @@
 use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::{Key, Replays, Selection, Target};
 use crate::capabilities::Capability;
+use crate::context::Context;
 use crate::envelope::is_bookmark;
 use crate::envelope::reserved::{FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
 use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
-use crate::output::Output;
 use crate::streams::base::Base;
+use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
@@ -165,6 +166,12 @@ impl Replays {
         relay.is_some_and(|relay| relay.offset.values().any(|at| is_bookmark(*at)))
     }
 
+    /// The id of a replay's relay, and the number of messages that it has brought.
+    pub(crate) fn relay_progress(&self, key: &Key, cx: &Context) -> Option<(Position, u64)> {
+        let relay = self.replays.get(key)?.relay.as_ref()?;
+        Some((cx.own_position(relay.number), relay.received))
+    }
+
     /// Requests all relays again, because the path has changed.
     pub(crate) fn request_relays(&mut self, net: &mut Network) {
         for &(at, number) in &self.relays.cancelled {
@@ -259,7 +266,7 @@ impl Replays {
             Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
                 relay.answered.remove(&until.origin);
                 let gap = relay.unreachable(until.origin);
-                net.cx.out.push(Output::Gap { client: key.0, gap });
+                report(gap, Cause::Absence, Audience::of([key.0]), &mut net.cx);
             }
             Relayed::FeedGap { after, until, age, lost } => {
                 if !is_bookmark(after) {
@@ -267,8 +274,7 @@ impl Replays {
                 }
                 let gap = gap_of(until.origin, [after, until.into()], lost);
                 self.note_backfill_gap(key.0, until, lost.map(|_| gap), age, &net.cx);
-                net.cx.counters.gaps += 1;
-                net.cx.out.push(Output::Gap { client: key.0, gap });
+                report(gap, Cause::Loss, Audience::of([key.0]), &mut net.cx);
             }
             Relayed::Status { is_caught_up } => {
                 relay.is_done |= is_caught_up;
@@ -356,8 +362,9 @@ impl Replays {
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
             missing.extend(relay.offset.iter().filter(|(_, at)| !is_bookmark(**at)).map(|(source, _)| source));
-            let gaps: Vec<Gap> = missing.into_iter().map(|source| relay.unreachable(source)).collect();
-            net.cx.out.extend(gaps.into_iter().map(|gap| Output::Gap { client: key.0, gap }));
+            for source in missing {
+                report(relay.unreachable(source), Cause::Absence, Audience::of([key.0]), &mut net.cx);
+            }
         }
         self.count_dropped(key, held.dropped, &mut net.cx);
         for (id, event) in &held.events {

@@ -35,6 +35,10 @@ pub(super) struct Standby {
 }
 
 impl Standby {
+    pub(super) fn is_silent(&self, leaf: BrokerId) -> bool {
+        self.silent_since.contains_key(&leaf)
+    }
+
     /// The leaves that have not answered a question, each with the time until which it is awaited.
     pub(super) fn silent(
         &self,

@@ -20,7 +20,7 @@ impl Sources {
         if event.as_bytes().len() > max_event_bytes() {
             return Err(Refusal::Limit { what: "bytes of a reliable event".into(), limit: max_event_bytes() as u64 });
         }
-        if self.publications.is_empty() && journal.mark_reliable_events(&mut net.cx) && self.make_room(event, net) {
+        if self.publications.is_empty() && journal.mark_reliable_events(event, net) && self.make_room(event, net) {
             return Ok(true);
         }
         self.publications.push(publisher, event, net.cx.now, &net.cx.config)?;
@@ -35,7 +35,7 @@ impl Sources {
         net: &mut Network,
     ) -> Option<((ClientId, RequestId), Event)> {
         let (event, deadline) = self.publications.front()?;
-        if !journal.mark_reliable_events(&mut net.cx) {
+        if !journal.mark_reliable_events(&event, net) {
             if net.cx.now < deadline {
                 return None;
             }
@@ -46,6 +46,11 @@ impl Sources {
                 return None;
             }
             self.stop_waiting_for_readers(&net.cx);
+        }
+        // The first event has waited for its marker. Readers that have a statement expect another after a crash.
+        let own = net.cx.own_stream(Stream::Reliable);
+        if self.run_scopes.get(own).is_none() {
+            self.run_scopes.set(own, journal.run_scope(net.cx.own_position(0)).map(Into::into), &net.cx);
         }
         Some((self.publications.pop()?, event))
     }

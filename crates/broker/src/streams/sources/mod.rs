@@ -12,6 +12,7 @@ mod outlets;
 mod positions;
 mod requests;
 mod response;
+mod run_scopes;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,7 @@ const MAX_PROXY_CACHE_BYTES: usize = 1 << 20;
 /// The streams that this broker serves, and its unfinished responses to their readers.
 #[derive(Debug, Default)]
 pub(crate) struct Sources {
+    pub(super) run_scopes: run_scopes::RunScopes,
     streams: StreamTable,
     /// The time of the next reminder for each reader that has not fetched or acknowledged.
     reminders: Timers<(BrokerId, Origin)>,
@@ -347,9 +349,11 @@ impl Sources {
         let (fetch_id, at) = (reader.fetch_id, reader.sent);
         let part = |status| StreamMessage::FetchResponse(FetchResponse::empty(fetch_id, at, at, status));
         let message = match reader.state {
-            ReaderState::Prompted => {
-                StreamMessage::Prompt { prompt: reader.prompt, stated: net.cx.stated_capabilities() }
-            }
+            ReaderState::Prompted => StreamMessage::Prompt {
+                prompt: reader.prompt,
+                stated: net.cx.stated_capabilities(),
+                scope: self.run_scopes.get(origin),
+            },
             ReaderState::Behind => part(FetchStatus::HasMore),
             ReaderState::Live => part(FetchStatus::Continues),
         };

@@ -32,6 +32,8 @@ impl Sources {
         let Some(incarnation) = marker.filter(|_| net.cx.capabilities().supports(Capability::Lineage)) else { return };
         let end = Position::from(net.cx.next_event_id());
         self.unconfirmed.lost = Some((incarnation, end));
+        let scope = journal.run_scope(end).filter(|_| net.cx.config_ext.run.is_some_and(|run| !run.is_restored));
+        self.run_scopes.set(net.cx.own_stream(Stream::Reliable), scope.map(Into::into), &net.cx);
         self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some((end, net.cx.uptime()));
     }
 

@@ -197,7 +197,8 @@ impl Sources {
         self.offers += 1;
         let number = (self.offers << 32) + net.cx.ids.base;
         let prompt = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
-        net.interest.send_stream_message_up(StreamMessage::Offer { prompt, head }.to_bytes(stream, None), &mut net.cx);
+        let offer = StreamMessage::Offer { prompt, head, scope: self.run_scopes.get(net.cx.own_stream(stream)) };
+        net.interest.send_stream_message_up(offer.to_bytes(stream, None), &mut net.cx);
         pacer.measure_base((core, stream), net);
     }
 

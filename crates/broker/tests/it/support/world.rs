@@ -58,6 +58,8 @@ pub(crate) struct Inbox {
     pub(crate) replies: BTreeMap<u64, Reply>,
     pub(crate) replies_ext: BTreeMap<u64, ReplyExt>,
     pub(crate) gaps: Vec<Gap>,
+    /// The sources that were reported as complete again, each with the number of events until then.
+    pub(crate) completions: Vec<(BrokerId, usize)>,
     /// The deliveries that need an acknowledgement, with their positions.
     pub(crate) durable: Vec<(Position, Delivery)>,
     /// The number of earlier attempts for each entry of `durable`.
@@ -452,6 +454,10 @@ impl World {
                 self.in_use.insert(id);
             }
             Output::Notice(notice) => self.notices.push((id, notice)),
+            Output::ReplyExt { client, reply: ReplyExt::SourceComplete(source), .. } => {
+                let inbox = self.inboxes.entry((id, client)).or_default();
+                inbox.completions.push((source, inbox.deliveries.len() + inbox.durable.len()));
+            }
             Output::ReplyExt { client, request, reply } => {
                 self.inboxes.entry((id, client)).or_default().replies_ext.insert(request.0, reply);
             }

@@ -122,6 +122,8 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     lines.counter("refused", refused.iter().map(|(_, value)| value).sum(), "");
     lines.parts(&refused);
     lines.counter("gaps", counters.gaps, "");
+    lines.counter("unrouted messages", extension.unrouted_messages, "(they are repeated)");
+    lines.counter("source outages", extension.source_outages, "(gaps for an unreachable source)");
     lines.counter("log gaps", extension.log_gaps, "");
     let dropped = [
         ("evicted by retention", extension.evicted),

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::output::tell;
 use crate::table::counted;
-use enroute_client::{Client, Gap};
+use enroute_client::{BrokerId, Client, Gap};
 use std::future::pending;
 
 pub(super) struct Losses {
@@ -12,13 +12,15 @@ pub(super) struct Losses {
     /// Whether events that are published while the client is disconnected still reach it.
     survives_reconnects: bool,
     gaps: u64,
+    /// The sources that were reported as unreachable, and not yet as complete.
+    delayed: Vec<BrokerId>,
     /// The number of dropped events in the last warning.
     dropped: u64,
 }
 
 impl Losses {
     pub(super) fn new(client: Client, fail_on_gap: bool, survives_reconnects: bool) -> Losses {
-        Losses { client, fail_on_gap, survives_reconnects, gaps: 0, dropped: 0 }
+        Losses { client, fail_on_gap, survives_reconnects, gaps: 0, delayed: Vec::new(), dropped: 0 }
     }
 
     /// Warns of losses as they happen. With `--fail-on-gap`, it returns after the first.
@@ -31,6 +33,10 @@ impl Losses {
             let interrupted = async { connection.wait_for(|status| status.interruptions() > 0).await.is_ok() };
             tokio::select! {
                 Some(gap) = client.next_gap() => self.report(gap),
+                Some(source) = client.source_complete(&self.delayed), if !self.delayed.is_empty() => {
+                    self.delayed.retain(|delayed| *delayed != source);
+                    tell(format_args!("broker {source} is complete again: its delayed events have arrived"));
+                }
                 true = async { dropped.wait_for(|&count| count > threshold).await.is_ok() } => self.report_dropped(),
                 true = interrupted, if watches_connection => {
                     return Failure::new("the connection was lost, so events may be missing")
@@ -56,6 +62,9 @@ impl Losses {
 
     fn report(&mut self, gap: Gap) {
         self.gaps += 1;
+        if gap.is_unreachable() && !self.delayed.contains(&gap.until.origin) {
+            self.delayed.push(gap.until.origin);
+        }
         tell(format_args!("warning: gap: events of broker {} may be missing: {gap}", gap.until.origin));
     }
 

@@ -1,6 +1,6 @@
 //! The response body of a subscription: events, and notices about losses and gaps.
 
-use super::source::{Fallback, ReplayStart, Source};
+use super::source::{Fallback, MAX_ID_BROKERS, ReplayStart, Source};
 use crate::access::{Caller, ended_by_rules};
 use crate::dormant::Dormant;
 use crate::http::output::{self, Content};
@@ -8,7 +8,7 @@ use crate::http::stream::{CHUNK_BYTES, KEEPALIVE_INTERVAL, StreamFormat};
 use crate::quotas::StreamPermit;
 use crate::renderings::{Key, Renderings};
 use crate::{payload, topics};
-use enroute_protocol::{EventId, Gap};
+use enroute_protocol::{BrokerId, EventId, Gap};
 use enroute_session::{Client, Delivery};
 use futures::{FutureExt, Stream};
 use serde_json::json;
@@ -34,6 +34,7 @@ thread_local! {
 enum Interruption {
     Ended(String),
     Gap(Gap),
+    Complete(BrokerId),
     Lost,
     /// The stream may have been idle for [`KEEPALIVE_INTERVAL`].
     Timer,
@@ -45,6 +46,7 @@ fn interruption(
     caller: &Caller,
     stopping: &CancellationToken,
     lost: u64,
+    delayed: Vec<BrokerId>,
     last_sent: Instant,
 ) -> Dormant<Interruption> {
     let (client, caller, stopping) = (client.clone(), caller.clone(), stopping.clone());
@@ -57,6 +59,7 @@ fn interruption(
             error = ended_by_rules(Some(client.clone())) => Interruption::Ended(error.to_string()),
             Ok(_) = losses.wait_for(|total| *total > lost) => Interruption::Lost,
             Some(gap) = client.next_gap() => Interruption::Gap(gap),
+            Some(source) = client.source_complete(&delayed), if !delayed.is_empty() => Interruption::Complete(source),
             () = sleep_until(last_sent + KEEPALIVE_INTERVAL) => Interruption::Timer,
         }
     })
@@ -81,6 +84,10 @@ pub(crate) struct Deliveries {
     pub(crate) as_documents: bool,
     /// The start of a stream whose events have ids.
     start: Option<ReplayStart>,
+    /// The sources that are not complete, if the reader has asked to be notified when they are.
+    delayed: Option<Vec<BrokerId>>,
+    /// A source that is complete after this many buffered events.
+    completing: Option<(BrokerId, usize)>,
     is_over: bool,
     _permit: StreamPermit,
 }
@@ -101,7 +108,7 @@ impl Deliveries {
             format.write(Some("missing"), &json!({ "missing": missing }), &mut written);
         }
         Deliveries {
-            interruption: interruption(source.client(), caller, &stopping, 0, last_sent),
+            interruption: interruption(source.client(), caller, &stopping, 0, Vec::new(), last_sent),
             source,
             format,
             remaining,
@@ -113,6 +120,8 @@ impl Deliveries {
             checks_topics: false,
             as_documents: false,
             start: None,
+            delayed: None,
+            completing: None,
             is_over: false,
             _permit: permit,
         }
@@ -121,8 +130,30 @@ impl Deliveries {
     /// Gives each event an id, which a reconnecting browser sends back in `Last-Event-ID`. The first id is sent
     /// immediately, because the connection may break before any event.
     pub(crate) fn send_ids(&mut self, start: ReplayStart) {
-        self.written.extend_from_slice(format!("id: {}\n\n", start.advanced(&self.source)).as_bytes());
         self.start = Some(start);
+        self.write_id("\n\n");
+    }
+
+    /// Notifies the reader when an unreachable source is complete again, including those of its previous stream.
+    pub(super) async fn report_completion(&mut self, delayed: Vec<BrokerId>) {
+        let client = self.source.client().clone();
+        if !delayed.is_empty()
+            && let Err(error) = client.await_sources(&delayed).await
+        {
+            self.warn(&format!("the sources of earlier gaps will not be reported as complete: {error}"));
+        }
+        self.delayed = Some(delayed);
+        self.await_interruption();
+    }
+
+    fn write_id(&mut self, end: &str) {
+        let Some(start) = &self.start else { return };
+        // Writing to memory cannot fail.
+        let _ = write!(self.written, "id: {}", start.advanced(&self.source));
+        for source in self.delayed.iter().flatten().take(MAX_ID_BROKERS) {
+            let _ = write!(self.written, "!{source}");
+        }
+        self.written.extend_from_slice(end.as_bytes());
     }
 
     /// Sends a warning about the filter before any event.
@@ -151,6 +182,10 @@ impl Deliveries {
     fn poll_output(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.remaining == Some(0) {
             self.finish();
+        } else if let Some((source, _)) =
+            self.completing.take_if(|(_, events)| *events == 0 || self.source.buffered_len() == 0)
+        {
+            self.report_complete(source);
         } else if let Poll::Ready(interruption) = self.interruption.poll_unpin(context) {
             self.on_interruption(interruption);
         } else if let Some(delivery) = ready!(self.source.poll_next(context)) {
@@ -165,7 +200,8 @@ impl Deliveries {
     fn on_interruption(&mut self, cause: Interruption) {
         match cause {
             Interruption::Ended(reason) => return self.end(&reason),
-            Interruption::Gap(gap) => self.report_gap(gap),
+            Interruption::Gap(gap) => self.report_broker_gap(gap),
+            Interruption::Complete(source) => self.completing = Some((source, self.source.buffered_len())),
             Interruption::Lost => self.report_losses(),
             Interruption::Timer if self.last_sent.elapsed() < KEEPALIVE_INTERVAL => {}
             Interruption::Timer => {
@@ -173,7 +209,13 @@ impl Deliveries {
                 self.last_sent = Instant::now();
             }
         }
-        self.interruption = interruption(self.source.client(), &self.caller, &self.stopping, self.lost, self.last_sent);
+        self.await_interruption();
+    }
+
+    fn await_interruption(&mut self) {
+        let delayed = self.delayed.clone().filter(|_| self.completing.is_none()).unwrap_or_default();
+        self.interruption =
+            interruption(self.source.client(), &self.caller, &self.stopping, self.lost, delayed, self.last_sent);
     }
 
     /// Encodes an event and any others that are already available.
@@ -190,14 +232,14 @@ impl Deliveries {
                 self.written.len() >= CHUNK_BYTES || self.remaining == Some(0) || examined == MAX_EVENTS_PER_TURN;
             next = if is_enough { None } else { self.source.try_next() };
         }
+        if let Some((_, events)) = &mut self.completing {
+            *events = events.saturating_sub(examined);
+        }
     }
 
     fn write(&mut self, delivery: &Delivery) {
         self.written.reserve(delivery.event.as_bytes().len() + FRAMING_BYTES);
-        // Writing to memory cannot fail.
-        if let Some(start) = &self.start {
-            let _ = writeln!(self.written, "id: {}", start.advanced(&self.source));
-        }
+        self.write_id("\n");
         self.format.write_event(&mut self.written, |out| {
             // The fields are those of `enroute sub --full`.
             let _ = write!(out, r#"{{"id":"{}","subscriptions":"#, delivery.id);
@@ -215,8 +257,31 @@ impl Deliveries {
 
     fn report_gaps(&mut self) {
         while let Some(gap) = self.source.client().try_next_gap() {
-            self.report_gap(gap);
+            self.report_broker_gap(gap);
         }
+    }
+
+    fn report_broker_gap(&mut self, gap: Gap) {
+        if let Some(delayed) = self.delayed.as_mut().filter(|_| gap.is_unreachable()) {
+            let source = gap.until.origin;
+            delayed.extend((!delayed.contains(&source)).then_some(source));
+            self.completing.take_if(|(completing, _)| *completing == source);
+            self.write_id("\n");
+        }
+        self.report_gap(gap);
+    }
+
+    fn report_complete(&mut self, source: BrokerId) {
+        if let Some(delayed) = &mut self.delayed {
+            delayed.retain(|delayed| *delayed != source);
+        }
+        self.write_id("\n");
+        self.format.write(
+            Some("complete"),
+            &json!({ "complete": { "source": source.to_string() } }),
+            &mut self.written,
+        );
+        self.await_interruption();
     }
 
     fn report_gap(&mut self, gap: Gap) {

@@ -36,12 +36,13 @@ pub(crate) async fn subscribe(
     headers: HeaderMap,
     request: Request,
 ) -> Result<Response, Problem> {
-    parameters.only(&["filter", ":NAME", "topic", "since", "count", "document"])?;
+    parameters.only(&["filter", ":NAME", "topic", "since", "count", "document", "complete"])?;
     let body: SubscribeBody = read_body(request).await?;
     let bound = BoundFilter::all(&parameters, "filter", body.filters)?;
     let filters = requested_filters(&parameters, &bound)?.into_iter().map(|filter| caller.authorize_filter(filter));
     let (filters, count) = (filters.collect::<Result<_, _>>()?, parameters.number("count")?);
     let as_documents = parameters.flag("document")?;
+    let reports_completion = parameters.flag("complete")?;
     let format = StreamFormat::of(&headers);
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::Events).await?;
     let past = ReplayStart::of(&parameters, &headers)?;
@@ -51,6 +52,9 @@ pub(crate) async fn subscribe(
     let mut deliveries = Deliveries::new(source, format, count, missing, &caller, app.stopping(), permit);
     deliveries.checks_topics = parameters.all("topic").next().is_some();
     deliveries.as_documents = as_documents;
+    if reports_completion {
+        deliveries.report_completion(past.as_ref().map(|start| start.delayed.clone()).unwrap_or_default()).await;
+    }
     if let Some(start) = past.filter(|_| format == StreamFormat::EventStream) {
         deliveries.send_ids(start);
     }

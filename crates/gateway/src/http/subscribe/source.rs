@@ -11,6 +11,7 @@ use crate::http::parameters::Parameters;
 use crate::problem::Problem;
 use axum::http::HeaderMap;
 use enroute_filter::Filter;
+use enroute_protocol::BrokerId;
 use enroute_session::consumer::{Consumer, Message};
 use enroute_session::{Client, ClientError, Delivery, ResumeToken};
 use futures::StreamExt;
@@ -24,7 +25,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 /// The same for the ids of earlier releases, which hold the time of writing and so miss the events in flight.
 const OLD_ID_MARGIN: Duration = Duration::from_secs(10);
 /// Maximum brokers in an id, which must fit a request header. The events of further ones are repeated.
-const MAX_ID_BROKERS: usize = 100;
+pub(super) const MAX_ID_BROKERS: usize = 100;
 
 /// Longer than any retention, but small enough for time arithmetic not to overflow.
 const MAX_REPLAY_AGE: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -39,6 +40,8 @@ pub(crate) struct ReplayStart {
     is_required: bool,
     /// Whether the stream starts now, and so has no past.
     is_new: bool,
+    /// The sources that the previous stream has reported as unreachable, and not as complete.
+    pub(super) delayed: Vec<BrokerId>,
 }
 
 /// A source that has subscribed.
@@ -84,7 +87,7 @@ impl ReplayStart {
     }
 
     fn at(position: ResumeToken) -> ReplayStart {
-        ReplayStart { position, margin: Duration::ZERO, is_required: false, is_new: false }
+        ReplayStart { position, margin: Duration::ZERO, is_required: false, is_new: false, delayed: Vec::new() }
     }
 
     fn parse(text: &str) -> Option<ReplayStart> {
@@ -107,8 +110,16 @@ impl ReplayStart {
         (since <= MAX_REPLAY_AGE).then(|| required(ResumeToken::ago(since)))
     }
 
-    /// Parses the id of a server-sent event. Earlier releases wrote `EVENT@MILLISECONDS`.
+    /// Parses the id of a server-sent event: a position, and `!SOURCE` for each delayed source.
     fn from_id(id: &str) -> Option<ReplayStart> {
+        let mut parts = id.split('!');
+        let start = ReplayStart::from_position(parts.next()?)?;
+        let delayed = parts.take(MAX_ID_BROKERS).map(|source| u64::from_str_radix(source, 16).ok().map(BrokerId));
+        Some(ReplayStart { delayed: delayed.collect::<Option<_>>()?, ..start })
+    }
+
+    /// Earlier releases wrote `EVENT@MILLISECONDS`.
+    fn from_position(id: &str) -> Option<ReplayStart> {
         let Some((event, written)) = id.split_once('@') else {
             return Some(ReplayStart { margin: CLOCK_MARGIN, ..ReplayStart::at(id.parse().ok()?) });
         };
@@ -136,6 +147,10 @@ impl ReplayStart {
 }
 
 impl Source {
+    pub(super) fn buffered_len(&self) -> usize {
+        self.consumer.buffered_len()
+    }
+
     /// Subscribes. With a start, the source is a replay if the broker allows one.
     pub(crate) async fn begin(
         client: Client,

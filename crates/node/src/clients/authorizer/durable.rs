@@ -125,7 +125,9 @@ impl ClientAuthorizer {
             CommandExt::AllowSequenceGaps => self.require(Right::Publish)?,
             // Its event has been checked like any other.
             CommandExt::PublishOnce(_) => {}
-            CommandExt::LocateDurable { .. } | CommandExt::Age => self.require_or_admin(Right::Subscribe)?,
+            CommandExt::LocateDurable { .. } | CommandExt::Age | CommandExt::AwaitSources(_) => {
+                self.require_or_admin(Right::Subscribe)?
+            }
             // Lists, and any command that is added later, need the admin right.
             _ => self.require(Right::Operate)?,
         }

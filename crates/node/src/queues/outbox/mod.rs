@@ -265,6 +265,14 @@ impl Outbox {
             && state.push_reply(ServerFrame::Gap(gap), None)
     }
 
+    /// Queues the notice that a source is complete again, with the limit of gaps. Returns whether to wake the writer.
+    pub(crate) fn push_end_of_delay(&self, frame: ServerFrame) -> bool {
+        let mut state = self.state.lock();
+        enroute_wire::supports_extensions(self.version)
+            && state.replies.len() < MAX_REPLIES_FOR_GAPS
+            && state.push_reply(frame, None)
+    }
+
     /// Queues another client's response to a request of this one. It is dropped if responses have reached the queue's
     /// size limit. Returns whether to wake the writer.
     pub(crate) fn push_response(&self, to: EventId, event: Bytes) -> bool {

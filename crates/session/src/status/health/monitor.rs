@@ -34,7 +34,8 @@ const LOSS_COUNTERS: [LossCounter; 9] = [
     },
     LossCounter {
         kind: "gap",
-        read: |counters, _| counters.gaps,
+        // The core reports an outage itself, for as long as a reader lacks its events.
+        read: |counters, extension| counters.gaps.saturating_sub(extension.source_outages),
         unit: "range",
         reason: "of reliable or durable events that the source broker can no longer supply",
         remedy: "if the source is unreachable, reconnect it; if it was restored, damaged or retired, publish the \

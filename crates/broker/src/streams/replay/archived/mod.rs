@@ -259,8 +259,7 @@ impl Replays {
             }
             (EntryKind::Unreachable, _) => {
                 self.send_mark(key, id, Duration::ZERO);
-                self.report_unreachable(key, source, net);
-                base.readers.count_outage((source, Stream::Durable), &mut net.cx);
+                self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);
             }
             (_, Some(event)) if !is_expired(event, age.total()) => self.deliver(key, id, event, true, age, net),
             _ => {}

@@ -1,0 +1,138 @@
+//! The readers that have been notified of an unreachable source, and have not caught up with it yet.
+
+use super::{Context, Timer};
+use crate::envelope::Origin;
+use crate::{BrokerId, ClientId, Position, Problem, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The shortest time between two checks. It grows by its own length for each [`DELAYS_PER_INTERVAL`].
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const DELAYS_PER_INTERVAL: usize = 1_000;
+/// An outage keeps the broker degraded for at most this long, as a loss does.
+const ALERT_TIME: Duration = Duration::from_secs(3_600);
+
+/// A reader that can wait for a source. Each may depend on the earlier ones, so they are checked in this order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Waiter {
+    /// All durable subscriptions and stored sessions.
+    Stored,
+    /// One durable subscription.
+    Subscription(Arc<str>),
+    Client(ClientId),
+    /// A leaf broker that has asked about a feed or relay, or else about this broker's own cursor.
+    Leaf(BrokerId, Option<Position>),
+}
+
+/// One reader's wait for one stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Delay {
+    /// The start of its gap.
+    pub(crate) after: Position,
+    pub(crate) reported_at: Time,
+    /// The entry of the log up to which a consumer needs its events, once they have all arrived.
+    pub(crate) last_entry: Option<Position>,
+}
+
+/// The absence of a source that has been counted as a gap.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outage {
+    pub(crate) counted_at: Time,
+    /// Whether it has become a loss, because the source is no longer expected.
+    pub(crate) is_final: bool,
+}
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(crate) struct Delays {
+    pub(crate) open: BTreeMap<Waiter, BTreeMap<Origin, Delay>>,
+    pub(crate) outages: BTreeMap<Origin, Outage>,
+    /// The sources for which each client has had a loss without an end. It cannot distinguish that gap from a delay, so
+    /// it never hears that they are complete.
+    pub(crate) lost: BTreeMap<ClientId, BTreeSet<BrokerId>>,
+    /// The streams with a new delay since the last check.
+    pub(crate) renewed: BTreeSet<Origin>,
+    next_check: Time,
+}
+
+impl Delays {
+    pub(crate) fn of(&self, waiter: &Waiter) -> impl Iterator<Item = (&Origin, &Delay)> + use<'_> {
+        self.open.get(waiter).into_iter().flatten()
+    }
+
+    pub(crate) fn has(&self, waiter: &Waiter, source: BrokerId) -> bool {
+        let streams = crate::envelope::Stream::ALL;
+        self.open.get(waiter).is_some_and(|open| streams.iter().any(|stream| open.contains_key(&(source, *stream))))
+    }
+
+    pub(crate) fn remove(&mut self, waiter: &Waiter, origin: Origin) {
+        if self.open.get_mut(waiter).is_some_and(|open| open.remove(&origin).is_some() && open.is_empty()) {
+            self.open.remove(waiter);
+        }
+    }
+
+    pub(crate) fn forget_client(&mut self, client: ClientId) {
+        self.open.remove(&Waiter::Client(client));
+        self.lost.remove(&client);
+    }
+
+    /// The streams for which some reader waits.
+    pub(crate) fn awaited(&self) -> BTreeSet<Origin> {
+        self.open.values().flat_map(BTreeMap::keys).copied().collect()
+    }
+
+    /// Starts a check, and returns the delays to examine.
+    pub(crate) fn begin_check(&mut self, now: Time) -> Vec<(Waiter, Origin, Delay)> {
+        let all = self.open.iter().flat_map(|(waiter, open)| open.iter().map(|(at, it)| (waiter.clone(), *at, *it)));
+        let all: Vec<_> = all.collect();
+        self.next_check = now + CHECK_INTERVAL * (1 + (all.len() + self.outages.len()) / DELAYS_PER_INTERVAL) as u32;
+        all
+    }
+
+    /// Forgets the outages that are over, so that the next one is counted again.
+    pub(crate) fn end_outages(&mut self, is_given_up: impl Fn(&Origin) -> bool, now: Time) {
+        let awaited = self.awaited();
+        self.outages.retain(|origin, outage| match outage.is_final {
+            true => now.since(outage.counted_at) < ALERT_TIME,
+            false => awaited.contains(origin) || is_given_up(origin),
+        });
+    }
+
+    /// Describes the recent outages whose events some reader still lacks.
+    pub(crate) fn problem(&self, now: Time) -> Option<Problem> {
+        let awaited = self.awaited();
+        let recent = self.outages.iter().filter(|(_, outage)| now.since(outage.counted_at) < ALERT_TIME);
+        let lacking = recent.filter(|(origin, outage)| outage.is_final || awaited.contains(origin));
+        let sources: BTreeSet<BrokerId> = lacking.map(|((source, _), _)| *source).collect();
+        let first = sources.first()?;
+        let more = if sources.len() > 1 { format!(" (and {} more)", sources.len() - 1) } else { String::new() };
+        Some(Problem::new(
+            "gap",
+            format!(
+                "subscribers may lack reliable or durable events of broker {first}{more}, which is unreachable or retired"
+            ),
+            "reconnect that broker, and this clears when its events have arrived; if it was retired, publish the missing \
+             events again if you have them",
+        ))
+    }
+}
+
+impl Context {
+    /// Records that a reader lacks the events of a stream after a position.
+    pub(crate) fn begin_delay(&mut self, waiter: Waiter, origin: Origin, after: Position) {
+        let delay = Delay { after, reported_at: self.now, last_entry: None };
+        self.delays.open.entry(waiter).or_default().insert(origin, delay);
+        self.delays.renewed.insert(origin);
+        self.check_delays_soon();
+    }
+
+    /// Schedules a check, because the current input may end a delay.
+    #[inline]
+    pub(crate) fn check_delays_soon(&mut self) {
+        if !(self.delays.open.is_empty() && self.delays.outages.is_empty()) {
+            let soon = self.now + Duration::from_micros(1);
+            self.timers.start(Timer::CheckDelays, self.delays.next_check.max(soon));
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Stores, counts and reports gaps. [`report`] is the only function that does so.
+//!
+//! 1. A **loss** is a fact, and stays. A **delay** is a state: its reader waits for an unreachable source, and the
+//!    dispatcher ends it when that reader has caught up. Both reach a client as a gap, but that of a delay has no end.
+//! 2. A gap counts only if it has an audience. The broker's own clients get their gaps, but are no audience.
+//! 3. The outage of a source counts once, however many readers it delays.
+
+use super::journal::{DelayChange, Journal, LogRecord, OnCommit, is_table};
+use crate::context::{Context, Outage, Waiter};
+use crate::envelope::Stream;
+use crate::envelope::reserved::is_internal_client;
+use crate::output::Output;
+use crate::{ClientId, Gap};
+use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+/// The reason for a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The events will never arrive.
+    Loss,
+    /// The source of this stream has been unreachable for so long that the operator should know.
+    Outage(Stream),
+    /// A replay cannot read the source at the moment.
+    Absence,
+    /// The log has this gap, which was counted when it was stored.
+    Stored,
+}
+
+impl Cause {
+    /// The cause of a gap that lacks an end only if its source has been given up.
+    pub(crate) fn of(gap: Gap, stream: Stream) -> Cause {
+        if gap.is_unreachable() { Cause::Outage(stream) } else { Cause::Loss }
+    }
+}
+
+/// The durable subscriptions for which a gap is stored.
+#[derive(Debug)]
+pub(crate) enum Subscriptions {
+    /// All of them, including later ones that start before it. Consumers read it from the log.
+    All,
+    Named(Vec<Arc<str>>),
+}
+
+/// The readers that may have wanted the events of a gap.
+#[derive(Default)]
+pub(crate) struct Audience<'a> {
+    pub(crate) clients: BTreeSet<ClientId>,
+    pub(crate) stored: Option<(Subscriptions, &'a mut Journal)>,
+    /// Whether it includes stored sessions, which MQTT cannot notify.
+    pub(crate) has_sessions: bool,
+    /// Whether it includes readers that learn of the gap in another way.
+    pub(crate) has_others: bool,
+}
+
+impl Audience<'_> {
+    pub(crate) fn of(clients: impl IntoIterator<Item = ClientId>) -> Self {
+        Audience { clients: clients.into_iter().collect(), ..Audience::default() }
+    }
+
+    fn waiters(&self) -> Vec<Waiter> {
+        let clients = self.clients.iter().filter(|client| !is_internal_client(**client));
+        let mut waiters: Vec<_> = clients.map(|client| Waiter::Client(*client)).collect();
+        match &self.stored {
+            Some((Subscriptions::All, _)) => waiters.push(Waiter::Stored),
+            Some((Subscriptions::Named(names), _)) => waiters.extend(names.iter().cloned().map(Waiter::Subscription)),
+            None => {}
+        }
+        waiters.extend(self.has_sessions.then_some(Waiter::Stored));
+        waiters
+    }
+}
+
+/// Stores a gap, counts it, and notifies its audience. The gap names the source and the range.
+pub(crate) fn report(gap: Gap, cause: Cause, audience: Audience, cx: &mut Context) {
+    let (source, waiters) = (gap.until.origin, audience.waiters());
+    let delayed = match cause {
+        Cause::Loss => None,
+        Cause::Outage(stream) => Some(stream),
+        Cause::Absence | Cause::Stored => gap.is_unreachable().then_some(Stream::Durable),
+    };
+    match cause {
+        _ if waiters.is_empty() && !audience.has_others => {}
+        Cause::Loss => cx.counters.gaps += 1,
+        Cause::Outage(stream) => {
+            if let Entry::Vacant(entry) = cx.delays.outages.entry((source, stream)) {
+                entry.insert(Outage { counted_at: cx.now, is_final: false });
+                cx.counters.gaps += 1;
+                cx.counters_ext.source_outages += 1;
+            }
+        }
+        Cause::Absence | Cause::Stored => {}
+    }
+    for waiter in waiters {
+        match (delayed, waiter) {
+            (Some(stream), waiter) => cx.begin_delay(waiter, (source, stream), gap.after.into()),
+            (None, Waiter::Client(client)) if gap.is_unreachable() => {
+                cx.delays.lost.entry(client).or_default().insert(source);
+            }
+            (None, _) => {}
+        }
+    }
+    cx.out.extend(audience.clients.into_iter().map(|client| Output::Gap { client, gap }));
+    if let Some((subscriptions, journal)) = audience.stored {
+        store(gap, delayed, subscriptions, journal, cx);
+    }
+}
+
+fn store(gap: Gap, delayed: Option<Stream>, subscriptions: Subscriptions, journal: &mut Journal, cx: &mut Context) {
+    match subscriptions {
+        Subscriptions::All => {
+            if let Some(stream) = delayed {
+                journal.record_delay((gap.until.origin, stream), DelayChange::Begun, cx);
+            } else if gap.is_unreachable() {
+                // The ledger would take this loss for a part of an open delay.
+                for stream in Stream::ALL {
+                    journal.record_delay((gap.until.origin, stream), DelayChange::Lost, cx);
+                }
+            }
+            journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
+        }
+        // A table counts only losses. After a restart, its backfill reports a delay again.
+        Subscriptions::Named(names) => {
+            for name in names.into_iter().filter(|name| delayed.is_none() || !is_table(name)) {
+                journal.append(&LogRecord::GapForOne { name, gap }, None, OnCommit::Nothing, cx);
+            }
+        }
+    }
+}
