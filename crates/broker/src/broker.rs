@@ -161,6 +161,12 @@ impl Broker {
         self.local.clients.uses_fan_out = true;
     }
 
+    /// Uses up event ids, as that many events without a subscriber would. Only netsim uses it, and it may change.
+    #[doc(hidden)]
+    pub fn skip_event_ids(&mut self, count: u32) {
+        self.net.cx.ids.last_event += u64::from(count);
+    }
+
     /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn has_replay(&self, client: ClientId, name: &std::sync::Arc<str>) -> bool {

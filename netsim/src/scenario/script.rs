@@ -297,6 +297,7 @@ impl Script {
             StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),
             StepExt::Restore { name, .. } => simulator_only(move |world| world.restore(broker, &name)),
             StepExt::DamageLog { damage, .. } => simulator_only(move |world| world.damage_log(broker, damage)),
+            StepExt::SkipIds { count, .. } => simulator_only(move |world| world.skip_ids(broker, count)),
             StepExt::SetClock { offset_s, .. } => {
                 let limit = MAX_CLOCK_OFFSET_S;
                 let message = format!("offset_s must be between -{limit} and {limit}, unless the scenario is signed");

@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 28] = [
+pub(crate) const NAMES: [&str; 29] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -26,6 +26,7 @@ pub(crate) const NAMES: [&str; 28] = [
     "restore",
     "damage-log",
     "set-clock",
+    "skip-ids",
     "stop",
     "sleep",
     "retire",
@@ -320,6 +321,14 @@ pub enum StepExt {
     /// Waits for the workers of all filter sets, and checks their matches. All brokers must be up and connected.
     #[non_exhaustive]
     CheckSets {},
+    /// Advances a broker's sequence number, as a long run of events without a subscriber would.
+    #[non_exhaustive]
+    SkipIds {
+        /// The broker.
+        broker: String,
+        /// The number of event ids to use up.
+        count: u32,
+    },
 }
 
 fn default_election_ms() -> u64 {
@@ -393,6 +402,7 @@ impl StepExt {
             | StepExt::FailOver { broker, .. }
             | StepExt::StartGateway { broker, .. }
             | StepExt::ConnectDevice { broker, .. }
+            | StepExt::SkipIds { broker, .. }
             | StepExt::SetClock { broker, .. } => Some(broker),
             _ => None,
         }

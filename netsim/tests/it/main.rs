@@ -12,6 +12,7 @@ mod filter_sets;
 mod fleet;
 mod groups;
 mod leaves;
+mod long_runs;
 mod mqtt;
 mod operations;
 mod random;

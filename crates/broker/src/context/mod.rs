@@ -6,7 +6,7 @@ mod round_trips;
 mod timers;
 
 use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
-use crate::envelope::{BASE_SHIFT, Origin, Stream};
+use crate::envelope::{Origin, Stream, random_base};
 use crate::output::{Output, put};
 use crate::{
     BrokerId, ClientId, CloseReason, Config, ConfigExt, Counters, CountersExt, EventId, Identity, LinkId, Notice,
@@ -147,11 +147,11 @@ impl Context {
     }
 
     /// Begins the sequence of the current incarnation. Its base is random if a lost run may have had the same
-    /// incarnation, so that no id is used twice. JavaScript still represents such a sequence exactly.
+    /// incarnation, so that no id is used twice.
     pub(crate) fn begin_sequence(&mut self) {
         let has_jumped = self.identity.incarnation != self.first_incarnation;
         let may_repeat = self.config_ext.run.is_some_and(|run| run.is_clock_behind || run.is_restored || has_jumped);
-        self.ids.base = if may_repeat { (1 + self.run_id() % (1 << 20)) << BASE_SHIFT } else { 0 };
+        self.ids.base = if may_repeat { random_base(self.run_id()) } else { 0 };
         self.ids.last_event = self.ids.base;
     }
 

@@ -7,11 +7,23 @@ use serde::{Deserialize, Serialize};
 /// The most runs in a trail.
 const MAX_TRAIL_RUNS: usize = 16;
 /// The base of a run's sequence numbers is a multiple of two to this power.
-pub(crate) const BASE_SHIFT: u32 = 32;
+const BASE_SHIFT: u32 = 32;
+/// The numbers below this belong to a run without a base. They last for three years at 10,000 events a second.
+const PLAIN_RUN_SPAN: u64 = 1 << 40;
+/// Higher numbers belong to one run if they are closer than this. One pair of random bases in 30,000 is too.
+const BASED_RUN_SPAN: u64 = 1 << 36;
+
+/// The base for a run whose incarnation may have been used before. JavaScript still represents its numbers exactly.
+pub(crate) fn random_base(random: u64) -> u64 {
+    2 * PLAIN_RUN_SPAN + ((random % (1 << 20)) << BASE_SHIFT)
+}
 
 /// Whether two positions seem to belong to one run. Runs with the same incarnation have distant bases.
+///
+/// A wrong "no" can only repeat events after a restore, whereas a wrong "yes" can skip some.
 pub(crate) fn is_same_run(one: Position, other: Position) -> bool {
-    one.incarnation == other.incarnation && one.number.abs_diff(other.number) < 1 << (BASE_SHIFT - 1)
+    one.incarnation == other.incarnation
+        && (one.number.max(other.number) < PLAIN_RUN_SPAN || one.number.abs_diff(other.number) < BASED_RUN_SPAN)
 }
 
 /// The last position that a reader has reached in each run that it has left, in the order in which it first left them.

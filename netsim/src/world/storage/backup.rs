@@ -107,6 +107,14 @@ impl World {
         }
     }
 
+    /// Advances the sequence number of a running broker.
+    pub(crate) fn skip_ids(&mut self, host: usize, count: u32) {
+        self.trace(host, &("skipped ids", count));
+        if let Some(core) = &mut self.hosts[host].core {
+            core.skip_event_ids(count);
+        }
+    }
+
     fn stop_for(&mut self, host: usize, fault: &str) {
         // An operator stops all replicas first.
         self.deposed.retain(|_, leader| leader.host != host);

@@ -253,6 +253,7 @@ impl Positions<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::envelope::random_base;
     use std::time::Duration;
 
     fn at(incarnation: u64, number: u64) -> Position {
@@ -302,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_repeated_incarnation_is_another_run() {
-        let (base, mut lineage) = (7 << 32, Lineage::default());
+        let (base, mut lineage) = (random_base(7), Lineage::default());
         lineage.note_run(20, Run { id: 7, predecessor: at(10, 5), base, is_clock_behind: true });
         let findings = examine(&history(&[at(10, 5), at(20, base + 9)]), &lineage, &[at(10, 5)], at(20, 4));
         assert_eq!((findings.resume, findings.lost_until), (Some(at(10, 5)), Some(OPEN_END)));
@@ -310,7 +311,7 @@ mod tests {
 
     #[test]
     fn the_start_of_a_repeated_incarnation_is_not_shared() {
-        let (base, mut lineage) = (7 << 32, Lineage::default());
+        let (base, mut lineage) = (random_base(7), Lineage::default());
         lineage.note_run(20, Run { id: 7, predecessor: at(15, 3), base, is_clock_behind: true });
         let log = history(&[at(10, 5), at(15, 3), at(20, base + 9)]);
         let findings = examine(&log, &lineage, &[at(10, 5), at(20, 0)], at(20, 2 * base + 4));
