@@ -47,7 +47,7 @@ const MAX_NARROW_CONJUNCTIONS: usize = 256;
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
 /// A path that has stated no capabilities after this long, or three round trips, is taken to have none.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A start reaches back at least this much further, because the proxy measures from the arrival of the request.
+/// A request and its starts reach back at least this much further, because the proxy measures from their arrival.
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// The state of this leaf broker's current feed.
@@ -151,6 +151,7 @@ impl LeafStreams {
     pub(crate) fn request_feed(&mut self, wanted: &Wanted, readers: &Readers, journal: &Journal, net: &mut Network) {
         net.cx.timers.set(Timer::RequestFeed, None);
         if wanted.0.is_empty() && self.feed.number == 0 {
+            self.feed.is_caught_up = true;
             return;
         }
         let (filter, starts) = wanted.split(self.settled_at, net.cx.now);
@@ -180,6 +181,7 @@ impl LeafStreams {
         } else {
             journal.interested_since(&net.cx).min(FOREVER)
         };
+        let since = since + self.transit_margin(net);
         let request = FeedRequest { feed: self.feed(&net.cx), since, after, filter, starts };
         let id = net.cx.next_control_id();
         self.send_feed_request(id, MAX_UPSTREAM_HOPS, request, net);
@@ -209,12 +211,16 @@ impl LeafStreams {
         }
     }
 
+    fn transit_margin(&self, net: &Network) -> Duration {
+        self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN))
+    }
+
     /// Adds the margin to the starts of this leaf's request, or removes them if the path does not support them.
     fn prepare_starts(&mut self, request: &mut FeedRequest, net: &Network) {
         if !net.supports(core_of(net), Capability::FeedStarts) {
             return drop_starts(request);
         }
-        let margin = self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
+        let margin = self.transit_margin(net);
         self.feed.margin = Some((net.cx.now, margin));
         for start in &mut request.starts {
             start.age += margin;

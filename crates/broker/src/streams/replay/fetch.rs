@@ -113,7 +113,7 @@ impl Replays {
         let Some(replay) = self.replays.get_mut(key).filter(|replay| can_fetch && replay.window.has_room()) else {
             return;
         };
-        let (window, is_feed) = (replay.window_length(net.cx.now), replay.target.is_feed());
+        let window = replay.window_length(net.cx.now);
         let filter = replay.filter.clone();
         let needs_barrier = proxy != source && replay.asks_leaves && !replay.is_caught_up;
         let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
@@ -132,8 +132,8 @@ impl Replays {
         let after = if progress.barrier == Barrier::Done { progress.offset } else { barrier(number) };
 
         net.cx.timers.set(Timer::RetryReplay(number), Some(net.cx.now + retry));
-        // Events that the margin adds are skipped here.
-        let since = if is_feed || source == net.cx.identity.id { window } else { window + margin };
+        // Events that the margin adds are skipped here, or by the leaf of a feed.
+        let since = if source == net.cx.identity.id { window } else { window + margin };
         let start = replay.starts.earliest(|filter| !base.sources.cannot_match(origin, filter, net));
         let since = since.min(start + net.cx.now.since(replay.created) + margin + START_MARGIN);
         let fetch_id = net.cx.own_position(number);
