@@ -85,9 +85,10 @@ impl LostRange {
         Gap { after: id(self.after), until: id(self.until) }
     }
 
-    /// Whether this is the loss of an earlier gap, seen from the same position or from an earlier one.
+    /// Whether an earlier gap has reported this loss. Its reader has the events of the run in which that gap begins.
     pub(crate) fn repeats(self, earlier: Gap) -> bool {
-        self.until == earlier.until.into() && self.after <= earlier.after.into()
+        let after = earlier.after.into();
+        self.until == earlier.until.into() && (after <= self.after || is_same_run(after, self.after))
     }
 
     pub(super) fn numbers(self) -> [u64; 4] {

@@ -129,6 +129,31 @@ impl Positions<'_> {
         is_lost || self.history.may_contain(at) && (at.number <= 1 || base < at.number)
     }
 
+    /// Whether this log has written to the run of a position.
+    pub(crate) fn has_run_of(self, at: Position) -> bool {
+        let run = self.history.incarnations.get(&at.incarnation);
+        run.is_some_and(|run| at.number <= 1 || is_same_run(Position { number: run.last, ..at }, at))
+    }
+
+    /// The range that a reader at `at` lacks if the entries up to `until` are deleted. Those can include the records of
+    /// lost branches, whose positions may be lower or higher.
+    pub(crate) fn deleted_range(self, at: Position, until: Position) -> LostRange {
+        // A run has a base if its incarnation may be lower than a lost one.
+        let may_be_behind = self.lineage.runs.get(&until.incarnation).is_some_and(|run| run.base > 0);
+        let is_seen_beyond = |branch: &Branch| branch.seen.iter().any(|seen| until < *seen);
+        // Once the log has overtaken a branch, it is no longer a separate loss for every new reader.
+        let applies = |loss: &Loss| {
+            at != Position::default()
+                || may_be_behind
+                || self.lineage.branches.get(&loss.until).is_some_and(is_seen_beyond)
+        };
+        let deleted = self.losses().filter(|loss| at < loss.until && loss.until <= until).filter(applies);
+        deleted.fold(LostRange { after: at, until }, |all, Loss { range, .. }| LostRange {
+            after: all.after.min(range.after),
+            until: all.until.max(range.until),
+        })
+    }
+
     /// The last position up to which this log shares the run of a position.
     pub(crate) fn shared_part(self, at: Position) -> Option<Position> {
         let run = self.history.incarnations.get(&at.incarnation);

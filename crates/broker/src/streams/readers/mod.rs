@@ -239,6 +239,9 @@ impl Readers {
         let stored = &journal.ledger().offsets;
         let offsets: Vec<_> = self.offsets().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
         if !offsets.is_empty() && journal.is_logging() {
+            for (origin, _) in &offsets {
+                self.store_end_of_run(*origin, journal, cx);
+            }
             journal.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
         }
         cx.timers.set(Timer::StoreOffsets, Some(cx.now + CURSOR_STORE_INTERVAL));

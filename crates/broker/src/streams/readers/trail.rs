@@ -100,6 +100,16 @@ impl Readers {
         }
     }
 
+    /// Stores a trail before the cursor replaces the log's only record of how far it has read an earlier run.
+    pub(super) fn store_end_of_run(&self, origin: Origin, journal: &mut Journal, cx: &mut Context) {
+        if let Some((cursor, &end)) = self.cursors.get(&origin).zip(journal.ledger().offsets.get(&origin))
+            && cursor.trail.has_passed(end)
+            && journal.positions(cx).lineage.trails.get(&origin.0).is_some_and(|stored| !stored.has_passed(end))
+        {
+            self.store_cursor_trail(origin, journal, cx);
+        }
+    }
+
     /// Moves the position in a stream forward. Returns false if it had been reached already.
     pub(crate) fn advance(&mut self, origin: Origin, at: Position, journal: &mut Journal, cx: &mut Context) -> bool {
         let is_new = self.cursors.get(&origin).is_none_or(|cursor| cursor.offset() < at);

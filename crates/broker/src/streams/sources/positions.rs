@@ -13,7 +13,6 @@ use super::outlets::Outlets;
 use super::response::Response;
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::is_same_run;
 use crate::envelope::{Age, FetchStatus, LostRange, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, Loss, OPEN_END, READ_BYTES, ReadResult};
@@ -53,9 +52,13 @@ impl Sources {
             self.leave_branch(response, outlets, net);
         }
         while let Some(loss) = loss_at(response.at, outlets.journal, &net.cx) {
-            // A reader inside the range has the events before its position, unless lost runs are out of order.
-            let is_ordered = loss.range.until != OPEN_END || is_same_run(response.at, loss.after);
-            let after = if loss.range.after == loss.after && is_ordered { response.at } else { loss.range.after };
+            let is_in_lineage = response.at == loss.after || outlets.journal.positions(&net.cx).has_run_of(response.at);
+            let after = match is_in_lineage {
+                true if loss.range.after == loss.after => response.at,
+                true => loss.range.after,
+                // An unknown run may belong to any copy of the log, so its reader may lack any earlier event.
+                false => Position::default(),
+            };
             let lost = Some(LostRange { after, ..loss.range });
             self.respond_with_loss(response, loss.until, lost, age_of_log_gaps(&net.cx), outlets, net);
         }

@@ -15,7 +15,7 @@ use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
-use crate::streams::journal::{Entry, LogRecord, Loss, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
+use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
 use crate::streams::shared::FOREVER;
 use crate::streams::signals::{MAX_RESPONSE_SIZE, size_of_event};
@@ -262,6 +262,9 @@ impl Sources {
         };
         if is_evicted && response.origin.0 != net.cx.identity.id {
             return self.fetch_from_leaf(response, since.unwrap_or_default(), outlets, net);
+        }
+        if !is_own && start < source.events.len() {
+            self.confirm_start(&response, outlets, net);
         }
         if is_evicted && response.origin.1 == Stream::Durable {
             let after = begin.map_or(After::Position(response.at), After::Ran);
@@ -555,13 +558,8 @@ impl Sources {
                 return self.end_response(&response, FetchStatus::HasMore, outlets, net);
             }
             let is_damage = !outlets.journal.may_have_evicted(until);
-            // The deleted entries can include the record of a lost branch with higher positions. A reader without a
-            // position is spared it, because every replay from the start would report it for good.
-            let is_deleted =
-                |it: &Loss| response.at != Position::default() && response.at < it.until && it.until <= until;
-            let losses = outlets.journal.positions(&net.cx).losses().filter(|it| is_deleted(it));
-            let end = losses.map(|it| it.range.until).fold(until, Position::max);
-            let lost = (is_damage || until < end).then_some(LostRange { after: response.previous, until: end });
+            let range = outlets.journal.positions(&net.cx).deleted_range(response.at, until);
+            let lost = (is_damage || range != LostRange { after: response.at, until }).then_some(range);
             self.respond_with_loss(&mut response, until, lost, age, outlets, net);
         }
         // Entries without an event never move the position past the last event. A leaf hides the events that it has not
