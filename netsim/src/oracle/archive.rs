@@ -25,6 +25,11 @@ fn take_number(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 impl Log<'_> {
+    /// Whether this log has lost an entry of its archive that concerns a source.
+    pub(super) fn has_lost_archive_of(&self, source: BrokerId) -> bool {
+        self.losses.entries().any(|entry| archived_run(&entry.bytes).is_some_and(|(of, _)| of == source))
+    }
+
     /// The incarnation of a source with which this log's archive ends.
     pub(super) fn last_archived_run(&self, source: BrokerId) -> Option<u64> {
         let runs = self.segments.entries().filter_map(|entry| archived_run(&entry.bytes));

@@ -16,6 +16,8 @@ const MAX_OVERHEAD: f64 = 1.2;
 const BYTES_PER_CONNECTION: u64 = 3_000;
 /// The events that each cut may cause to be sent again in each direction. The smallest send window holds this many.
 const EVENTS_PER_CUT: u64 = 2;
+/// That window holds this many bytes of smaller events. They have crossed the links before the one that is cut.
+const BYTES_PER_CUT: u64 = 4 << 10;
 /// The limit on the time for which links are intact until the last delivery, as a multiple of the needed time.
 const MAX_SLOWDOWN: f64 = 2.0;
 /// The round trips that each connection may use before events fill it.
@@ -104,7 +106,8 @@ impl World {
         // The synchronisation after a new connection crosses the other links too.
         let connections = u64::from(usage.connections.values().copied().max().unwrap_or(1));
         let cuts = u64::from(periods.saturating_sub(1));
-        let repeated = cuts * EVENTS_PER_CUT * usage.deliveries.values().copied().max().unwrap_or(0);
+        let largest = usage.deliveries.values().copied().max().unwrap_or(0);
+        let repeated = cuts * BYTES_PER_CUT.max(EVENTS_PER_CUT * largest);
         for link in 0..self.link_count() {
             let Some(bandwidth) = self.net.edges[link].bandwidth else { continue };
             let directions = self.needed_bytes(link, &usage);

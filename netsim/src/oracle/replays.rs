@@ -42,6 +42,8 @@ struct Replay {
     /// The sources that its broker knew at the request.
     known_sources: BTreeSet<usize>,
     received: BTreeSet<usize>,
+    /// The part of those that only earlier connections have received.
+    received_earlier: BTreeSet<usize>,
     /// The events that have come ahead of their order, each with its connection.
     early: BTreeMap<usize, ClientId>,
     /// The last event from each source.
@@ -223,6 +225,7 @@ impl World {
             confirmed: None,
             known_sources: BTreeSet::new(),
             received: BTreeSet::new(),
+            received_earlier: BTreeSet::new(),
             early: BTreeMap::new(),
             last: BTreeMap::new(),
             run_ends: Vec::new(),
@@ -244,6 +247,7 @@ impl World {
         let Some(replay) = by_client.get_mut(&client) else { return };
         replay.requested = Some(self.oracle.history.moment());
         replay.earlier_gaps = replay.gaps.len();
+        replay.received_earlier.clone_from(&replay.received);
         replay.known_sources = known_sources.get(&replay.host).cloned().unwrap_or_default();
         let since = replay.since + self.now.since(replay.placed);
         let after = replay
@@ -292,7 +296,12 @@ impl World {
         let in_log = |id: EventId| self.hosts[event.host].disk.log.entries().any(|entry| entry.at == id.into());
         let is_lower = previous.filter(|previous| Position::from(*previous) > Position::from(delivery.id));
         let is_disordered = is_lower.is_some_and(|previous| in_log(previous) == in_log(delivery.id));
-        let fault = if !replay.received.insert(number) && !may_repeat {
+        // A restored source does not know where a resume token has left its log, so it may repeat its gap's events.
+        let is_announced = |gap: &Gap| !gap.is_unreachable() && event.is_in(gap);
+        let is_read_again = replay.received_earlier.remove(&number)
+            && self.hosts[event.host].was_restored
+            && replay.gaps[replay.earlier_gaps..].iter().any(is_announced);
+        let fault = if !replay.received.insert(number) && !is_read_again && !may_repeat {
             "twice"
         } else if is_disordered {
             "out of order"

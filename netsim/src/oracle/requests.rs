@@ -8,7 +8,8 @@ use bytes::Bytes;
 use enroute_broker::{ClientId, Delivery, EventId, Purpose, is_about_request};
 use enroute_filter::{Event, Limits};
 use rand::RngExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The prefix of a reply's payload. The responder's connection number follows it.
@@ -31,6 +32,8 @@ struct Responder {
 struct Request {
     requester: ClientId,
     responders: BTreeMap<u64, Responder>,
+    /// The groups of which a member has received it.
+    groups: BTreeSet<Arc<str>>,
     /// Whether the requester has been notified that no responder remains.
     is_over: bool,
 }
@@ -55,7 +58,10 @@ pub(crate) fn belongs_to_request(id: EventId) -> bool {
 
 impl Requests {
     pub(crate) fn ask(&mut self, number: usize, requester: ClientId) {
-        self.asked.insert(number, Request { requester, responders: BTreeMap::new(), is_over: false });
+        self.asked.insert(
+            number,
+            Request { requester, responders: BTreeMap::new(), groups: BTreeSet::new(), is_over: false },
+        );
     }
 
     /// Records the id of a publication if it is a request.
@@ -65,12 +71,14 @@ impl Requests {
         }
     }
 
-    fn hear(&mut self, number: usize, responder: ClientId, history: &mut History) {
+    fn hear(&mut self, number: usize, responder: ClientId, group: Option<&Arc<str>>, history: &mut History) {
         let Some(request) = self.asked.get_mut(&number) else {
             return history.complain(format!("publication {number} accepts replies, but it is not a request"));
         };
         request.responders.entry(responder.0).or_default().got += 1;
-        if request.is_over {
+        // A member can reply and then leave without an acknowledgement. The oracle for groups judges that redelivery.
+        let is_redelivery = group.is_some_and(|group| !request.groups.insert(group.clone()));
+        if request.is_over && !is_redelivery {
             history.complain(format!(
                 "request {number} was delivered after its sender was notified that no responder remains"
             ));
@@ -134,7 +142,8 @@ impl World {
         }
         let Some(number) = self.oracle.number(id, &delivery.event) else { return };
         self.oracle.requests.name(id, number);
-        self.oracle.requests.hear(number, session, &mut self.oracle.history);
+        let group = delivery.subscriptions.first().filter(|name| self.oracle.groups.is_group(name));
+        self.oracle.requests.hear(number, session, group, &mut self.oracle.history);
         if !session.0.is_multiple_of(SILENT_RATIO) {
             let thinks = Duration::from_millis(1 + session.0 % 16);
             self.schedule(self.now + thinks, SimEvent::Respond { session, to: id, number });

@@ -203,7 +203,9 @@ impl World {
     /// subscription keeps its own counts.
     fn check_gap_is_counted(&mut self, host: usize, session: ClientId) {
         let Some(core) = &mut self.hosts[host].core else { return };
-        let is_taken = |name: &str| self.oracle.durable.has_consumer(&(host, name.into()), session.0);
+        // A failed log refuses a takeover, so the previous consumer stays attached.
+        let has_failed = core.brief_status().durable.failed.is_some();
+        let is_taken = |name: &str| has_failed || self.oracle.durable.has_consumer(&(host, name.into()), session.0);
         let is_counted = core.brief_status().counters.gaps > 0
             || core.status_ext().durable.iter().any(|it| it.gaps > 0 && is_taken(&it.name));
         if !is_counted {

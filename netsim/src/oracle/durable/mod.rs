@@ -293,7 +293,10 @@ impl DurableOracle {
             let is_waiting =
                 subscription.is_owed(event) && !is_acknowledged(*number) && log.has_for(&event.event, &place.1);
             // After a seek, only a backfill's copy of another broker's event counts, and its source may have none.
-            let is_refetched = subscription.backfill.as_ref().is_some_and(|it| event.is_older(it.moment))
+            let is_lost_in_seek =
+                event.is_older(subscription.moved) && subscription.gaps.iter().any(|gap| event.is_in(gap));
+            let is_refetched = (is_lost_in_seek
+                || subscription.backfill.as_ref().is_some_and(|it| event.is_older(it.moment)))
                 && event.id.is_some_and(|id| id.origin != log.broker)
                 && !log.has_backfilled(&event.event, &place.1);
             is_waiting && !is_refetched && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
@@ -601,7 +604,9 @@ impl Subscription {
             return excuse.filter(|_| source.lost(event) != Some(Cause::Released));
         }
         let has_lost = |log: &&Log<'_>| {
-            log.broker == source.broker && source.lost(event).is_some() || is_lost_by_archive(event, &[**log])
+            // The gap of an archive replaces the record of the source's loss, as it does for a connected consumer.
+            let may_report = log.broker == source.broker || log.has_lost_archive_of(source.broker);
+            may_report && source.lost(event).is_some() || is_lost_by_archive(event, &[**log])
         };
         let lost_at: Vec<_> = logs.iter().filter(has_lost).map(|log| log.broker).collect();
         let is_reported =

@@ -39,7 +39,9 @@ impl World {
     /// if it may be refusing events, because it would otherwise keep doing so under the new settings.
     pub(crate) fn set_retention(&mut self, host: usize, retention: Retention) {
         self.oracle.disturb();
-        let needs_restart = self.hosts[host].core.is_some() && self.refuses_when_full(host);
+        // A sweep that the old size limit has begun would end under the new policy.
+        let is_about_to_refuse = retention.policy == RetentionPolicy::Refuse && self.is_over_size(host);
+        let needs_restart = self.hosts[host].core.is_some() && (self.refuses_when_full(host) || is_about_to_refuse);
         self.hosts[host].disk.retention = retention;
         if needs_restart {
             self.crash(host);
