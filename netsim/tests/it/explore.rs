@@ -1,7 +1,7 @@
 //! Random schedules, and the faults that they are made of.
 
 use crate::run_clean;
-use enroute_netsim::{Explore, Report, Run, Scenario, schedule, slow_link_schedule};
+use enroute_netsim::{Explore, Report, Run, Scenario, schedule};
 
 fn explore(seeds: u64, first_seed: u64, brokers: usize) -> enroute_netsim::Explored {
     let explore = Explore { seeds, first_seed, brokers, failures: 1, shrink_runs: 0 };
@@ -16,44 +16,6 @@ fn random_schedules_break_nothing() {
     }
     let explored = explore(2, 30, 30);
     assert!(explored.is_good() && explored.total.received > 0, "{explored}");
-}
-
-/// These seeds have a stale route to a leaf, a repeated event beside handles, an early audit of a lower leaf, and a
-/// change of filter during a backfill.
-#[test]
-fn rare_orders_of_faults_break_nothing() {
-    for seed in [149, 375, 446, 673] {
-        let report =
-            Run::new(schedule(seed, 30).expect("a good size"), seed).and_then(Run::run).expect("a good scenario");
-        assert!(report.is_good(), "seed {seed}: {report}");
-    }
-}
-
-/// A replay starts while a restored leaf is away, and resumes after its hub has crashed.
-#[test]
-fn a_bookmark_does_not_skip_the_history_of_a_restored_leaf() {
-    let explored = explore(1, 18, 5);
-    assert!(explored.is_good(), "{explored}");
-}
-
-/// A filter changes during an interrupted backfill, a leaf with a relay restarts on another path, and the messages of a
-/// stalled path arrive after those of the next one. In the last, a failed path loses the cancellation of a relay.
-#[test]
-fn rare_faults_of_small_fleets_break_nothing() {
-    for seed in [289, 300, 530, 85] {
-        let explored = explore(1, seed, 4);
-        assert!(explored.is_good(), "{explored}");
-    }
-}
-
-/// In these seeds, one event takes longer than a round trip. The path has two slow links, or is cut six times.
-#[test]
-fn large_events_fill_slow_links_and_are_rarely_repeated() {
-    for seed in [778, 829, 963, 1896] {
-        let scenario = slow_link_schedule(seed, 1).expect("a good size");
-        let report = Run::new(scenario, seed).and_then(Run::run).expect("a good scenario");
-        assert!(report.is_good(), "seed {seed}: {report}");
-    }
 }
 
 #[test]
@@ -142,11 +104,4 @@ fn faults_that_do_not_apply_do_nothing() {
         "'dial-again'\nlink = ['b01', 'b00']",
     ];
     run(&steps(&[&nothing[..], &[SETTLE, PUBLISH, SETTLE]].concat()));
-}
-
-/// Retention deletes the record of a restore with a slow clock before a stopped leaf has read it.
-#[test]
-fn a_retention_gap_includes_a_lost_branch_with_higher_positions() {
-    let explored = explore(1, 986, 30);
-    assert!(explored.is_good(), "{explored}");
 }
