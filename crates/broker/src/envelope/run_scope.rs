@@ -17,6 +17,8 @@ pub(crate) const MAX_RUN_SCOPE_BYTES: usize = 1_024;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunScope {
     pub(crate) first_run: u64,
+    /// Whether all earlier runs with reliable events have stopped cleanly, so that they cause no gap of their own.
+    pub(crate) follows_clean_stop: bool,
     /// The last run in the source's log. A reader that has seen a later one has read another copy of that log.
     pub(crate) last_run: u64,
     pub(crate) until: Position,

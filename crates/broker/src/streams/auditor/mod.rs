@@ -8,6 +8,7 @@
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
 
+mod scope;
 #[cfg(test)]
 mod tests;
 
@@ -454,9 +455,7 @@ impl Auditor {
         let (first, age) = (first.unwrap_or_default(), net.cx.now.since(requested_at));
         let until = until.max(first).max(lost_until).max(loss.unwrap_or_default());
         let missed = Missed { source: origin.0, after, until, first, age };
-        let leaves = &net.interest.leaves;
-        let may_know = leaves.link_to_source(leaf).is_some_and(|link| leaves.may_read_all(link));
-        let scope = base.sources.run_scopes.get(origin).filter(|_| may_know);
+        let scope = scope::of_finding(leaf, origin, missed, base, net).map(Arc::new);
         base.pacer.send_signal(leaf, (leaf, origin.1), Signal::Missed(missed, scope), net);
         base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
         self.close_audit_fetch(number, base.pacer, net);

@@ -303,7 +303,7 @@ pub(crate) struct Ledger {
     pub(super) scope: StoredScope,
     /// The [scope](super::reliable_scope) of the marked reliable events, if it is known.
     #[serde(skip)]
-    pub(super) reliable_scope: Option<Filter>,
+    pub(super) reliable_scope: Option<super::reliable_scope::MarkedScope>,
     /// At a leaf, the running time plus downtime at which the last event with a time to live expires.
     #[serde(skip)]
     pub(super) last_expiry: Option<Duration>,

@@ -112,6 +112,10 @@ impl Cursor {
         self.caught_up_at
     }
 
+    pub(crate) fn last_gap(&self) -> Option<Gap> {
+        self.last_gap
+    }
+
     pub(crate) fn is_given_up(&self) -> bool {
         self.is_given_up
     }

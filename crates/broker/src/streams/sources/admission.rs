@@ -50,7 +50,7 @@ impl Sources {
         // The first event has waited for its marker. Readers that have a statement expect another after a crash.
         let own = net.cx.own_stream(Stream::Reliable);
         if self.run_scopes.get(own).is_none() {
-            self.run_scopes.set(own, journal.run_scope(net.cx.own_position(0)).map(Into::into), &net.cx);
+            self.run_scopes.set(own, journal.run_scope(Position::default()).map(Into::into), &net.cx);
         }
         Some((self.publications.pop()?, event))
     }

@@ -274,6 +274,37 @@ fn a_crash_concerns_the_readers_of_an_advertisement_that_never_reached_them() {
 }
 
 #[test]
+fn the_outage_of_a_leaf_concerns_only_the_readers_that_match_the_advertisements() {
+    for (source, crashes) in [("near", false), ("near", true), ("site", false), ("site", true)] {
+        let mut sides = Sides { world: World::new(), source, reader: "edge" };
+        let start_site = |world: &mut World| {
+            world.start_leaf_with_log("site");
+            world.attach(id("site"), id("near"));
+        };
+        sides.start("near");
+        sides.start("edge");
+        start_site(&mut sides.world);
+        sides.world.subscribe(id("edge"), ADMIN, "alarms", "x = -1");
+        sides.subscribe();
+        sides.world.cut(id("edge"), id("near"));
+        sides.world.advertise(id(source), "x < 0");
+        sides.publish(Mode::Reliable, -1);
+        if crashes {
+            sides.world.kill(id(source));
+            match source {
+                "site" => start_site(&mut sides.world),
+                _ => _ = sides.world.start_with_log(source),
+            }
+            sides.world.advance(SETTLE_TIME);
+        }
+        sides.world.attach(id("edge"), id("near"));
+        sides.world.advance(SETTLE_TIME);
+        assert_eq!((sides.gaps(), sides.table()), ([0; 3], (0, 0)), "{source}, {crashes}");
+        assert_eq!(sides.world.gaps(id("edge"), ADMIN).len(), 1, "{source}, {crashes}");
+    }
+}
+
+#[test]
 fn the_map_of_retained_messages_is_no_audience() {
     let mut world = World::new();
     world.config_ext.retained.is_kept_from_start = true;
