@@ -1,5 +1,6 @@
 //! The clients of this broker: their subscriptions and advertisements.
 
+mod audience;
 mod deliver;
 mod index;
 mod insertions;
@@ -97,17 +98,6 @@ impl Clients {
             advertisements += client.advertisements.len();
         }
         (subscriptions, advertisements)
-    }
-
-    /// The clients with a subscription that existed at `latest`.
-    pub(crate) fn subscribed_by(&self, latest: Time, wants: impl Fn(&Filter) -> bool) -> Vec<ClientId> {
-        let is_old = |slot: Slot| self.index[slot].created_at <= latest && wants(&self.index[slot].filter);
-        let subscribed = self.clients.iter().filter(|(_, client)| client.subscriptions.slots().any(is_old));
-        subscribed.map(|(&client, _)| client).collect()
-    }
-
-    pub(crate) fn has_subscriptions(&self, client: ClientId) -> bool {
-        self.clients.get(&client).is_some_and(|client| client.subscriptions.slots().next().is_some())
     }
 
     /// The plain subscriptions of all clients.

@@ -305,11 +305,14 @@ fn the_outage_of_a_leaf_concerns_only_the_readers_that_match_the_advertisements(
 }
 
 #[test]
-fn the_map_of_retained_messages_is_no_audience() {
+fn retained_maps_table_channels_and_revocations_are_no_audience() {
     let mut world = World::new();
     world.config_ext.retained.is_kept_from_start = true;
     let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
     world.attach(leaf, hub);
+    for filter in ["enroute.ask = 't'", "enroute.table = 't'", "enroute.revocation IS NOT NULL"] {
+        world.await_subscribe(leaf, PLAIN, filter, filter);
+    }
     world.publish_in(Mode::Durable, hub, 1);
     world.publish_in(Mode::Reliable, hub, 2);
     let upto = seal(&mut world, hub);
