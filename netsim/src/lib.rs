@@ -52,7 +52,7 @@ mod scenario;
 mod world;
 
 pub use experiment::compare::{Comparison, Loss, Point, Scheme, WideArea, WideAreaReport, compare};
-pub use experiment::explore::{Explore, Explored, Failed, schedule, slow_link_schedule};
+pub use experiment::explore::{Explore, Explored, Failed, ScheduleKind, schedule, slow_link_schedule};
 pub use experiment::fail_each::{Failure, Failures, fail_each};
 pub use experiment::sweep::{Mean, Sweep, Swept, SweptLine};
 pub use oracle::history;
@@ -72,6 +72,7 @@ pub use scenario::names::Names;
 pub use scenario::parse::{Lines, read_text, wrong_step};
 pub use scenario::population::{Population, Topics};
 pub use scenario::rates::Rate;
+pub use scenario::reader::ReaderKind;
 pub use scenario::run::Run;
 pub use scenario::script::{Actions, Script};
 pub use scenario::step::{Step, Stream};

@@ -18,11 +18,13 @@
 
 mod archive;
 mod attachments;
+pub(crate) mod contract;
 mod copies;
 pub(crate) mod durable;
 pub(crate) mod fencing;
 pub(crate) mod filter_sets;
 mod fresh;
+pub(crate) mod gaps;
 pub(crate) mod groups;
 pub mod history;
 mod leaves;
@@ -153,6 +155,7 @@ pub(crate) struct Oracle {
     pub(crate) reliable: ReliableOracle,
     pub(crate) durable: DurableOracle,
     pub(crate) replays: Replays,
+    pub(crate) gap_causes: gaps::GapCauses,
     pub(crate) groups: GroupOracle,
     pub(crate) requests: Requests,
     pub(crate) retained: retained::RetainedOracle,
@@ -391,8 +394,7 @@ impl Oracle {
             return self.history.complain(complaint);
         };
         if self.reliable.get(number).is_some() {
-            let names = &delivery.subscriptions;
-            return self.reliable.delivered(to, number, now, names, &mut self.history);
+            return self.reliable.delivered(to, number, now, delivery, &mut self.history);
         }
         let Some(publication) = self.moved(number, now) else {
             self.history.verdict_mut(client).wrong += 1;

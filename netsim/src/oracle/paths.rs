@@ -30,11 +30,10 @@ impl Paths {
         known && during.all(|(_, parts)| parts[a] == parts[b])
     }
 
-    /// Forgets all but the current state.
-    pub(crate) fn forget(&mut self) {
-        let last = self.history.pop();
-        self.history.clear();
-        self.history.extend(last);
+    /// Forgets the states that had ended at a time.
+    pub(crate) fn forget_before(&mut self, horizon: Time) {
+        let current = self.history.partition_point(|&(time, _)| time <= horizon).saturating_sub(1);
+        self.history.drain(..current);
     }
 }
 

@@ -12,10 +12,11 @@
 
 use crate::Bounds;
 use crate::oracle::attachments::Attachments;
+use crate::oracle::gaps::ReportedGaps;
 use crate::oracle::history::History;
 use crate::oracle::loss::{Excuse, Log, covers};
 use crate::world::restrictions::is_permitted;
-use enroute_broker::{BrokerId, EventId, Gap, Time};
+use enroute_broker::{BrokerId, Delivery, EventId, Gap, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +36,7 @@ pub(crate) struct ReliableEvent {
     pub(crate) event: Event,
     /// The moment and the time of the publication.
     pub(super) asked: u64,
-    pub(super) time: Time,
+    pub(crate) time: Time,
     /// The moment of the receipt.
     pub(super) answered: u64,
     /// Whether a restore has brought it back, so that it can follow the events that were published in its absence.
@@ -65,7 +66,7 @@ impl ReliableEvent {
     }
 
     /// The name of its guarantee in violations.
-    fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         if self.is_durable { "durable" } else { "reliable" }
     }
 }
@@ -73,12 +74,12 @@ impl ReliableEvent {
 /// The reliable and durable publications and their deliveries. Client connections are identified by number.
 #[derive(Debug, Default)]
 pub(crate) struct ReliableOracle {
-    pub(super) publications: BTreeMap<usize, ReliableEvent>,
+    pub(crate) publications: BTreeMap<usize, ReliableEvent>,
     /// The time of the first delivery of each publication, per connection.
     deliveries: BTreeMap<(u64, usize), Time>,
     /// The last publication per connection and publisher, with durable events tracked separately.
     last: BTreeMap<(u64, usize, bool), usize>,
-    gaps: BTreeMap<u64, Vec<Gap>>,
+    gaps: BTreeMap<u64, ReportedGaps>,
     /// The streams that brokers have learnt of, as the source, its incarnation and the receiving broker.
     known_streams: BTreeSet<(BrokerId, u64, BrokerId)>,
     /// The durable publications that each broker has delivered from its stream since it started.
@@ -176,8 +177,8 @@ impl ReliableOracle {
     }
 
     /// Records a gap notification.
-    pub(crate) fn gap(&mut self, connection: u64, gap: Gap) {
-        self.gaps.entry(connection).or_default().push(gap);
+    pub(crate) fn gap(&mut self, connection: u64, gap: Gap, moment: u64) {
+        self.gaps.entry(connection).or_default().add(gap, moment);
     }
 
     /// Records and checks a delivery.
@@ -186,13 +187,16 @@ impl ReliableOracle {
         to: Recipient,
         number: usize,
         now: Time,
-        names: &[Arc<str>],
+        Delivery { id, subscriptions: names, .. }: &Delivery,
         history: &mut History,
     ) {
         let Some(publication) = self.publications.get(&number) else { return };
         let Recipient { client, host, connection, on_leaf } = to;
         if publication.is_durable {
             self.read.insert((host, number));
+        }
+        if let Some(gaps) = self.gaps.get_mut(&connection) {
+            gaps.note_delivery(id.origin, publication);
         }
         let kind = publication.kind();
         let is_new = !self.deliveries.contains_key(&(connection, number));
@@ -258,6 +262,12 @@ impl ReliableOracle {
                 self.judged.insert((home.client, number));
             }
         }
+        for home in homes {
+            let is_reachable = |source| (0..logs.len()).any(|it| logs[it].broker == source && joins(it, home.host));
+            if let Some(gaps) = self.gaps.get_mut(&home.connection) {
+                gaps.note_convergence(is_reachable, history.moment());
+            }
+        }
     }
 
     fn outcome(
@@ -268,7 +278,7 @@ impl ReliableOracle {
         id: EventId,
         logs: &[Log<'_>],
     ) -> Outcome {
-        let gaps = self.gaps.get(&home.connection).map_or(&[][..], Vec::as_slice);
+        let gaps: Vec<Gap> = self.gaps.get(&home.connection).iter().flat_map(|it| it.open_for(publication)).collect();
         let (log, received) =
             (&logs[publication.host], |number| self.deliveries.contains_key(&(home.connection, number)));
         if received(number) {
@@ -279,7 +289,7 @@ impl ReliableOracle {
         } else if self.attachments.is_hidden_from(home.host, publication) {
             Outcome::Undetectable
         } else if publication.is_durable {
-            match log.excuse(publication, gaps, self, received) {
+            match log.excuse(publication, &gaps, self, received) {
                 Some(Excuse::Reported) => Outcome::Reported,
                 Some(Excuse::Undetectable) => Outcome::Undetectable,
                 None => Outcome::Missing,

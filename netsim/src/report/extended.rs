@@ -19,11 +19,17 @@ pub struct Extended<R> {
     pub undetectable: u64,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) exercised: Exercised,
+    /// The failing seeds of an exploration, by the kind of the schedule that failed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) failed_kinds: BTreeMap<&'static str, Vec<u64>>,
 }
 
 impl<R: fmt::Display> fmt::Display for Extended<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.report.fmt(f)?;
+        for (kind, seeds) in &self.failed_kinds {
+            writeln!(f, "failed with --kind {kind}: seeds {seeds:?}")?;
+        }
         if !self.exercised.is_empty() {
             writeln!(f, "exercised:")?;
         }

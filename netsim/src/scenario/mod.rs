@@ -11,6 +11,7 @@ mod playback;
 pub(crate) mod population;
 mod publish;
 pub(crate) mod rates;
+pub(crate) mod reader;
 pub(crate) mod run;
 pub(crate) mod script;
 mod setup;

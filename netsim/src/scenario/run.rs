@@ -53,7 +53,12 @@ impl Run {
     pub fn run_extended(self) -> Result<crate::Extended<Report>, ScenarioError> {
         let (report, world) = self.run_and_keep()?;
         let history = world.oracle.history;
-        Ok(crate::Extended { report, undetectable: history.undetectable, exercised: history.exercised })
+        Ok(crate::Extended {
+            report,
+            undetectable: history.undetectable,
+            exercised: history.exercised,
+            failed_kinds: Default::default(),
+        })
     }
 
     /// Like [`Run::run`], but also returns the final world.

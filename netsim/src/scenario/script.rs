@@ -7,12 +7,15 @@ use crate::scenario::setup::{ClientSpec, initial_clients, network};
 use crate::world::failover::Failover;
 use crate::world::mqtt::messages::{check_topic, message};
 use crate::world::mqtt::sites::SiteSettings;
+use crate::world::profile::Profile;
+use crate::world::readers::ReaderPlan;
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
 use crate::world::storage::retention::Retention;
 use crate::{
-    Action, Names, Order, Scenario, ScenarioError, Settings, Step, StepExt, Traffic, World, read_event, read_filter,
-    seeded,
+    Action, Names, Order, ReaderKind, Scenario, ScenarioError, Settings, Step, StepExt, Traffic, World, read_event,
+    read_filter, seeded,
 };
+use enroute_broker::attribute::TTL;
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -46,6 +49,7 @@ pub struct Script {
     is_signed: bool,
     /// Whether each device has a clean session.
     devices: BTreeMap<String, bool>,
+    readers: BTreeMap<String, ReaderKind>,
     /// The brokers that `restart-all` starts.
     starters: Vec<usize>,
     /// The populations, with their topics if they have any.
@@ -79,6 +83,7 @@ impl Script {
             links: settings.pairs().count(),
             is_signed: settings.signed,
             devices: BTreeMap::new(),
+            readers: BTreeMap::new(),
             starters: (0..settings.brokers.len()).filter(|broker| !settings.clones.contains_key(broker)).collect(),
             populations: populations.collect(),
             traffic: traffic(),
@@ -92,6 +97,7 @@ impl Script {
             read.map_err(|error| scenario.lines.name_step(number, error))?;
         }
         script.traffic = traffic();
+        script.readers.clear();
         Ok(script)
     }
 
@@ -283,6 +289,33 @@ impl Script {
                 let filter = filter.map(|text| self.filter(Some(text))).transpose()?;
                 simulator_only(move |world| world.edit_set(broker, &name, filter))
             }
+            StepExt::Configure { keep_unwanted_local, metered, legacy, .. } => {
+                simulator_only(move |world| world.set_profile(broker, Profile { keep_unwanted_local, metered, legacy }))
+            }
+            StepExt::KeepPublishing { topic, mode, count, interval_ms, padding, ttl_s, .. } => {
+                let mut content = Event::builder().attribute("padding", "x".repeat(padding.into()).as_str());
+                if let Some(ttl_s) = ttl_s {
+                    content = content.attribute(TTL, i64::from(ttl_s));
+                }
+                let (event, interval) = (message(content, &topic)?, Duration::from_millis(interval_ms.into()));
+                simulator_only(move |world| world.keep_publishing(client, event, mode, count, interval))
+            }
+            StepExt::StartReader { reader, kind, filter, from_start, .. } => {
+                ensure(self.readers.insert(reader.clone(), kind).is_none(), "each reader must have its own name")?;
+                ensure(!from_start || kind.has_position(), "this kind of reader cannot have `from_start`")?;
+                let plan = ReaderPlan { name: reader.into(), kind, filter: read_filter(&filter)?, from_start };
+                simulator_only(move |world| world.start_reader(broker, plan))
+            }
+            StepExt::ReconnectReader { reader, broker: to, after_ms } => {
+                ensure(!self.reader(&reader)?.is_stored() || to.is_none(), "a stored subscription cannot move")?;
+                let (to, after) = (to.map(|_| broker), Duration::from_millis(after_ms.into()));
+                simulator_only(move |world| world.reconnect_reader(reader, to, after))
+            }
+            StepExt::RewindReader { reader } => {
+                ensure(self.reader(&reader)?.is_stored(), "only a stored subscription can be rewound")?;
+                simulator_only(move |world| world.rewind_reader(&reader))
+            }
+            StepExt::CheckReaders {} => simulator_only(World::check_readers),
             StepExt::CheckSets {} => simulator_only(World::check_sets),
             StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
             StepExt::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),
@@ -312,6 +345,11 @@ impl Script {
                 simulator_only(move |world| world.fail_over(broker, Failover { election, frozen, runs }))
             }
         })
+    }
+
+    fn reader(&self, name: &str) -> Result<ReaderKind, ScenarioError> {
+        let unknown = || ScenarioError::value(format!("no earlier step starts the reader `{name}`"));
+        self.readers.get(name).copied().ok_or_else(unknown)
     }
 
     fn check_device(&self, name: &str) -> Result<(), ScenarioError> {

@@ -4,8 +4,8 @@
 //! extension step is written like any other. In memory, it travels in `Scenario::steps` as a `Step::Lie` with a
 //! reserved broker name, so every function that takes a scenario accepts it.
 
-use crate::Step;
-use enroute_broker::RetentionPolicy;
+use crate::{ReaderKind, Step};
+use enroute_broker::{Mode, RetentionPolicy};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::num::NonZeroUsize;
@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 29] = [
+pub(crate) const NAMES: [&str; 35] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -44,6 +44,12 @@ pub(crate) const NAMES: [&str; 29] = [
     "check-mqtt",
     "edit-set",
     "check-sets",
+    "configure",
+    "keep-publishing",
+    "start-reader",
+    "reconnect-reader",
+    "rewind-reader",
+    "check-readers",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -329,6 +335,76 @@ pub enum StepExt {
         /// The number of event ids to use up.
         count: u32,
     },
+    /// Changes a broker's settings, and restarts it if it is running.
+    #[non_exhaustive]
+    Configure {
+        /// The broker.
+        broker: String,
+        /// Whether a leaf has `keep_unwanted_local`.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        keep_unwanted_local: bool,
+        /// Whether it has the keep-alive interval of `link_profile = "metered"`.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        metered: bool,
+        /// Whether it has only the capabilities of release 0.1.2.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        legacy: bool,
+    },
+    /// Publishes messages while the following steps run. It skips those that are due while the client is disconnected.
+    #[non_exhaustive]
+    KeepPublishing {
+        /// The client.
+        client: String,
+        /// The topic.
+        topic: String,
+        /// The delivery guarantee.
+        mode: Mode,
+        /// The number of messages.
+        count: u32,
+        /// The time between them, in milliseconds.
+        interval_ms: u32,
+        /// The bytes that are added to each.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        padding: u16,
+        /// Their time to live in seconds, which only the oracle of readers takes into account. Default: no limit.
+        ttl_s: Option<u32>,
+    },
+    /// Starts a reader: an application with one subscription, which reconnects and acknowledges by itself. Its oracle
+    /// excuses no lost durable event, so the scenario must keep all logs intact.
+    #[non_exhaustive]
+    StartReader {
+        /// A new name.
+        reader: String,
+        /// The broker.
+        broker: String,
+        /// The kind of its subscription.
+        kind: ReaderKind,
+        /// The filter.
+        filter: String,
+        /// Whether it starts with the oldest event. Plain subscriptions and clean sessions cannot.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        from_start: bool,
+    },
+    /// Disconnects a reader, which connects again while the following steps run.
+    #[non_exhaustive]
+    ReconnectReader {
+        /// The reader.
+        reader: String,
+        /// The broker to which it moves, unless its subscription is stored. Default: the same broker.
+        broker: Option<String>,
+        /// The longest time until it connects, in milliseconds. A start of its broker ends the wait.
+        #[serde(default)]
+        after_ms: u32,
+    },
+    /// Moves a reader's stored subscription to the oldest event, if its creation has been confirmed.
+    #[non_exhaustive]
+    RewindReader {
+        /// The reader.
+        reader: String,
+    },
+    /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
+    #[non_exhaustive]
+    CheckReaders {},
 }
 
 fn default_election_ms() -> u64 {
@@ -375,6 +451,7 @@ impl StepExt {
             StepExt::Produce { client, .. }
             | StepExt::SubscribeSince { client, .. }
             | StepExt::Purge { client, .. }
+            | StepExt::KeepPublishing { client, .. }
             | StepExt::PublishOnce { client, .. }
             | StepExt::Retain { client, .. }
             | StepExt::Retire { client, .. }
@@ -393,6 +470,9 @@ impl StepExt {
             StepExt::SetRetention { broker, .. }
             | StepExt::Backup { broker, .. }
             | StepExt::Stop { broker }
+            | StepExt::Configure { broker, .. }
+            | StepExt::StartReader { broker, .. }
+            | StepExt::ReconnectReader { broker: Some(broker), .. }
             | StepExt::EditSet { broker, .. }
             | StepExt::SetArchive { broker, .. }
             | StepExt::Sleep { broker, .. }

@@ -185,7 +185,7 @@ impl World {
         let Network { paths, leaves, .. } = &self.net;
         let truth = GroundTruth { paths, homes: &homes, brokers: &brokers, leaves, park };
         let crossed = self.oracle.judge(truth);
-        self.net.paths.forget();
+        self.advance_gap_horizons();
         self.metrics.end_period(self.oracle.history.take_missing());
         self.check_settled();
         self.check_leaves();

@@ -73,7 +73,20 @@ impl World {
             let replaying = self.clients.of(*client).filter(|_| delivery.subscriptions[..] == [REPLAY.into()]);
             usage.count_delivery((host, replaying), delivery, self.now);
         }
+        if let Output::Gap { client, gap } = output {
+            self.check_gap_has_cause(host, client, gap);
+        }
         match output {
+            Output::ReplyExt { client, .. }
+            | Output::Reply { client, .. }
+            | Output::Deliver { client, .. }
+            | Output::DeliverDurably { client, .. }
+            | Output::Gap { client, .. }
+            | Output::CaughtUp { client, .. }
+                if self.readers.owns(client) =>
+            {
+                self.later(Duration::ZERO, Box::new(move |world| world.on_reader_output(client, output)));
+            }
             Output::ReplyExt { reply: enroute_broker::ReplyExt::SourceComplete(_), .. } => {}
             Output::ReplyExt { client, .. } | Output::Reply { client, .. } | Output::DeliverDurably { client, .. }
                 if self.mqtt.owns(client) =>
@@ -139,7 +152,7 @@ impl World {
                 self.check_gap_against_sleeper(host, gap);
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
                 for gap in self.bounded(gap) {
-                    self.oracle.reliable.gap(client.0, gap);
+                    self.oracle.reliable.gap(client.0, gap, self.oracle.history.moment());
                     self.oracle.durable.gap(client.0, gap);
                     if let Some(replaying) = replaying {
                         self.oracle.replays.gap(replaying, gap);

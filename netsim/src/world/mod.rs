@@ -13,6 +13,8 @@ pub(crate) mod failover;
 mod filter_sets;
 pub(crate) mod mqtt;
 pub(crate) mod network;
+pub(crate) mod profile;
+pub(crate) mod readers;
 pub(crate) mod restrictions;
 mod scheduler;
 mod shared_filters;
@@ -34,6 +36,8 @@ use mqtt::Mqtt;
 use network::Network;
 use network::leaf::Uplinks;
 use network::link::{Channel, Connection, EndState, draw};
+use profile::Profile;
+use readers::Readers;
 use scheduler::Scheduler;
 use shared_filters::SharedFilters;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,6 +96,7 @@ pub(crate) struct Host {
     pub(crate) is_stopping: bool,
     /// The setting `archive`.
     pub(crate) has_archive: bool,
+    pub(crate) profile: Profile,
 
     /// The largest incarnation that was ever stored.
     pub(crate) incarnation: u64,
@@ -150,6 +155,7 @@ pub struct World {
     pub(crate) clients: Clients,
     pub(crate) mqtt: Mqtt,
     pub(crate) filter_sets: FilterSets,
+    pub(crate) readers: Readers,
     pub(crate) oracle: Oracle,
     pub(crate) metrics: Metrics,
     /// The shared store of remote filters, after a warm start. Without it, each broker has its own.
@@ -187,6 +193,7 @@ impl Host {
             generation: 0,
             is_stopping: false,
             has_archive: false,
+            profile: Profile::default(),
             incarnation: 0,
             used_incarnations: BTreeSet::new(),
             has_regressed: false,
@@ -235,6 +242,7 @@ impl World {
             clients: Clients::default(),
             mqtt: Mqtt::default(),
             filter_sets: FilterSets::default(),
+            readers: Readers::default(),
             oracle: Oracle::new(settings.bounds.clone()),
             shared: None,
             bypass: None,

@@ -1,6 +1,7 @@
 //! The command line.
 
 use clap::{Parser, Subcommand};
+use enroute_netsim::ScheduleKind;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -163,6 +164,9 @@ pub(crate) enum Command {
         /// The number of brokers in each network, including leaves.
         #[arg(long, default_value_t = 30)]
         brokers: usize,
+        /// Run only one kind of schedule: ordinary, general, slow-links, mqtt, sets or archives.
+        #[arg(long)]
+        kind: Option<ScheduleKind>,
         /// Stop after this many failures.
         #[arg(long, default_value_t = 3)]
         failures: usize,

@@ -7,8 +7,8 @@ use clap::Parser;
 use enroute_netsim::fleet::{Plan, simulate};
 use enroute_netsim::import::Import;
 use enroute_netsim::{
-    Comparison, Difference, Explore, Explored, Extended, Failures, Report, Run, Scenario, ScenarioError, Sweep, Swept,
-    WideArea,
+    Comparison, Difference, Explore, Explored, Extended, Failures, Report, Run, Scenario, ScenarioError, ScheduleKind,
+    Sweep, Swept, WideArea,
 };
 use serde::Serialize;
 use std::ffi::OsString;
@@ -73,8 +73,8 @@ fn main() -> ExitCode {
             let wide = WideArea { sites, objects, events, parties, seed };
             progress(|told| wide.run(told)).map_err(Failure::Explore).map(|it| print(&it, json, it.is_good()))
         }
-        Command::Explore { seeds, first_seed, brokers, failures, shrink_runs, out, json } => {
-            explore(&Explore { seeds, first_seed, brokers, failures, shrink_runs }, &out)
+        Command::Explore { seeds, first_seed, brokers, kind, failures, shrink_runs, out, json } => {
+            explore(&Explore { seeds, first_seed, brokers, failures, shrink_runs }, kind, &out)
                 .map(|it| print(&it, json, it.report.is_good()))
         }
     };
@@ -170,11 +170,11 @@ fn write(path: PathBuf, write: impl FnOnce(&Path) -> std::io::Result<()>) -> Res
     write(&path).map_err(|error| Failure::Write { path, error })
 }
 
-fn explore(explore: &Explore, out: &Path) -> Result<Extended<Explored>, Failure> {
+fn explore(explore: &Explore, kind: Option<ScheduleKind>, out: &Path) -> Result<Extended<Explored>, Failure> {
     // Fail before the exploration rather than after it.
     std::fs::create_dir_all(out).map_err(|error| Failure::Write { path: out.to_owned(), error })?;
     let explored =
-        explore.run_extended(|done, failed| show_progress(format_args!("{done} schedules, {failed} failed")));
+        explore.run_only(kind, |done, failed| show_progress(format_args!("{done} schedules, {failed} failed")));
     show_progress("");
     let explored = explored.map_err(Failure::Explore)?;
     for failed in &explored.report.failures {

@@ -1,12 +1,13 @@
-//! Runs random schedules, and shrinks those that fail. Each seed has an ordinary schedule, one on slow links and one
-//! with archives. An odd seed also has one with MQTT and idempotency keys, and every fourth one with filter sets.
+//! Runs random schedules, and shrinks those that fail. Each seed has schedules of several [kinds](ScheduleKind).
 
 mod absences;
 mod durable;
 mod failovers;
 mod groups;
+mod kind;
 mod mqtt;
 mod operations;
+mod ordinary;
 mod races;
 mod requests;
 mod schedule;
@@ -14,16 +15,17 @@ mod shrink;
 mod sites;
 mod slow_links;
 
+pub use kind::ScheduleKind;
 pub use schedule::schedule;
 pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
 use crate::report::extended::Exercised;
 use crate::{Extended, Report, Run, Scenario, ScenarioError, Verdict};
-use schedule::mqtt_schedule;
 use serde::Serialize;
 use std::any::Any;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
@@ -109,7 +111,7 @@ struct Outcome {
     exercised: Exercised,
     virtual_time_us: u64,
     /// The schedule that failed, and its first violation.
-    failure: Option<(Scenario, String)>,
+    failure: Option<(ScheduleKind, Scenario, String)>,
 }
 
 impl Explore {
@@ -127,32 +129,46 @@ impl Explore {
     /// # Errors
     /// As [`Explore::run`].
     pub fn run_extended(&self, progress: impl Fn(u64, usize) + Sync) -> Result<Extended<Explored>, ScenarioError> {
+        self.run_only(None, progress)
+    }
+
+    /// Like [`Explore::run_extended`]. With a `kind`, each seed runs only its schedule of that kind.
+    ///
+    /// # Errors
+    /// As [`Explore::run`].
+    pub fn run_only(
+        &self,
+        kind: Option<ScheduleKind>,
+        progress: impl Fn(u64, usize) + Sync,
+    ) -> Result<Extended<Explored>, ScenarioError> {
         schedule(self.first_seed, self.brokers)?;
         silence_reported_panics();
-        let outcomes = self.outcomes(progress);
+        let outcomes = self.outcomes(kind, progress);
+        let mut failed_kinds: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         let mut explored = Explored { brokers: self.brokers, first_seed: self.first_seed, ..Explored::default() };
         let (mut undetectable, mut exercised) = (0, Exercised::new());
         for outcome in outcomes {
             explored.take(&outcome);
             undetectable += outcome.undetectable;
             add_counts(&mut exercised, outcome.exercised);
-            if let Some((scenario, complaint)) = outcome.failure {
+            if let Some((kind, scenario, complaint)) = outcome.failure {
+                failed_kinds.entry(kind.name()).or_default().push(scenario.seed);
                 explored.failures.push(self.shrink_failure(scenario, complaint));
             }
             if explored.failures.len() >= self.failures {
                 break;
             }
         }
-        Ok(Extended { report: explored, undetectable, exercised })
+        Ok(Extended { report: explored, undetectable, exercised, failed_kinds })
     }
 
     /// Runs the seeds, and returns their outcomes in order.
-    fn outcomes(&self, progress: impl Fn(u64, usize) + Sync) -> Vec<Outcome> {
+    fn outcomes(&self, kind: Option<ScheduleKind>, progress: impl Fn(u64, usize) + Sync) -> Vec<Outcome> {
         let failed = AtomicUsize::new(0);
         // Seeds start in order, so all seeds before a failing one are complete at the end.
         let is_needed = |number| (number as u64) < self.seeds && failed.load(Ordering::Relaxed) < self.failures;
         let work = |number| {
-            let outcome = explore(self.first_seed.wrapping_add(number as u64), self.brokers);
+            let outcome = explore(self.first_seed.wrapping_add(number as u64), self.brokers, kind);
             failed.fetch_add(usize::from(outcome.failure.is_some()), Ordering::Relaxed);
             outcome
         };
@@ -216,23 +232,17 @@ fn complaints(scenario: &Scenario) -> Vec<String> {
     run(scenario).map_or_else(|complaint| vec![complaint], |extended| extended.report.complaints)
 }
 
-fn explore(seed: u64, brokers: usize) -> Outcome {
+fn explore(seed: u64, brokers: usize, only: Option<ScheduleKind>) -> Outcome {
     let mut outcome = Outcome::default();
-    let mqtt = (seed % 2 == 1).then(|| mqtt_schedule(seed, brokers));
-    for drawn in [schedule(seed, brokers), slow_link_schedule(seed, brokers)]
-        .into_iter()
-        .chain(mqtt)
-        .chain((seed % 4 == 2).then(|| schedule::set_schedule(seed, brokers)))
-        .chain([schedule::archive_schedule(seed, brokers)])
-    {
-        let (scenario, report) = match drawn {
+    for kind in only.map_or_else(|| ScheduleKind::of_seed(seed).collect(), |kind| vec![kind]) {
+        let (scenario, report) = match kind.generate(seed, brokers) {
             Ok(scenario) => {
                 let report = run(&scenario);
                 (scenario, report)
             }
             Err(error) => (Scenario { seed, ..Scenario::default() }, Err(error.to_string())),
         };
-        let complaint = report.map_or_else(Some, |Extended { report, undetectable, exercised }| {
+        let complaint = report.map_or_else(Some, |Extended { report, undetectable, exercised, .. }| {
             add_counts(&mut outcome.exercised, exercised);
             outcome.undetectable += undetectable;
             outcome.publications += report.publications as u64;
@@ -241,7 +251,7 @@ fn explore(seed: u64, brokers: usize) -> Outcome {
             report.first_violation()
         });
         if let Some(complaint) = complaint {
-            outcome.failure = Some((scenario, complaint));
+            outcome.failure = Some((kind, scenario, complaint));
             break;
         }
     }

@@ -1,4 +1,4 @@
-//! Schedules on slow and distant links. `explore` runs one for each seed, beside the seed's ordinary schedule.
+//! Schedules on slow and distant links. `explore` runs one for each seed, beside the seed's general schedule.
 
 use super::schedule::schedule;
 use crate::{
@@ -16,12 +16,12 @@ const DELAYS_US: [u64; 5] = [10_000, 50_000, 300_000, 800_000, 1_500_000];
 const EVENT_BYTES: [u64; 3] = [300, 1_200, 6_000];
 /// A backlog fits into the window of a consumer that does not acknowledge.
 const MAX_BACKLOG_EVENTS: u64 = 400;
-/// The largest network that runs an ordinary schedule on slow links.
+/// The largest network that runs a general schedule on slow links.
 const MAX_FAULTY_BROKERS: usize = 4;
 const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
 
 /// Generates the schedule of a seed on links from 16 kbit/s, with round trips of up to 3 s. Three seeds in four catch
-/// up with a backlog, and the others run an ordinary schedule of faults on up to four brokers.
+/// up with a backlog, and the others run a general schedule of faults on up to four brokers.
 ///
 /// # Errors
 /// If `brokers` is zero.
@@ -41,7 +41,7 @@ pub fn slow_link_schedule(seed: u64, brokers: usize) -> Result<Scenario, Scenari
     Ok(scenario)
 }
 
-fn one_of<T: Copy>(random: &mut Random, choices: &[T]) -> T {
+pub(super) fn one_of<T: Copy>(random: &mut Random, choices: &[T]) -> T {
     choices[random.random_range(0..choices.len())]
 }
 

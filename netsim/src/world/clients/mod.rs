@@ -11,6 +11,7 @@ mod keys;
 pub(crate) mod probes;
 mod producers;
 mod seek;
+mod steady;
 
 use crate::experiment::compare::workload::WorkloadEntry;
 use crate::oracle::durable::DurableId;
@@ -416,9 +417,10 @@ impl World {
         let session = self.clients[client].session?;
         let host = self.clients[client].host;
         self.oracle.history.tick();
-        // The oracle does not predict the paths to sessions, filter sets and maps of retained messages.
+        // The oracle does not predict the paths to sessions, filter sets, readers and maps of retained messages.
         let is_message = self.mqtt.is_used() && event.get("topic").is_some();
-        let calm = self.oracle.calm && self.net.reaches_core(host) && !is_message && !self.filter_sets.is_used();
+        let is_predicted = !is_message && !self.filter_sets.is_used() && !self.readers.is_used();
+        let calm = self.oracle.calm && self.net.reaches_core(host) && is_predicted;
         let (number, event) = match purpose {
             Purpose::Event(Mode::Reliable) => self.oracle.publish_reliably(client, host, false, self.now, event),
             Purpose::Event(Mode::Durable) | Purpose::Numbered(_) => {

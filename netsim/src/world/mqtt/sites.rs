@@ -66,16 +66,11 @@ impl World {
             }
             self.mqtt.sites.insert(host, settings);
             let is_late = self.mqtt.gateways.iter().any(|(at, gateway)| *at == host || gateway.started < self.now);
-            let broker = &mut self.hosts[host];
-            match &mut broker.core {
-                Some(_) if is_late => {
-                    self.crash(host);
-                    self.start(host);
-                }
-                Some(core) => {
-                    core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run, false)))
-                }
-                None => {}
+            if is_late && self.hosts[host].core.is_some() {
+                self.crash(host);
+                self.start(host);
+            } else {
+                self.reconfigure(host);
             }
         }
         self.start_gateway(host);

@@ -43,6 +43,7 @@ impl World {
         self.connect_clients_soon(host);
         self.resume_gateway(host);
         self.resume_set(host);
+        self.resume_readers(host);
     }
 
     /// The time since 1970 on a broker's machine.
@@ -106,14 +107,14 @@ impl World {
             Some(shared) => Broker::with_filters(identity, config, self.now, Box::new(shared.place())),
             None => Broker::new(identity, config, self.now),
         };
-        core.configure(self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive)));
+        core.configure(self.config_of(host));
         core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         core.set_wall_clock(wall_clock, self.now);
         // A full node shares events between their recipients, and a small one does not.
         if host.is_multiple_of(2) {
             core.use_fan_out();
         }
-        broker.core = Some(core);
+        self.hosts[host].core = Some(core);
         self.recover(host);
         self.send_restrictions(host);
     }

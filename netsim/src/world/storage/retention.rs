@@ -43,14 +43,12 @@ impl World {
         let is_about_to_refuse = retention.policy == RetentionPolicy::Refuse && self.is_over_size(host);
         let needs_restart = self.hosts[host].core.is_some() && (self.refuses_when_full(host) || is_about_to_refuse);
         self.hosts[host].disk.retention = retention;
+        self.oracle.gap_causes.refusing.extend((retention.policy == RetentionPolicy::Refuse).then_some(host));
         if needs_restart {
             self.crash(host);
             return self.start(host);
         }
-        let (run, has_archive) = (self.hosts[host].run, self.hosts[host].has_archive);
-        if let Some(core) = &mut self.hosts[host].core {
-            core.configure(self.mqtt.configure(host, retention.config(run, has_archive)));
-        }
+        self.reconfigure(host);
         self.watch_retention(host, Duration::ZERO);
     }
 
@@ -102,6 +100,7 @@ impl World {
         let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
         self.hosts[host].is_retention_scheduled = false;
         if let Some(upto) = due {
+            self.oracle.gap_causes.over_limit.insert(host);
             self.feed_ext(host, InputExt::RetentionDue { upto, is_over_size });
         }
         self.watch_retention(host, CHECK_INTERVAL);

@@ -1,0 +1,76 @@
+//! The kinds of schedules.
+
+use super::ordinary::ordinary_schedule;
+use super::schedule::{archive_schedule, mqtt_schedule, schedule, set_schedule};
+use super::slow_links::slow_link_schedule;
+use crate::{Scenario, ScenarioError};
+use std::fmt;
+use std::str::FromStr;
+
+/// A generator of random schedules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ScheduleKind {
+    /// All features together, with only the faults that leave every log intact.
+    Ordinary,
+    /// Every kind of fault, on a network of the full size.
+    General,
+    /// Catch-ups and faults on slow links.
+    SlowLinks,
+    /// Stored sessions, retained messages and idempotency keys.
+    Mqtt,
+    /// Filter sets.
+    Sets,
+    /// Leaves whose core brokers keep archives.
+    Archives,
+}
+
+impl ScheduleKind {
+    const ALL: [Self; 6] = [Self::Ordinary, Self::General, Self::SlowLinks, Self::Mqtt, Self::Sets, Self::Archives];
+
+    /// The kinds that a seed runs by default, in order.
+    pub(super) fn of_seed(seed: u64) -> impl Iterator<Item = ScheduleKind> {
+        Self::ALL.into_iter().filter(move |kind| match kind {
+            Self::Mqtt => seed % 2 == 1,
+            Self::Sets => seed % 4 == 2,
+            Self::Ordinary | Self::General | Self::SlowLinks | Self::Archives => true,
+        })
+    }
+
+    pub(super) fn generate(self, seed: u64, brokers: usize) -> Result<Scenario, ScenarioError> {
+        match self {
+            Self::Ordinary => Ok(ordinary_schedule(seed, brokers)),
+            Self::General => schedule(seed, brokers),
+            Self::SlowLinks => slow_link_schedule(seed, brokers),
+            Self::Mqtt => mqtt_schedule(seed, brokers),
+            Self::Sets => set_schedule(seed, brokers),
+            Self::Archives => archive_schedule(seed, brokers),
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Ordinary => "ordinary",
+            Self::General => "general",
+            Self::SlowLinks => "slow-links",
+            Self::Mqtt => "mqtt",
+            Self::Sets => "sets",
+            Self::Archives => "archives",
+        }
+    }
+}
+
+impl fmt::Display for ScheduleKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for ScheduleKind {
+    type Err = ScenarioError;
+
+    fn from_str(name: &str) -> Result<ScheduleKind, ScenarioError> {
+        let unknown = || ScenarioError::value(format!("the kinds are {}", Self::ALL.map(Self::name).join(", ")));
+        Self::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(unknown)
+    }
+}

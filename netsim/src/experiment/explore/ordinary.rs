@@ -1,0 +1,307 @@
+//! Schedules with only ordinary faults: clean stops, crashes, cut links and failovers. Each feature and each setting is
+//! drawn independently, and the publishers never pause. No log loses anything, so no oracle has an excuse.
+
+use super::slow_links::one_of;
+use crate::{
+    ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Step, StepExt, Times, Topology,
+    pick, seeded,
+};
+use enroute_broker::Mode;
+use rand::RngExt;
+
+const MAX_BROKERS: usize = 7;
+const MAX_CORE_BROKERS: usize = 3;
+const ACTIONS: usize = 30;
+/// The number of events that the publishers spread over a schedule, besides its history and its bursts.
+const STEADY_EVENTS: u64 = 180;
+const TOPICS: [&str; 3] = ["t/0", "t/1", "t/2"];
+/// The filters for the events that do not expire. Only readers have an oracle for the others.
+const FILTERS: [&str; 3] = ["topic = 't/0'", "topic IN ('t/0', 't/1')", "topic IN ('t/1', 't/2')"];
+/// The topic of the events with a short time to live.
+const EXPIRING_TOPIC: &str = "t/expiring";
+/// The only retained topic. A repair of the map may repeat its message, so no reader subscribes to it.
+const RETAINED_TOPIC: &str = "retained";
+const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
+
+/// Something that a schedule either has or lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Feature {
+    Reader(ReaderKind),
+    Groups,
+    Sets,
+    Sessions,
+    Retained,
+    Seeks,
+    Reliable,
+    TimeToLive,
+    Archives,
+    LegacyBrokers,
+    Stops,
+    Crashes,
+    Cuts,
+    Failovers,
+}
+
+/// The features, each with the share of the schedules that have it.
+const FEATURES: [(Feature, f64); 19] = [
+    (Feature::Reader(ReaderKind::Durable), 0.7),
+    (Feature::Reader(ReaderKind::Table), 0.4),
+    (Feature::Reader(ReaderKind::Replay), 0.5),
+    (Feature::Reader(ReaderKind::Browser), 0.4),
+    (Feature::Reader(ReaderKind::Plain), 0.4),
+    (Feature::Reader(ReaderKind::CleanSession), 0.6),
+    (Feature::Groups, 0.3),
+    (Feature::Sets, 0.3),
+    (Feature::Sessions, 0.4),
+    (Feature::Retained, 0.4),
+    (Feature::Seeks, 0.5),
+    (Feature::Reliable, 0.25),
+    (Feature::TimeToLive, 0.3),
+    (Feature::Archives, 0.5),
+    (Feature::LegacyBrokers, 0.1),
+    (Feature::Stops, 0.6),
+    (Feature::Crashes, 0.6),
+    (Feature::Cuts, 0.8),
+    (Feature::Failovers, 0.3),
+];
+
+/// Generates the schedule of a seed, on at least one broker.
+pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
+    let mut random = seeded(seed, "explored ordinary faults");
+    let features = FEATURES.into_iter().filter(|(_, share)| random.random_bool(*share)).map(|(it, _)| it).collect();
+    let (topology, leaf_plans) = network(brokers.clamp(1, MAX_BROKERS), &mut random);
+    let links = LinkSettings {
+        bandwidth: one_of(&mut random, &[None, Some(125_000), Some(32_000), Some(8_000)]),
+        delay_us: one_of(&mut random, &[[100, 2_000], [1_000, 40_000], [20_000, 300_000]]),
+        detection_us: one_of(&mut random, &[[1_000, 500_000], [0, 4_000_000]]),
+        measured: true,
+        ..LinkSettings::default()
+    };
+    // Short timeouts let an outage outlast them without a long run.
+    let short = Times { grace_ms: Some(10_000), stream_age_ms: Some(30_000), ..Times::default() };
+    let times = if random.random_bool(0.3) { short } else { Times::default() };
+    let uplinks = leaf_plans.iter().flat_map(|leaf| leaf.uplinks.iter().map(|it| [leaf.name.clone(), it.clone()]));
+    let draft = Draft {
+        random,
+        features,
+        brokers: topology.names.iter().chain(leaf_plans.iter().map(|leaf| &leaf.name)).cloned().collect(),
+        core_brokers: topology.names.len(),
+        links: topology.links.iter().map(|link| link.ends.clone()).chain(uplinks).collect(),
+        readers: Vec::new(),
+        steps: Vec::new(),
+    };
+    let clients = draft.brokers.iter().flat_map(|broker| [0, 1].map(|number| client(broker, number))).collect();
+    let name = format!("ordinary faults with seed {seed}");
+    Scenario { name, seed, topology, leaf_plans, links, times, clients, steps: draft.steps(), ..Scenario::default() }
+}
+
+/// A small core, and leaves whose uplinks are core brokers or earlier leaves.
+fn network(brokers: usize, random: &mut Random) -> (Topology, Vec<LeafPlan>) {
+    let size = random.random_range(1..=brokers.div_ceil(2).min(MAX_CORE_BROKERS));
+    let mut names: Vec<String> = (0..size).map(|number| format!("b{number}")).collect();
+    let mut links: Vec<LinkPlan> = names.windows(2).map(|it| [it[0].clone(), it[1].clone()].into()).collect();
+    if size > 2 && random.random_bool(0.5) {
+        links.push([names[0].clone(), names[size - 1].clone()].into());
+    }
+    for link in links.iter_mut().filter(|_| random.random_bool(0.6)) {
+        (link.delay_us, link.bandwidth) = (Some(2_000), Some(125_000_000));
+    }
+    let topology = Topology { names: names.clone(), links, ..Topology::new(Shape::Links, size) };
+    let mut leaves = Vec::new();
+    for name in (0..brokers - size).map(|number| format!("l{number}")) {
+        let mut uplinks: Vec<String> = (0..random.random_range(1..=2)).filter_map(|_| pick(random, &names)).collect();
+        uplinks.dedup();
+        names.push(name.clone());
+        leaves.push(LeafPlan { name, uplinks });
+    }
+    (topology, leaves)
+}
+
+fn client(broker: &str, number: usize) -> ClientPlan {
+    let (subscribe, advertise) = Default::default();
+    ClientPlan { name: format!("{broker}-{number}"), broker: broker.into(), subscribe, advertise }
+}
+
+/// The generator of the steps.
+struct Draft {
+    random: Random,
+    features: Vec<Feature>,
+    /// The core brokers, followed by the leaves.
+    brokers: Vec<String>,
+    core_brokers: usize,
+    links: Vec<[String; 2]>,
+    readers: Vec<(String, ReaderKind)>,
+    steps: Vec<Step>,
+}
+
+impl Draft {
+    fn steps(mut self) -> Vec<Step> {
+        for index in 0..self.brokers.len() {
+            self.configure(index);
+        }
+        for _ in 0..self.random.random_range(0..=2) {
+            let (broker, count) = (self.broker(), one_of(&mut self.random, &[5, 40, 150]));
+            self.publish(&broker, count, 5);
+        }
+        let pauses = [(); ACTIONS].map(|()| one_of(&mut self.random, &[0, 10, 200, 1_000, 2_000, 4_000, 12_000]));
+        let count = STEADY_EVENTS / self.brokers.len() as u64;
+        for broker in self.brokers.clone() {
+            // The other brokers become sources with their first burst.
+            if self.random.random_bool(0.75) {
+                self.publish(&broker, count as u32, (pauses.iter().sum::<u64>() / count) as u32 + 300);
+            }
+        }
+        for (number, ms) in pauses.into_iter().enumerate() {
+            self.steps.push(Step::Wait { ms, us: 0 });
+            match self.random.random_range(0..10) {
+                _ if number < 4 => self.start_reader(),
+                0 => self.start_reader(),
+                1 | 2 => self.interrupt_reader(),
+                3..=5 => self.use_feature(),
+                _ => self.fault(),
+            }
+        }
+        self.steps.extend([Step::HealAll, Step::RestartAll, SETTLE, StepExt::CheckReaders {}.into()]);
+        self.steps.extend(self.has(Feature::Sets).then(|| StepExt::CheckSets {}.into()));
+        self.steps.extend(self.has_mqtt().then(|| StepExt::CheckMqtt {}.into()));
+        self.steps
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    fn has_mqtt(&self) -> bool {
+        self.has(Feature::Sessions) || self.has(Feature::Retained)
+    }
+
+    fn sometimes(&mut self, feature: Feature, share: f64) -> bool {
+        self.has(feature) && self.random.random_bool(share)
+    }
+
+    fn broker(&mut self) -> String {
+        pick(&mut self.random, &self.brokers).expect("a network has a broker")
+    }
+
+    fn push(&mut self, step: impl Into<Step>) {
+        self.steps.push(step.into());
+    }
+
+    /// Draws the settings of a broker, and whether a leaf starts offline.
+    fn configure(&mut self, index: usize) {
+        let (broker, is_leaf) = (self.brokers[index].clone(), index >= self.core_brokers);
+        let [keep_unwanted_local, metered, wanted_retained, site_client_ids, is_offline] =
+            [0.3, 0.4, 0.5, 0.5, 0.2].map(|share| is_leaf && self.random.random_bool(share));
+        let legacy = self.sometimes(Feature::LegacyBrokers, 0.4);
+        if keep_unwanted_local || metered || legacy {
+            self.push(StepExt::Configure { broker: broker.clone(), keep_unwanted_local, metered, legacy });
+        }
+        if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {
+            self.push(StepExt::SetArchive { broker: broker.clone(), enabled: true });
+        }
+        if self.has_mqtt() {
+            let [wanted_retained, site_client_ids] = [wanted_retained, site_client_ids].map(|it| it && !legacy);
+            self.push(StepExt::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
+        }
+        if is_offline {
+            let after_ms = one_of(&mut self.random, &[5_000, 20_000, 60_000]);
+            for link in self.links.clone().into_iter().filter(|[leaf, _]| *leaf == broker) {
+                self.cut(link, after_ms);
+            }
+        }
+    }
+
+    fn publish(&mut self, broker: &str, count: u32, interval_ms: u32) {
+        let topic = one_of(&mut self.random, &TOPICS);
+        let (topic, ttl_s) = match self.sometimes(Feature::TimeToLive, 0.5) {
+            true => one_of(&mut self.random, &[(topic, Some(86_400)), (EXPIRING_TOPIC, Some(3))]),
+            false => (topic, None),
+        };
+        let mode = if self.sometimes(Feature::Reliable, 0.3) { Mode::Reliable } else { Mode::Durable };
+        let (client, padding) = (client(broker, 0).name, one_of(&mut self.random, &[0, 200, 1_000]));
+        self.push(StepExt::KeepPublishing { client, topic: topic.into(), mode, count, interval_ms, padding, ttl_s });
+    }
+
+    /// Sometimes publishes faster for a while, so that events meet the hand-over that follows.
+    fn burst(&mut self) {
+        if self.random.random_bool(0.3) {
+            let (broker, interval_ms) = (self.broker(), one_of(&mut self.random, &[10, 100, 400]));
+            self.publish(&broker, 20, interval_ms);
+        }
+    }
+
+    fn start_reader(&mut self) {
+        let kinds =
+            self.features.iter().filter_map(|it| if let Feature::Reader(kind) = it { Some(*kind) } else { None });
+        let Some(kind) = pick(&mut self.random, &kinds.collect::<Vec<_>>()) else { return };
+        let (reader, broker) = (format!("r{}", self.readers.len()), self.broker());
+        let filter = if self.random.random_bool(0.5) { "topic LIKE 't/%'" } else { one_of(&mut self.random, &FILTERS) };
+        let from_start = kind.has_position() && self.random.random_bool(0.6);
+        self.readers.push((reader.clone(), kind));
+        self.burst();
+        self.push(StepExt::StartReader { reader, broker, kind, filter: filter.into(), from_start });
+    }
+
+    fn interrupt_reader(&mut self) {
+        let Some((reader, kind)) = pick(&mut self.random, &self.readers).filter(|(_, it)| it.has_position()) else {
+            return;
+        };
+        self.burst();
+        if kind.is_stored() && self.sometimes(Feature::Seeks, 0.5) {
+            return self.push(StepExt::RewindReader { reader });
+        }
+        let broker = (kind == ReaderKind::Replay).then(|| self.broker());
+        let after_ms = one_of(&mut self.random, &[0, 1_000, 15_000]);
+        self.push(StepExt::ReconnectReader { reader, broker, after_ms });
+    }
+
+    /// Uses one of the features that have oracles of their own.
+    fn use_feature(&mut self) {
+        let (broker, index) = (self.broker(), self.random.random_range(0..2));
+        let (client, topic) = (client(&broker, index).name, one_of(&mut self.random, &TOPICS).to_owned());
+        if self.sometimes(Feature::Groups, 0.4) {
+            let (name, filter) = (format!("group-{broker}"), Some(FILTERS[1].into()));
+            self.push(StepExt::ConsumeByKey { client: client.clone(), name, filter, key: "topic".into() });
+        }
+        if self.sometimes(Feature::Sets, 0.4) {
+            let filter = Some(one_of(&mut self.random, &FILTERS).into());
+            self.push(StepExt::EditSet { broker: broker.clone(), name: format!("f{index}"), filter });
+        }
+        if self.sometimes(Feature::Retained, 0.5) {
+            let delete = self.random.random_bool(0.2);
+            self.push(StepExt::Retain { client, topic: RETAINED_TOPIC.into(), delete });
+        }
+        if self.sometimes(Feature::Sessions, 0.6) {
+            // One device moves between the brokers, and the others have a client id that may belong to their site.
+            let client_id = (index == 0).then(|| format!("local-{broker}"));
+            let (device, subscribe) = (client_id.clone().unwrap_or_else(|| "p0".into()), vec![topic.clone()]);
+            self.push(StepExt::ConnectDevice { device: device.clone(), broker, clean: false, client_id, subscribe });
+            self.push(StepExt::PublishFromDevice { device, topic, event: Some("{}".into()) });
+        }
+    }
+
+    fn fault(&mut self) {
+        let (broker, after_ms) = (self.broker(), one_of(&mut self.random, &[50, 1_000, 3_000, 7_000, 20_000, 45_000]));
+        let restart = Step::Later { after_ms, step: Box::new(Step::Restart { broker: broker.clone() }) };
+        self.burst();
+        match self.random.random_range(0..6) {
+            0 if self.has(Feature::Stops) => self.steps.extend([StepExt::Stop { broker }.into(), restart]),
+            1 if self.has(Feature::Crashes) => self.steps.extend([Step::Crash { broker }, restart]),
+            2 if self.has(Feature::Failovers) => {
+                let [election_ms, frozen_ms, runs_ms] = [(); 3].map(|()| one_of(&mut self.random, &[0, 300, 1_500]));
+                self.push(StepExt::FailOver { broker: self.brokers[0].clone(), election_ms, frozen_ms, runs_ms });
+            }
+            3.. if self.has(Feature::Cuts) => {
+                if let Some(link) = pick(&mut self.random, &self.links) {
+                    self.cut(link, after_ms);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn cut(&mut self, link: [String; 2], after_ms: u64) {
+        self.push(Step::Cut { link: link.clone() });
+        self.push(Step::Later { after_ms, step: Box::new(Step::Heal { link }) });
+    }
+}

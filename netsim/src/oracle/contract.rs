@@ -1,0 +1,103 @@
+//! The oracle for a [reader](crate::world::readers) under ordinary faults: stops, crashes, cut links and failovers.
+//! They leave every log intact, so this oracle accepts none of the excuses of [`loss`](super::loss).
+//!
+//! 1. A reader gets every durable event from its start on, in the order of the event's source.
+//! 2. An event is repeated only on a new connection, and only if its acknowledgement was not stored.
+//! 3. A delay ends: in a repaired network, every reader catches up.
+//! 4. A loss needs a [cause](super::gaps).
+//! 5. A plain subscription gets each reliable and durable event or a gap, while it stays connected.
+//! 6. A broker counts a loss only if somebody may lack an event.
+//!
+//! A replay at a leaf without a relay gets the events of other leaves on its path **early**: marked as not durable,
+//! ahead of their order, and without a change of its token.
+
+use super::gaps::ReportedGaps;
+use super::reliable::ReliableEvent;
+use super::{Checked, require};
+use enroute_broker::{BrokerId, EventId, Position};
+use std::collections::BTreeMap;
+
+/// The state of a publication that a reader has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Received {
+    InFlight,
+    /// Its connection has ended before an acknowledgement was confirmed.
+    Unconfirmed,
+    Acknowledged,
+}
+
+/// The deliveries to one reader since its start.
+#[derive(Debug, Default)]
+pub(crate) struct ReaderModel {
+    /// The number of the first publication that it is owed, once that is known.
+    first_owed: Option<usize>,
+    received: BTreeMap<usize, Received>,
+    /// The last new durable event of each source.
+    last: BTreeMap<BrokerId, Position>,
+    pub(crate) gaps: ReportedGaps,
+}
+
+impl ReaderModel {
+    /// The model of a reader that starts with the oldest event.
+    pub(crate) fn from_start() -> ReaderModel {
+        ReaderModel { first_owed: Some(0), ..ReaderModel::default() }
+    }
+
+    /// Records a confirmation, even one that has not reached all brokers.
+    pub(crate) fn confirm(&mut self, next_publication: usize) {
+        self.first_owed.get_or_insert(next_publication);
+    }
+
+    /// Checks the order of rule 1, and rule 2.
+    pub(crate) fn deliver(&mut self, number: usize, id: EventId, event: &ReliableEvent, is_early: bool) -> Checked {
+        self.gaps.note_delivery(id.origin, event);
+        match self.received.insert(number, Received::InFlight) {
+            _ if !event.is_durable => Ok(()),
+            Some(Received::InFlight) => Err("repeated an event on one connection"),
+            Some(Received::Acknowledged) => Err("repeated an acknowledged event"),
+            Some(Received::Unconfirmed) => Ok(()),
+            None if is_early => Ok(()),
+            None => require(self.last.insert(id.origin, id.into()) < Some(id.into()), "reordered a source's events"),
+        }
+    }
+
+    /// Records that an acknowledgement or a resume token is stored.
+    pub(crate) fn acknowledge(&mut self, number: usize) {
+        self.received.insert(number, Received::Acknowledged);
+    }
+
+    pub(crate) fn disconnect(&mut self) {
+        for state in self.received.values_mut().filter(|it| **it == Received::InFlight) {
+            *state = Received::Unconfirmed;
+        }
+    }
+
+    /// Whether a publication has a receipt, and follows the reader's start.
+    pub(crate) fn is_owed(&self, number: usize, event: &ReliableEvent) -> bool {
+        event.id.is_some() && self.first_owed.is_some_and(|first| first <= number)
+    }
+
+    pub(crate) fn has(&self, number: usize) -> bool {
+        self.received.contains_key(&number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracle::gaps::tests::{event, id};
+
+    #[test]
+    fn only_an_unconfirmed_event_may_be_repeated() {
+        let deliver =
+            |model: &mut ReaderModel, moment| model.deliver(moment as usize, id(moment), &event(moment), false);
+        let mut model = ReaderModel::from_start();
+        deliver(&mut model, 2).and(deliver(&mut model, 3)).unwrap();
+        model.acknowledge(2);
+        model.disconnect();
+        assert_eq!(deliver(&mut model, 3), Ok(()));
+        for (moment, expected) in [(3, "one connection"), (2, "acknowledged"), (1, "reordered")] {
+            assert!(deliver(&mut model, moment).unwrap_err().contains(expected), "{moment}");
+        }
+    }
+}

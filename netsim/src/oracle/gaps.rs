@@ -1,0 +1,177 @@
+//! The oracle's rules for gaps, which hold in every scenario.
+//!
+//! 1. A gap that reports a source as unreachable needs an outage between that source and the reader.
+//! 2. Any other gap needs a log that is full or has lost entries, a clone, a retirement, or a source of reliable
+//!    events. At a leaf, an outage may also cost a plain subscription durable events.
+//! 3. A gap excuses no event that follows one which was published after the gap and has arrived. The gap of an
+//!    unreachable source also ends when the network converges with a path to that source.
+
+use super::reliable::{ReliableEvent, ReliableOracle};
+use crate::World;
+use enroute_broker::{BrokerId, ClientId, Gap, Time};
+use std::collections::BTreeSet;
+
+/// The gaps that one connection has received.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportedGaps(Vec<ReportedGap>);
+
+#[derive(Clone, Copy, Debug)]
+struct ReportedGap {
+    gap: Gap,
+    moment: u64,
+    /// The moment of the last publication that it may excuse, for reliable and for durable events.
+    ends: [u64; 2],
+}
+
+impl ReportedGaps {
+    pub(crate) fn add(&mut self, gap: Gap, moment: u64) {
+        self.0.push(ReportedGap { gap, moment, ends: [u64::MAX; 2] });
+    }
+
+    /// Notes the arrival of an event, which may show that its source is being read again.
+    pub(crate) fn note_delivery(&mut self, source: BrokerId, event: &ReliableEvent) {
+        for reported in self.0.iter_mut().filter(|it| it.gap.until.origin == source && it.moment < event.asked) {
+            let end = &mut reported.ends[usize::from(event.is_durable)];
+            *end = event.asked.min(*end);
+        }
+    }
+
+    /// Ends the gaps of the unreachable sources that a converged network can reach again.
+    pub(crate) fn note_convergence(&mut self, is_reachable: impl Fn(BrokerId) -> bool, moment: u64) {
+        for reported in self.0.iter_mut().filter(|it| it.gap.is_unreachable() && is_reachable(it.gap.until.origin)) {
+            reported.ends = reported.ends.map(|end| end.min(moment));
+        }
+    }
+
+    /// The gaps that had not ended when an event was published.
+    pub(crate) fn open_for(&self, event: &ReliableEvent) -> impl Iterator<Item = Gap> {
+        self.0.iter().filter(|it| event.is_older(it.ends[usize::from(event.is_durable)])).map(|it| it.gap)
+    }
+}
+
+/// The causes of gaps that the logs and the paths do not show.
+#[derive(Debug, Default)]
+pub(crate) struct GapCauses {
+    /// For each broker, the last convergence at which it had no subscription that could store a gap for later.
+    horizons: Vec<Time>,
+    /// The brokers whose retirement was requested.
+    pub(crate) retired: BTreeSet<usize>,
+    /// The brokers whose logs have exceeded a retention limit. A gap is reported before its entries are deleted.
+    pub(crate) over_limit: BTreeSet<usize>,
+    /// The brokers that have had the policy `refuse`, under which a full log drops best-effort events.
+    pub(crate) refusing: BTreeSet<usize>,
+}
+
+impl ReliableOracle {
+    /// Whether a broker was given a reliable event by the end of a gap. Each later run has a reliable stream too, which
+    /// reports the end of that one.
+    fn has_volatile_events(&self, host: usize, gap: Gap) -> bool {
+        let mut volatile = self.publications.values().filter(|it| it.host == host && !it.is_durable);
+        volatile.any(|it| it.id.is_none_or(|id| id.incarnation <= gap.until.incarnation))
+    }
+}
+
+impl World {
+    /// Notes a convergence, after which earlier outages explain only the gaps that are stored.
+    pub(crate) fn advance_gap_horizons(&mut self) {
+        let homes: BTreeSet<usize> = self.oracle.durable.subscriptions().map(|((home, _), ..)| *home).collect();
+        let horizons = &mut self.oracle.gap_causes.horizons;
+        horizons.resize(self.hosts.len(), Time(0));
+        for (host, horizon) in horizons.iter_mut().enumerate() {
+            if !homes.contains(&host) && !self.filter_sets.is_used() && !self.readers.has_stored(host) {
+                *horizon = self.now;
+            }
+        }
+        self.net.paths.forget_before(horizons.iter().min().copied().unwrap_or(self.now));
+    }
+
+    /// Checks rules 1 and 2.
+    pub(crate) fn check_gap_has_cause(&mut self, host: usize, client: ClientId, gap: Gap) {
+        let source = self.hosts.iter().position(|it| it.id == gap.until.origin);
+        self.oracle.history.count("gaps_checked");
+        if !source.is_some_and(|source| self.has_cause(host, client, source, gap)) {
+            let kind = if gap.is_unreachable() { "delay" } else { "loss" };
+            self.complain(format!("broker {} reports a {kind} without a cause: {gap}", self.hosts[host].name));
+        }
+    }
+
+    fn has_cause(&self, host: usize, client: ClientId, source: usize, gap: Gap) -> bool {
+        let causes = &self.oracle.gap_causes;
+        let is_faulty = |host: usize| self.hosts[host].disk.has_had_fault || self.hosts[host].has_clone;
+        if is_faulty(source) || is_faulty(host) || causes.retired.contains(&source) {
+            return true;
+        }
+        let since = causes.horizons.get(host).copied().unwrap_or_default();
+        let was_apart = |other| since < self.net.stalled_until || !self.net.paths.joined(host, other, since, self.now);
+        // A leaf that has lost its path names itself or its core broker in place of the sources.
+        let was_offline = || self.net.is_leaf(host) && (0..self.hosts.len()).any(was_apart);
+        if gap.is_unreachable() {
+            return was_apart(source) || was_offline();
+        }
+        let is_plain = match self.clients.of(client) {
+            Some(client) => !self.clients[client].subscriptions.is_empty(),
+            None => self.readers.is_plain(client),
+        };
+        self.hosts[source].disk.losses.entries().next().is_some()
+            || (0..self.hosts.len()).any(|hub| self.log(hub).has_lost_archive_of(gap.until.origin))
+            || self.oracle.reliable.has_volatile_events(source, gap)
+            || causes.over_limit.contains(&source)
+            || causes.refusing.contains(&host)
+            || is_plain && was_offline()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::Settings;
+    use enroute_broker::EventId;
+    use enroute_filter::Event;
+    use std::time::Duration;
+
+    /// The id of the durable event that was published at a moment.
+    pub(crate) fn id(moment: u64) -> EventId {
+        EventId { origin: BrokerId::of_peer("a"), incarnation: 1, sequence: moment }
+    }
+
+    pub(crate) fn event(moment: u64) -> ReliableEvent {
+        ReliableEvent {
+            client: 0,
+            host: 0,
+            is_durable: true,
+            event: Event::builder().build().unwrap(),
+            asked: moment,
+            time: Time(0),
+            answered: moment,
+            is_revived: false,
+            id: Some(id(moment)),
+        }
+    }
+
+    #[test]
+    fn a_gap_ends_when_its_source_is_read_again() {
+        let open = |gaps: &ReportedGaps| [5, 15, 25].map(|moment| gaps.open_for(&event(moment)).count());
+        let mut gaps = ReportedGaps::default();
+        gaps.add(Gap::unreachable(id(1)), 10);
+        gaps.note_delivery(id(2).origin, &event(2));
+        gaps.note_convergence(|_| false, 11);
+        assert_eq!(open(&gaps), [1, 1, 1]);
+        gaps.note_convergence(|_| true, 20);
+        assert_eq!(open(&gaps), [1, 1, 0]);
+        gaps.note_delivery(id(12).origin, &event(12));
+        assert_eq!(open(&gaps), [1, 0, 0]);
+    }
+
+    #[test]
+    fn an_outage_explains_a_delay_but_no_loss() {
+        let (brokers, links) = (vec!["a".into(), "b".into()], vec![[0, 1]]);
+        let mut world = World::new(Settings { brokers, links, ..Settings::default() });
+        let gaps = [Gap::unreachable(id(1)), Gap { after: id(1), until: id(2) }];
+        let explained = |world: &World| gaps.map(|gap| world.has_cause(1, ClientId(1), 0, gap));
+        world.start_all();
+        world.settle_at(0, Duration::from_secs(60));
+        assert_eq!(explained(&world), [false, false]);
+        world.crash(0);
+        assert_eq!(explained(&world), [true, false]);
+    }
+}

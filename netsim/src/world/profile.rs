@@ -1,0 +1,50 @@
+//! The settings in which the brokers of one network differ.
+
+use crate::World;
+use enroute_broker::ConfigExt;
+use std::time::Duration;
+
+/// The keep-alive interval of the metered link profile.
+const METERED_KEEP_ALIVE: Duration = Duration::from_secs(60);
+
+/// See [`StepExt::Configure`](crate::StepExt::Configure).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Profile {
+    pub(crate) keep_unwanted_local: bool,
+    pub(crate) metered: bool,
+    pub(crate) legacy: bool,
+}
+
+impl World {
+    /// The configuration of a broker's current run.
+    pub(crate) fn config_of(&self, host: usize) -> ConfigExt {
+        let broker = &self.hosts[host];
+        let mut config = self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive));
+        config.keep_unwanted_local = broker.profile.keep_unwanted_local;
+        config.run.take_if(|_| broker.profile.legacy);
+        if broker.profile.metered {
+            config.keep_alive = METERED_KEEP_ALIVE;
+        }
+        config
+    }
+
+    /// Gives a running broker its current configuration.
+    pub(crate) fn reconfigure(&mut self, host: usize) {
+        let config = self.config_of(host);
+        if let Some(core) = &mut self.hosts[host].core {
+            core.configure(config);
+        }
+    }
+
+    /// Changes a broker's profile, which takes a restart.
+    pub(crate) fn set_profile(&mut self, host: usize, profile: Profile) {
+        if profile.keep_unwanted_local && !self.net.is_leaf(host) {
+            return self.complain(format!("{} has keep_unwanted_local, but is not a leaf", self.hosts[host].name));
+        }
+        self.hosts[host].profile = profile;
+        if self.hosts[host].core.is_some() {
+            self.crash(host);
+            self.start(host);
+        }
+    }
+}

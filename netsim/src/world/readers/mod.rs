@@ -1,0 +1,174 @@
+//! Readers: applications with one subscription each, which reconnect and acknowledge by themselves. Each sends the
+//! commands that the client library or a gateway sends for its [`ReaderKind`]. The
+//! [contract](crate::oracle::contract) judges them.
+
+mod check;
+mod session;
+
+use crate::oracle::contract::ReaderModel;
+use crate::{ReaderKind, World};
+use enroute_broker::output::Output;
+use enroute_broker::{ClientId, Input, InputExt};
+use enroute_filter::Filter;
+use session::{AnyCommand, Reader, Request};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time for which a reader collects events before it acknowledges them.
+const ACK_DELAY: Duration = Duration::from_millis(300);
+
+/// The readers of a world.
+#[derive(Default)]
+pub(crate) struct Readers {
+    by_name: BTreeMap<Arc<str>, Reader>,
+    /// The reader of each connection so far.
+    connections: BTreeMap<ClientId, Arc<str>>,
+}
+
+/// The fixed properties of a reader.
+pub(crate) struct ReaderPlan {
+    pub(crate) name: Arc<str>,
+    pub(crate) kind: ReaderKind,
+    pub(crate) filter: Filter,
+    pub(crate) from_start: bool,
+}
+
+impl ReaderPlan {
+    /// The name of its subscription, by which a broker recognises a table.
+    fn subscription(&self) -> Arc<str> {
+        if self.kind == ReaderKind::Table { format!("enroute.table.{}", self.name).into() } else { self.name.clone() }
+    }
+}
+
+impl Readers {
+    pub(crate) fn is_used(&self) -> bool {
+        !self.by_name.is_empty()
+    }
+
+    pub(crate) fn owns(&self, client: ClientId) -> bool {
+        self.connections.contains_key(&client)
+    }
+
+    pub(crate) fn is_plain(&self, client: ClientId) -> bool {
+        self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::Plain)
+    }
+
+    pub(crate) fn has_stored(&self, host: usize) -> bool {
+        self.by_name.values().any(|it| it.host == host && it.plan.kind.is_stored())
+    }
+
+    /// The reader whose current connection this is.
+    fn on(&mut self, client: ClientId) -> Option<&mut Reader> {
+        self.by_name.get_mut(self.connections.get(&client)?).filter(|it| it.connection.id == Some(client))
+    }
+}
+
+impl World {
+    pub(crate) fn start_reader(&mut self, host: usize, plan: ReaderPlan) {
+        let name = plan.name.clone();
+        let model = if plan.from_start { ReaderModel::from_start() } else { ReaderModel::default() };
+        self.readers.by_name.insert(name.clone(), Reader::new(plan, host, model, self.now));
+        self.connect_reader(&name);
+    }
+
+    /// Disconnects a reader, and connects it to a broker after a while.
+    pub(crate) fn reconnect_reader(&mut self, name: String, host: Option<usize>, after: Duration) {
+        if let Some(reader) = self.disconnect_reader(&name) {
+            reader.host = host.unwrap_or(reader.host);
+        }
+        self.later(after, Box::new(move |world| world.connect_reader(&name)));
+    }
+
+    /// Moves a reader's durable subscription to the oldest event.
+    pub(crate) fn rewind_reader(&mut self, name: &str) {
+        if let Some(reader) = self.disconnect_reader(name) {
+            reader.rewind();
+        }
+        self.connect_reader(name);
+    }
+
+    /// Connects the readers of a broker that has started.
+    pub(crate) fn resume_readers(&mut self, host: usize) {
+        let mut names = Vec::new();
+        for reader in self.readers.by_name.values_mut().filter(|it| it.host == host) {
+            reader.disconnect();
+            names.push(reader.plan.name.clone());
+        }
+        for name in names {
+            self.connect_reader(&name);
+        }
+    }
+
+    fn disconnect_reader(&mut self, name: &str) -> Option<&mut Reader> {
+        self.oracle.disturb();
+        let reader = self.readers.by_name.get_mut(name)?;
+        if let (host, Some(client)) = (reader.host, reader.disconnect()) {
+            self.feed(host, Input::ClientDisconnected { client });
+        }
+        self.readers.by_name.get_mut(name)
+    }
+
+    fn connect_reader(&mut self, name: &str) {
+        let Some(reader) = self.readers.by_name.get_mut(name).filter(|it| it.connection.id.is_none()) else { return };
+        let (host, client) = (reader.host, self.clients.new_connection());
+        let request = reader.connect(client);
+        self.readers.connections.insert(client, name.into());
+        self.oracle.disturb();
+        self.feed(host, Input::ClientConnected { client });
+        self.send_from_reader(client, request);
+    }
+
+    fn send_from_reader(&mut self, client: ClientId, purpose: Request) {
+        let Some(reader) = self.readers.on(client) else { return };
+        let (host, (request, command)) = (reader.host, reader.begin(purpose, self.now));
+        match command {
+            AnyCommand::Released(command) => self.feed(host, Input::Command { client, request, command }),
+            AnyCommand::Extension(command) => {
+                self.feed_ext(host, InputExt::Command { client, request, command, readable: None })
+            }
+        }
+    }
+
+    pub(crate) fn on_reader_output(&mut self, client: ClientId, output: Output) {
+        let Some(reader) = self.readers.on(client) else { return };
+        let next = match output {
+            Output::Reply { request, reply, .. } => reader.on_reply(request, &reply, self.oracle.publications()),
+            Output::ReplyExt { request, reply, .. } => reader.on_reply_ext(request, reply),
+            Output::Deliver { delivery, .. } => {
+                let is_at_leaf = self.net.is_leaf(reader.host);
+                reader.on_plain_delivery(&delivery, is_at_leaf, &mut self.oracle).map(|()| None)
+            }
+            Output::DeliverDurably { at, delivery, durable, .. } => {
+                if !reader.has_unacknowledged() {
+                    let acknowledge = move |world: &mut World| world.acknowledge_for_reader(client);
+                    self.scheduler.defer(self.now + ACK_DELAY, Box::new(acknowledge));
+                }
+                let source = self.hosts.iter().position(|it| it.id == delivery.id.origin);
+                let is_early =
+                    !durable && self.net.is_leaf(reader.host) && source.is_some_and(|it| self.net.is_leaf(it));
+                reader.on_delivery(at, &delivery, durable, is_early, &mut self.oracle).map(|()| None)
+            }
+            Output::Gap { gap, .. } => {
+                reader.connection.delayed.extend(gap.is_unreachable().then_some(gap.until.origin));
+                return reader.model.gaps.add(gap, self.oracle.history.moment());
+            }
+            Output::CaughtUp { .. } => return reader.connection.is_caught_up = true,
+            output => Err(format!("got an unexpected output: {output:?}")),
+        };
+        match next {
+            Ok(Some(request)) => self.send_from_reader(client, request),
+            Ok(None) => {}
+            Err(violation) => {
+                let subject = reader.describe(&self.hosts);
+                self.complain(format!("{subject} {violation}"));
+            }
+        }
+    }
+
+    fn acknowledge_for_reader(&mut self, client: ClientId) {
+        for request in self.readers.on(client).map(Reader::acknowledge).unwrap_or_default() {
+            self.send_from_reader(client, request);
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! One reader's side of the protocol: the requests that it sends, and its reactions to the broker's outputs.
+
+use super::ReaderPlan;
+use crate::ReaderKind;
+use crate::oracle::contract::ReaderModel;
+use crate::oracle::{Checked, Oracle};
+use crate::world::Host;
+use enroute_broker::{
+    Attachment, BrokerId, ClientId, Command, CommandExt, Delivery, DurableCommand, EventId, Position, Refusal,
+    RejectionKind, Reply, ReplyExt, RequestId, StartPosition, StateBytes, StateCommand, Time,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A replay or table from the start reaches back this far before the start of the simulation.
+const HISTORY_MARGIN: Duration = Duration::from_secs(3_600);
+
+/// A reader, across all its connections.
+pub(super) struct Reader {
+    pub(super) plan: ReaderPlan,
+    pub(super) host: usize,
+    pub(super) model: ReaderModel,
+    pub(super) connection: Connection,
+    started: Time,
+    /// The next request about its durable subscription: a creation, a seek or an attachment.
+    opening: Request,
+    /// The resume token of a replay.
+    token: BTreeMap<BrokerId, EventId>,
+    /// The number of a table's last block, and that of the last one that its broker has confirmed.
+    last_block: u64,
+    stored_block: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Connection {
+    pub(super) id: Option<ClientId>,
+    pub(super) requests: BTreeMap<RequestId, Request>,
+    pub(super) is_caught_up: bool,
+    /// The sources that were reported as unreachable, and not as complete since.
+    pub(super) delayed: BTreeSet<BrokerId>,
+    last_request: u64,
+    unacknowledged: Option<Batch>,
+}
+
+/// The publications that one acknowledgement covers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Batch {
+    upto: Position,
+    numbers: Vec<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    Create,
+    Seek,
+    Attach,
+    Acknowledge(Batch),
+    ReadBlocks,
+    WriteBlock,
+    CommitBlock(u64, Batch),
+    Replay,
+    Subscribe,
+    FollowRetained,
+    RetrieveMissed,
+}
+
+pub(super) enum AnyCommand {
+    Released(Command),
+    Extension(CommandExt),
+}
+
+/// The request that follows a reply, or a violation.
+type Next = Result<Option<Request>, String>;
+
+/// Connections and requests.
+impl Reader {
+    pub(super) fn new(plan: ReaderPlan, host: usize, model: ReaderModel, started: Time) -> Reader {
+        let (connection, token, last_block, stored_block) = Default::default();
+        Reader { plan, host, model, connection, started, opening: Request::Create, token, last_block, stored_block }
+    }
+
+    /// The subject of its violations.
+    pub(super) fn describe(&self, hosts: &[Host]) -> String {
+        format!("{} {} at {}", self.plan.kind.noun(), self.plan.name, hosts[self.host].name)
+    }
+
+    /// Returns the first request of a new connection.
+    pub(super) fn connect(&mut self, client: ClientId) -> Request {
+        self.connection.id = Some(client);
+        match self.plan.kind {
+            ReaderKind::Durable => self.opening.clone(),
+            ReaderKind::Table => Request::ReadBlocks,
+            ReaderKind::Replay | ReaderKind::Browser => Request::Replay,
+            ReaderKind::Plain => Request::Subscribe,
+            ReaderKind::CleanSession => Request::FollowRetained,
+        }
+    }
+
+    pub(super) fn disconnect(&mut self) -> Option<ClientId> {
+        match self.plan.kind.has_position() {
+            true => self.model.disconnect(),
+            false => self.model = ReaderModel::default(),
+        }
+        std::mem::take(&mut self.connection).id
+    }
+
+    /// Makes the next connection seek to the start, if the subscription is known to exist.
+    pub(super) fn rewind(&mut self) {
+        if self.opening == Request::Attach {
+            (self.opening, self.model) = (Request::Seek, ReaderModel::from_start());
+        }
+    }
+
+    pub(super) fn begin(&mut self, request: Request, now: Time) -> (RequestId, AnyCommand) {
+        self.connection.last_request += 1;
+        let (id, command) = (RequestId(self.connection.last_request), self.command(&request, now));
+        self.connection.requests.insert(id, request);
+        (id, command)
+    }
+
+    fn command(&self, request: &Request, now: Time) -> AnyCommand {
+        use AnyCommand::{Extension, Released};
+        let (name, filter) = (self.plan.subscription(), self.plan.filter.clone());
+        let durable = |command| Extension(CommandExt::Durable { name: name.clone(), command });
+        let state = |command| Extension(CommandExt::State(name.clone(), command));
+        let history = now.since(Time(0)) + HISTORY_MARGIN;
+        let oldest =
+            if self.plan.kind == ReaderKind::Table { StartPosition::Ago(history) } else { StartPosition::Start };
+        match request {
+            Request::Create => {
+                let start = if self.plan.from_start { oldest } else { StartPosition::End };
+                durable(DurableCommand::Create { filter, start, options: Default::default() })
+            }
+            Request::Seek => durable(DurableCommand::Seek { to: oldest, force: true }),
+            Request::Attach => durable(DurableCommand::Attach(Attachment::default())),
+            Request::Acknowledge(batch) => Released(Command::Acknowledge { name, upto: batch.upto }),
+            Request::ReadBlocks => state(StateCommand::Read(0)),
+            Request::WriteBlock => state(StateCommand::Write(0, StateBytes("rows".into()))),
+            Request::CommitBlock(number, _) => state(StateCommand::Commit(*number, *number)),
+            Request::Replay => {
+                let since = if self.plan.from_start { history } else { now.since(self.started) };
+                Released(Command::Replay { name, filter, since, after: self.token.values().copied().collect() })
+            }
+            Request::Subscribe => Released(Command::Subscribe { name, filter }),
+            Request::FollowRetained => Extension(CommandExt::FollowRetained),
+            Request::RetrieveMissed => Extension(CommandExt::RetrieveMissed { name }),
+        }
+    }
+
+    pub(super) fn on_reply(&mut self, id: RequestId, reply: &Reply, next_publication: usize) -> Next {
+        let request = self.connection.requests.remove(&id);
+        let is_done = match reply {
+            Reply::Stored | Reply::InForce { .. } | Reply::Partial { .. } => true,
+            // An earlier connection has ended before the reply to the creation.
+            Reply::Refused(it) if it.rejection().is_some_and(|it| it.kind == RejectionKind::AlreadyExists) => {
+                self.opening = Request::Attach;
+                return Ok(Some(Request::Attach));
+            }
+            Reply::Refused(Refusal::UnknownName { .. }) => self.opening == Request::Create,
+            _ => false,
+        };
+        match request.filter(|_| is_done).ok_or_else(|| format!("got an unexpected reply: {reply:?}"))? {
+            Request::ReadBlocks => return Ok(Some(Request::Create)),
+            Request::Create | Request::Seek => {
+                self.model.confirm(next_publication);
+                self.opening = Request::Attach;
+                return Ok(Some(Request::Attach));
+            }
+            Request::FollowRetained => return Ok(Some(Request::Subscribe)),
+            Request::Subscribe if self.plan.kind == ReaderKind::CleanSession => {
+                return Ok(Some(Request::RetrieveMissed));
+            }
+            Request::Attach | Request::Replay | Request::Subscribe | Request::RetrieveMissed => {
+                self.model.confirm(next_publication);
+            }
+            Request::Acknowledge(batch) => batch.numbers.into_iter().for_each(|it| self.model.acknowledge(it)),
+            Request::WriteBlock | Request::CommitBlock(..) => {}
+        }
+        Ok(None)
+    }
+
+    pub(super) fn on_reply_ext(&mut self, id: RequestId, reply: ReplyExt) -> Next {
+        match (self.connection.requests.remove(&id), reply) {
+            (None, ReplyExt::SourceComplete(source)) => {
+                self.connection.delayed.remove(&source);
+                Ok(None)
+            }
+            (None, ReplyExt::Bookmark { ids, covered, .. }) => {
+                self.token.extend(ids.into_iter().map(|id| (id.origin, id)));
+                if self.plan.kind == ReaderKind::Browser {
+                    self.token.retain(|source, _| !covered.contains(source));
+                }
+                Ok(None)
+            }
+            (Some(Request::ReadBlocks), ReplyExt::State(blocks)) => {
+                match blocks.last().map_or(0, |(number, _)| *number) {
+                    last if last < self.stored_block => Err(format!("lost its stored block {}", self.stored_block)),
+                    _ => Ok(Some(self.opening.clone())),
+                }
+            }
+            (Some(Request::CommitBlock(number, batch)), ReplyExt::Count(_)) => {
+                self.stored_block = number;
+                Ok(Some(Request::Acknowledge(batch)))
+            }
+            (Some(Request::Seek), ReplyExt::Count(_)) => {
+                self.opening = Request::Attach;
+                Ok(Some(Request::Attach))
+            }
+            (request, reply) => Err(format!("got an unexpected reply: {request:?}, {reply:?}")),
+        }
+    }
+}
+
+/// Deliveries.
+impl Reader {
+    /// Returns the number of a reliable or durable publication, and the verdict on its order and repetition.
+    fn receive(
+        &mut self,
+        delivery: &Delivery,
+        is_early: bool,
+        oracle: &mut Oracle,
+    ) -> Result<Option<(usize, Checked)>, String> {
+        let number = oracle.number(delivery.id, &delivery.event).ok_or("got an event that was never published")?;
+        let Some(event) = oracle.reliable.get(number) else { return Ok(None) };
+        if !self.plan.filter.matches(&event.event) {
+            return Err(format!("got publication {number}, which does not match"));
+        }
+        Ok(Some((number, self.model.deliver(number, delivery.id, event, is_early))))
+    }
+
+    pub(super) fn on_plain_delivery(
+        &mut self,
+        delivery: &Delivery,
+        is_at_leaf: bool,
+        oracle: &mut Oracle,
+    ) -> Result<(), String> {
+        match self.receive(delivery, false, oracle)? {
+            // A plain subscription at a leaf has no position, so only rule 5 applies to it.
+            Some((number, Err(what))) if !is_at_leaf || self.plan.kind != ReaderKind::Plain => {
+                Err(format!("{what}: publication {number}, event {}", delivery.id))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn on_delivery(
+        &mut self,
+        at: Position,
+        delivery: &Delivery,
+        is_resumable: bool,
+        is_early: bool,
+        oracle: &mut Oracle,
+    ) -> Result<(), String> {
+        let received = self.receive(delivery, is_early, oracle);
+        let batch = self.connection.unacknowledged.get_or_insert_default();
+        batch.upto = at;
+        let Some((number, checked)) = received? else { return Ok(()) };
+        if self.plan.kind.is_stored() {
+            batch.numbers.push(number);
+        } else if !is_early {
+            // The application stores its token after each event.
+            self.token.extend(is_resumable.then_some((delivery.id.origin, delivery.id)));
+            self.model.acknowledge(number);
+        }
+        checked.map_err(|what| format!("{what}: publication {number}, event {}", delivery.id))
+    }
+
+    pub(super) fn has_unacknowledged(&self) -> bool {
+        self.connection.unacknowledged.is_some()
+    }
+
+    /// The requests that acknowledge all deliveries so far. A table stores its rows first.
+    pub(super) fn acknowledge(&mut self) -> Vec<Request> {
+        let Some(batch) = self.connection.unacknowledged.take() else { return Vec::new() };
+        if self.plan.kind != ReaderKind::Table {
+            return vec![Request::Acknowledge(batch)];
+        }
+        self.last_block += 1;
+        vec![Request::WriteBlock, Request::CommitBlock(self.last_block, batch)]
+    }
+}
