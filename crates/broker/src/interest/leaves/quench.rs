@@ -61,6 +61,8 @@ pub(super) struct Quenched {
     granted: bool,
     /// The time until which this broker honours the lease.
     until: Time,
+    /// The time until which the last grant lets the leaf use it.
+    usable_until: Time,
     /// The duration that the last request asked for.
     requested: Duration,
     /// The time since which the leaf has owed an acknowledgement without sending any.
@@ -446,11 +448,13 @@ impl Interests {
         let Some(quenched) = &mut leaf.quenched else { return };
         if complete && quenched.sender.all_sent() && !stalled {
             let honoured = honoured(quenched.requested, &cx.config);
-            let is_deferred = own.is_some_and(|until| until <= cx.now + honoured) && quenched.granted && !renewed;
+            // A metered leaf renews so rarely that a much shorter lease below it would expire first.
+            let long_enough = (cx.now + honoured).min(quenched.usable_until + cx.config.lease);
+            let is_deferred = own.is_some_and(|until| until <= long_enough) && quenched.granted && !renewed;
             let Some((number, asked_at)) = quenched.lease_request.take_if(|_| !is_deferred) else { return };
             // The lease must not outlast this leaf's own, because the parent knows nothing of lower leaves.
             let lasts = own.map_or(quenched.requested, |until| until.since(asked_at).min(honoured));
-            quenched.granted = true;
+            (quenched.granted, quenched.usable_until) = (true, asked_at + lasts);
             quenched.until = quenched.until.max(cx.now + honoured);
             cx.timers.set(Timer::LeafLeaseEnd(link), Some(quenched.until));
             let lasts_us = u64::try_from(lasts.as_micros()).unwrap_or(u64::MAX);
