@@ -253,6 +253,9 @@ impl Streams {
         net: &mut Network,
     ) {
         let Some(hop_limit) = frame.hop_limit.checked_sub(1) else { return net.cx.counters.strays += 1 };
+        if let StreamMessage::Feed(request) | StreamMessage::Relay(request) = message {
+            self.sources.note_lower_reader(frame.id.origin, request, net);
+        }
         if let StreamMessage::Feed(request) = message {
             return self.leaf_streams.send_feed_request(frame.id, hop_limit, request.clone(), net);
         } else if let StreamMessage::Signal(Signal::Audit(request)) = message {

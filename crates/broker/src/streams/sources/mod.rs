@@ -8,6 +8,7 @@ mod compat;
 mod leaf_fetch;
 mod leaf_proxy;
 mod lineage;
+mod lower_readers;
 mod outlets;
 mod positions;
 mod requests;
@@ -34,6 +35,7 @@ use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Position, ReliableStatus, RequestId, Time};
 use enroute_filter::Event;
 use leaf_fetch::LeafFetches;
+use lower_readers::LowerReaders;
 use smallvec::SmallVec;
 use source::{Reader, ReaderState, Retained, StreamTable};
 use std::collections::{BTreeMap, VecDeque};
@@ -65,6 +67,7 @@ pub(crate) struct Sources {
     leaf_fetches: LeafFetches,
     /// At a leaf broker: the state of each of its streams on the current path.
     upstreams: [Upstream; 2],
+    lower_readers: LowerReaders,
     /// The number of offers that this leaf broker has made.
     offers: u64,
 }

@@ -6,6 +6,7 @@
 //! leaf, so a later subscription or replay still finds those events.
 
 use super::Sources;
+use super::lower_readers::LowerReaders;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::Retained;
@@ -13,14 +14,14 @@ use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
 use crate::envelope::reserved::PARTIAL_STREAM_BIT;
-use crate::envelope::{FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
+use crate::envelope::{FeedRequest, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::journal::{Journal, hidden_from_maps};
 use crate::streams::pacing::{Destination, Pacer};
 use crate::streams::shared::core_of;
 use crate::streams::signals::{UNASKED, send_standby};
-use crate::{EventId, Position, Problem, Time};
+use crate::{BrokerId, EventId, Position, Problem, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
@@ -77,9 +78,10 @@ fn is_interest_known(net: &Network) -> bool {
 }
 
 /// Whether it is certain that no other broker wants an event of this leaf.
-pub(super) fn is_unwanted(event: &Event, net: &mut Network) -> bool {
+pub(super) fn is_unwanted(event: &Event, below: &LowerReaders, net: &mut Network) -> bool {
     let hidden = withholds_retained(net).then(|| hidden_from_maps(event)).flatten();
-    is_interest_known(net) && net.interest.interested(hidden.as_ref().unwrap_or(event)).is_empty()
+    let event = hidden.as_ref().unwrap_or(event);
+    is_interest_known(net) && net.interest.interested(event).is_empty() && !below.want(event)
 }
 
 /// Whether this leaf counts a retained message as unwanted if only the maps of other brokers want it.
@@ -94,10 +96,17 @@ fn is_partial(stream: Stream, net: &Network) -> bool {
 impl Sources {
     /// Discards the offers and the responses that belong to this leaf's previous path.
     pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, cx: &Context) {
-        self.upstreams = Default::default();
+        (self.upstreams, self.lower_readers) = Default::default();
         pacer.forget_all();
         self.paused.clear();
         self.reads.retain(|_, response| response.to == cx.identity.id);
+    }
+
+    /// Notes the request for a feed or relay that a lower leaf sends to the core.
+    pub(crate) fn note_lower_reader(&mut self, leaf: BrokerId, request: &FeedRequest, net: &Network) {
+        if is_partial(Stream::Durable, net) {
+            self.lower_readers.note(leaf, request.clone());
+        }
     }
 
     /// Passes the unsent reliable events to the links before those close. Durable events stay in the log.
@@ -175,7 +184,7 @@ impl Sources {
         self.release((core_of(net), stream), outlets, net);
         let is_skipped = is_partial(stream, net)
             && outlets.pacer.is_paced(core_of(net))
-            && self.streams[own].events.back().is_some_and(|kept| is_unwanted(&kept.event, net));
+            && self.streams[own].events.back().is_some_and(|kept| is_unwanted(&kept.event, &self.lower_readers, net));
         usize::from(!is_skipped)
     }
 
@@ -230,7 +239,7 @@ impl Sources {
         source.sent_up = at;
         if is_old {
             net.interest.send_event_up(net.cx.own_id(at), MAX_UPSTREAM_HOPS, &event, &mut net.cx);
-        } else if is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, net) {
+        } else if is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, &self.lower_readers, net) {
             net.cx.counters.quenched += 1;
             if net.cx.now.since(upstream.pushed.1) >= POSITION_INTERVAL {
                 self.push_position(stream, pacer, net);

@@ -130,6 +130,7 @@ impl Sources {
     /// Discards the outboxes and the paused responses for a broker.
     pub(crate) fn forget_peer(&mut self, broker: BrokerId, pacer: &mut Pacer) {
         pacer.forget(broker);
+        self.lower_readers.forget(broker);
         for stream in Stream::ALL {
             self.paused.remove(&(broker, stream));
         }
