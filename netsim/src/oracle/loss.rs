@@ -158,12 +158,6 @@ impl Log<'_> {
         self.losses.cause(event.id.filter(|_| event.is_durable)?.into())
     }
 
-    /// Whether the record of an abandoned branch follows a position.
-    pub(crate) fn records_branch_after(&self, after: Position) -> bool {
-        const ABANDONED_TAG: u8 = 28;
-        self.segments.entries().any(|entry| after < entry.at && entry.bytes.starts_with(&[ABANDONED_TAG]))
-    }
-
     /// Whether retention has deleted an event, or the part of the log that reported its loss.
     pub(crate) fn has_retired(&self, event: &ReliableEvent) -> bool {
         let (Some(cause), Some(id)) = (self.lost(event), event.id) else { return false };

@@ -107,7 +107,7 @@ impl Replays {
     }
 
     /// The sources of durable events that a broker is sure to know.
-    pub(crate) fn known_sources(&self, host: usize) -> BTreeSet<usize> {
+    fn known_sources(&self, host: usize) -> BTreeSet<usize> {
         self.known_sources.get(&host).cloned().unwrap_or_default()
     }
 
@@ -284,9 +284,9 @@ impl World {
         self.later(Duration::from_millis(1), Box::new(acknowledge));
         let Some(event) = self.oracle.reliable.get(number).filter(|event| event.is_durable) else { return };
         let Some(replay) = self.oracle.replays.by_client.get_mut(&client) else { return };
-        // A leaf that has reported its lost path passes new events on as not durable. A client does not resume after
-        // those, so its next connection gets them again.
-        let is_early = !is_resumable && self.net.is_leaf(replay.host);
+        // A leaf that has reported its lost path passes the new events of other leaves on as not durable. A client does
+        // not resume after those, so its next connection gets them again.
+        let is_early = !is_resumable && self.net.is_leaf(replay.host) && self.net.is_leaf(event.host);
         let may_repeat = replay.early.remove(&number).is_some_and(|earlier| earlier != session);
         replay.early.extend(is_early.then_some((number, session)));
         let previous = if is_early { None } else { replay.last.insert(delivery.id.origin, delivery.id) };

@@ -62,8 +62,8 @@ struct Subscription {
     shared: Option<SharedDeliveries>,
     /// The gaps that were reported to its consumers.
     gaps: Vec<Gap>,
-    /// If it starts with the oldest event: the moment of its creation, and the sources that its broker knew.
-    backfill: Option<Cutoff>,
+    /// If it starts with the oldest event: the moment of its creation or of that seek.
+    backfill: Option<u64>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
     /// Whether it has been confirmed with any filter.
@@ -227,17 +227,11 @@ impl DurableOracle {
     }
 
     /// Notes that a subscription which starts with the oldest event has been created.
-    pub(crate) fn starts_with_oldest(
-        &mut self,
-        place: &DurableId,
-        filter: &Filter,
-        sources: &BTreeSet<usize>,
-        moment: u64,
-    ) {
+    pub(crate) fn starts_with_oldest(&mut self, place: &DurableId, filter: &Filter, moment: u64) {
         let is_unchanged = |it: &&mut Subscription| it.filter == *filter && it.earlier_filters.is_empty();
         if let Some(subscription) = self.subscriptions.get_mut(place).filter(is_unchanged) {
             subscription.answered.get_or_insert(moment);
-            subscription.backfill = Some(Cutoff { moment, sources: sources.clone() });
+            subscription.backfill = Some(moment);
         }
     }
 
@@ -295,8 +289,7 @@ impl DurableOracle {
             // After a seek, only a backfill's copy of another broker's event counts, and its source may have none.
             let is_lost_in_seek =
                 event.is_older(subscription.moved) && subscription.gaps.iter().any(|gap| event.is_in(gap));
-            let is_refetched = (is_lost_in_seek
-                || subscription.backfill.as_ref().is_some_and(|it| event.is_older(it.moment)))
+            let is_refetched = (is_lost_in_seek || subscription.backfill.is_some_and(|moment| event.is_older(moment)))
                 && event.id.is_some_and(|id| id.origin != log.broker)
                 && !log.has_backfilled(&event.event, &place.1);
             is_waiting && !is_refetched && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
@@ -565,7 +558,7 @@ impl Subscription {
                 return true;
             }
         }
-        self.backfill.as_ref().is_some_and(|backfill| backfill.sources.contains(&event.host))
+        self.backfill.is_some()
     }
 
     /// The excuse for the loss of an event by its source or by the subscription's own broker.
@@ -577,23 +570,8 @@ impl Subscription {
         reliable: &ReliableOracle,
     ) -> Option<Excuse> {
         let source = &logs[event.host];
-        // A backfill starts with the oldest event that is retained, and does not wait for an unreachable source.
-        let is_backfilled = self.backfill.as_ref().is_some_and(|backfill| event.is_older(backfill.moment));
-        // The record of a loss follows the lost events, so it can lie in the part that was reported as unreachable.
-        let hides_loss = |gap: &Gap| {
-            gap.is_unreachable()
-                && gap.after.origin == source.broker
-                && source.lost(event).is_some()
-                && source.records_branch_after(gap.after.into())
-        };
-        if is_backfilled
-            && (source.has_retired(event) || self.gaps.iter().any(|gap| event.is_in(gap) || hides_loss(gap)))
-        {
-            return Some(Excuse::Reported);
-        }
-        // A seek to an event needs a backfill too, unless the broker's log has all events since then.
-        let is_sought = self.first_event.is_some() && event.is_older(self.moved);
-        if is_sought && self.gaps.iter().any(|gap| gap.is_unreachable() && event.is_in(gap)) {
+        // A backfill starts with the oldest event that is retained.
+        if self.backfill.is_some_and(|moment| event.is_older(moment)) && source.has_retired(event) {
             return Some(Excuse::Reported);
         }
         if event.host == home {

@@ -3,8 +3,7 @@
 //! 1. After a seek to the start, every retained event is owed again, as for a new subscription from the start.
 //! 2. After a seek to the end, no earlier event is owed, and none that was in the broker's log may be delivered.
 //! 3. After a seek to an event, that event and the later ones of its source are owed, and the earlier ones must not be
-//!    delivered. The past events of other sources are optional, because sources have no common order. If that source is
-//!    reported as unreachable, its events from before the seek are no longer owed.
+//!    delivered. The past events of other sources are optional, because sources have no common order.
 //!
 //! The usual rules for order and duplicates apply from the new position on.
 
@@ -12,13 +11,11 @@ use super::{Cutoff, DurableId, DurableOracle, Subscription};
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use enroute_broker::{EventId, Position};
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 
 /// The target of a seek, with the broker's state at the request.
 #[derive(Clone, Debug)]
 pub(crate) enum Seek {
-    /// The broker knew these sources.
-    Start(BTreeSet<usize>),
+    Start,
     /// The broker's log ended at this position.
     End(Position),
     Event(EventId),
@@ -52,7 +49,7 @@ impl DurableOracle {
             ..Subscription::new(&old.filter, old.client, old.is_on_leaf, Cutoff::default())
         };
         match *seek {
-            Seek::Start(ref sources) => new.backfill = Some(Cutoff { moment, sources: sources.clone() }),
+            Seek::Start => new.backfill = Some(moment),
             Seek::End(stored) => {
                 new.finished.extend(reliable.numbers());
                 new.acknowledged.push((stored, moment));

@@ -2,8 +2,8 @@
 //!
 //! - A broker refuses a filter that would discard a waiting event, and accepts one that covers the current filter.
 //! - After a purge, no event that was in the log is delivered, and every later event is.
-//! - A subscription that starts with the oldest event gets every retained event of each source that its broker knows,
-//!   unless it is notified of a gap.
+//! - A subscription that starts with the oldest event gets every retained event of every source, including those that
+//!   are unreachable or unknown at its creation.
 
 use crate::oracle::durable::DurableId;
 use crate::world::clients::PendingRequest;
@@ -82,9 +82,8 @@ impl World {
         }
         self.clients[client].consumer.wanted.insert(place.1.clone(), Some((filter.clone(), false)));
         self.oracle.durable.adopt(&place, self.net.is_leaf(place.0), client, &filter);
-        let sources = self.oracle.replays.known_sources(place.0);
         let (start, options) = (StartPosition::Start, DurableOptions::default());
-        let request = DurableRequest::Created { place, filter: filter.clone(), client, sources };
+        let request = DurableRequest::Created { place, filter: filter.clone(), client };
         self.administer(client, request, DurableCommand::Create { filter, start, options });
     }
 

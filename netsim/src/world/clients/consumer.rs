@@ -39,8 +39,8 @@ pub(crate) enum DurableRequest {
     Attach(DurableId, Filter, usize),
     /// A filter change. The number counts the changes of the filter, including this one.
     Changed(DurableId, Filter, usize),
-    /// The creation of a subscription that starts with the oldest event. Its broker knew these sources at the request.
-    Created { place: DurableId, filter: Filter, client: usize, sources: BTreeSet<usize> },
+    /// The creation of a subscription that starts with the oldest event.
+    Created { place: DurableId, filter: Filter, client: usize },
     /// A cumulative acknowledgement.
     Acknowledged(DurableId, Position),
     /// A move to another position.
@@ -240,11 +240,8 @@ impl World {
             (DurableRequest::Changed(place, filter, changes), Reply::InForce { .. } | Reply::Partial { .. }) => {
                 self.oracle.durable.filter_is_active(place, filter, *changes, moment);
             }
-            (
-                DurableRequest::Created { place, filter, client, sources },
-                Reply::InForce { .. } | Reply::Partial { .. },
-            ) => {
-                self.oracle.durable.starts_with_oldest(place, filter, sources, moment);
+            (DurableRequest::Created { place, filter, client }, Reply::InForce { .. } | Reply::Partial { .. }) => {
+                self.oracle.durable.starts_with_oldest(place, filter, moment);
                 let (client, place) = (*client, place.clone());
                 self.later(Duration::ZERO, Box::new(move |world| world.attach_if_wanted(client, &place)));
             }

@@ -40,7 +40,7 @@ impl World {
             let (to, seek) = match (pending.to, self.stored_event(host, pending.to)) {
                 (SeekTarget::End, _) => (StartPosition::End, Seek::End(self.hosts[host].disk.log.stored())),
                 (_, Some(id)) => (StartPosition::Event(id), Seek::Event(id)),
-                (_, None) => (StartPosition::Start, Seek::Start(self.oracle.replays.known_sources(host))),
+                (_, None) => (StartPosition::Start, Seek::Start),
             };
             self.administer(client, DurableRequest::Seek(place, seek), DurableCommand::Seek { to, force: true });
         }
