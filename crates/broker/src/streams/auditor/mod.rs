@@ -433,8 +433,8 @@ impl Auditor {
         }
     }
 
-    /// Tells the leaf that it may have missed events from `first` on. Only the broker that serves the stream knows
-    /// where they end. Any other reports the rest of the source's incarnation.
+    /// Tells the leaf that it may have missed events from `first` on. Only a broker that gets the whole stream
+    /// knows where they end. Any other reports the rest of the source's incarnation.
     fn report_missed(&mut self, number: u64, first: Option<Position>, base: &mut Base, net: &mut Network) {
         let Some(fetch) = self.fetches.get(&number) else { return };
         let (&AuditFetch { origin, after, lost_until, .. }, loss) = (fetch, loss_during(fetch, base.readers));
@@ -447,7 +447,7 @@ impl Auditor {
             None => after,
         };
         let until = match base.readers.cursors().get(&origin) {
-            Some(cursor) if !base.sources.serves(origin) => {
+            Some(cursor) if !base.sources.knows_head(origin) => {
                 Position { incarnation: cursor.prompt().incarnation.saturating_add(1), number: 0 }
             }
             _ => base.sources.head(origin),

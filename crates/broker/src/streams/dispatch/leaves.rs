@@ -205,6 +205,11 @@ impl Streams {
         if matches!(message, StreamMessage::Offer { .. } | StreamMessage::Signal(_)) {
             self.replays.end_earlier_relays(leaf, frame.id.incarnation, base!(self), net);
         }
+        if matches!(message, StreamMessage::Feed(_) | StreamMessage::Relay(_) | StreamMessage::Signal(Signal::Audit(_)))
+            && net.interest.leaves.control_capable_leaf(link) != Some(leaf)
+        {
+            self.sources.expire_selections(link, net);
+        }
         let origin = (leaf, stream);
         if !matches!(message, StreamMessage::ProxyEnded { .. }) {
             self.sources.note_release_of_sender(frame.id, outlets!(self), net);

@@ -12,11 +12,11 @@ use super::outlets::Outlets;
 use super::response::Response;
 use super::source::ReaderState;
 use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::signals::{Incoming, RESPONSE_SILENCE};
-use crate::{BrokerId, Position, Time};
+use crate::{BrokerId, LinkId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -37,6 +37,8 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 pub(super) const LEGACY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a fetch checks whether the leaf has acknowledged the interest.
 const INTEREST_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interest version of a fetch that no further response may join.
+const EXPIRED_SELECTION: u64 = u64::MAX;
 
 /// Identifies a fetch by its stream, whether it has a filter, and its number.
 type Key = (Origin, bool, u64);
@@ -168,6 +170,19 @@ impl LeafFetches {
 impl Sources {
     fn interest_version_for(&self, origin: Origin, net: &Network) -> u64 {
         if self.streams[origin].is_partial { net.interest.version() } else { 0 }
+    }
+
+    /// Keeps later responses from sharing the fetches that the partial streams below a link have begun to answer. A
+    /// [lower reader](super::lower_readers) changes what those select, without a change of this broker's interest.
+    pub(crate) fn expire_selections(&mut self, link: LinkId, net: &Network) {
+        for leaf in net.interest.leaves.sources.leaves_on(link) {
+            let origin = (leaf, Stream::Durable);
+            for (_, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
+                if self.streams[origin].is_partial && !matches!(fetch.state, State::Unsent(_)) {
+                    fetch.interest_version = EXPIRED_SELECTION;
+                }
+            }
+        }
     }
 
     /// Continues a response with events from a leaf broker. `since` applies if the response has no position yet.

@@ -84,6 +84,11 @@ impl Sources {
         !source.is_partial && source.evicted.is_some_and(|(evicted, _)| evicted.number == 0)
     }
 
+    /// Whether this broker serves a stream, and its leaf withholds none of its new events.
+    pub(super) fn knows_head(&self, origin: Origin) -> bool {
+        self.serves(origin) && !self.streams[origin].is_partial
+    }
+
     pub(super) fn head(&self, origin: Origin) -> Position {
         self.streams[origin].head()
     }
