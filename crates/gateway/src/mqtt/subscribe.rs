@@ -225,9 +225,15 @@ impl Connection {
                     let name = number.to_string();
                     // A broker before 0.1.3 refuses both extensions, and the subscription works without them.
                     let following = client.command_ext(CommandExt::FollowRetained);
-                    join(following, subscribe_live(&client, &name, subscription.selection.filter)).await.1?;
-                    if retrieves {
-                        let _ = client.command_ext(CommandExt::RetrieveMissed { name: name.into() }).await;
+                    let subscribing = subscribe_live(&client, &name, subscription.selection.filter);
+                    let retrieve = || client.command_ext(CommandExt::RetrieveMissed { name: name.as_str().into() });
+                    // This request does not wait for the propagation, during which an audit would report a gap.
+                    let retrieving = async { retrieves && retrieve().await.is_err() };
+                    let (_, (subscribed, is_refused)) = join(following, join(subscribing, retrieving)).await;
+                    subscribed?;
+                    // It can overtake the subscription if the client's queue is full.
+                    if is_refused {
+                        let _ = retrieve().await;
                     }
                     Ok(None)
                 });

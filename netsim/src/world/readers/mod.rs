@@ -112,11 +112,13 @@ impl World {
     fn connect_reader(&mut self, name: &str) {
         let Some(reader) = self.readers.by_name.get_mut(name).filter(|it| it.connection.id.is_none()) else { return };
         let (host, client) = (reader.host, self.clients.new_connection());
-        let request = reader.connect(client);
+        let requests = reader.connect(client);
         self.readers.connections.insert(client, name.into());
         self.oracle.disturb();
         self.feed(host, Input::ClientConnected { client });
-        self.send_from_reader(client, request);
+        for request in requests {
+            self.send_from_reader(client, request);
+        }
     }
 
     fn send_from_reader(&mut self, client: ClientId, purpose: Request) {

@@ -84,15 +84,15 @@ impl Reader {
         format!("{} {} at {}", self.plan.kind.noun(), self.plan.name, hosts[self.host].name)
     }
 
-    /// Returns the first request of a new connection.
-    pub(super) fn connect(&mut self, client: ClientId) -> Request {
+    /// Returns the first requests of a new connection.
+    pub(super) fn connect(&mut self, client: ClientId) -> Vec<Request> {
         self.connection.id = Some(client);
         match self.plan.kind {
-            ReaderKind::Durable => self.opening.clone(),
-            ReaderKind::Table => Request::ReadBlocks,
-            ReaderKind::Replay | ReaderKind::Browser => Request::Replay,
-            ReaderKind::Plain => Request::Subscribe,
-            ReaderKind::CleanSession => Request::FollowRetained,
+            ReaderKind::Durable => vec![self.opening.clone()],
+            ReaderKind::Table => vec![Request::ReadBlocks],
+            ReaderKind::Replay | ReaderKind::Browser => vec![Request::Replay],
+            ReaderKind::Plain => vec![Request::Subscribe],
+            ReaderKind::CleanSession => vec![Request::FollowRetained, Request::Subscribe, Request::RetrieveMissed],
         }
     }
 
@@ -166,15 +166,11 @@ impl Reader {
                 self.opening = Request::Attach;
                 return Ok(Some(Request::Attach));
             }
-            Request::FollowRetained => return Ok(Some(Request::Subscribe)),
-            Request::Subscribe if self.plan.kind == ReaderKind::CleanSession => {
-                return Ok(Some(Request::RetrieveMissed));
-            }
-            Request::Attach | Request::Replay | Request::Subscribe | Request::RetrieveMissed => {
+            Request::Attach | Request::Replay | Request::Subscribe => {
                 self.model.confirm(next_publication);
             }
             Request::Acknowledge(batch) => batch.numbers.into_iter().for_each(|it| self.model.acknowledge(it)),
-            Request::WriteBlock | Request::CommitBlock(..) => {}
+            Request::FollowRetained | Request::RetrieveMissed | Request::WriteBlock | Request::CommitBlock(..) => {}
         }
         Ok(None)
     }
