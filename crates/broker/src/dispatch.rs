@@ -160,6 +160,7 @@ impl Broker {
             | Timer::CheckReplays
             | Timer::SourceUnreachable(..)
             | Timer::RequestFeed
+            | Timer::CheckRetrieval
             | Timer::DropReadAhead(..)
             | Timer::RecordContacts
             | Timer::SendRoster(..)
@@ -190,6 +191,8 @@ impl Broker {
                 if let Some(link) = self.net.interest.give_up_path() {
                     self.close(link, CloseReason::NoPath);
                 }
+                // Subscriptions no longer wait for a path, so a leaf that has never had one is in an outage too.
+                self.streams.on_path_lost(&mut self.net);
                 self.net.interest.check_waits(&self.net.router, &mut self.net.cx);
             }
             Timer::AssignmentDeadline => local.groups.on_assignments_due(&mut local.requests, net),

@@ -75,6 +75,8 @@ pub(crate) enum Timer {
     SourceUnreachable(Origin),
     /// A leaf broker requests the feed for its changed durable subscriptions.
     RequestFeed,
+    /// A leaf broker checks the retrieval of missed messages.
+    CheckRetrieval,
     /// The events that were fetched ahead for this leaf's feed are dropped.
     DropReadAhead(BrokerId),
     /// The log records which sources and homes are still in contact.

@@ -56,6 +56,11 @@ impl Broker {
     }
 
     pub(super) fn on_message_from_parent(&mut self, link: LinkId, message: LeafMessage) -> Result<(), CloseReason> {
+        let is_starting = self.net.interest.uplink.as_ref().is_some_and(|uplink| uplink.last_path().is_empty());
+        if is_starting && self.local.clients.retrieving().next().is_some() {
+            // These subscriptions count from their creation, and not from their confirmation.
+            self.streams.on_path_lost(&mut self.net);
+        }
         let Network { cx, interest, router } = &mut self.net;
         interest.check_parent_message(&message)?;
         match message {

@@ -14,6 +14,7 @@
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
 //! | audited | id |
+//! | hole | source, until |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
@@ -107,6 +108,8 @@ pub(crate) enum Signal {
     },
     /// The audit with this id has reported everything.
     Audited(Position),
+    /// The next events of a source may overtake its events up to this position.
+    Hole(BrokerId, Position),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
     Standby(u64),
     /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
@@ -168,6 +171,7 @@ impl Signal {
             Signal::ContinueAudit { id, source, after } => {
                 (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
             }
+            Signal::Hole(source, until) => (HOLE, smallvec![source.0, until.incarnation, until.number]),
             Signal::Audited(id) => (AUDITED, smallvec![id.incarnation, id.number]),
         }
     }
@@ -213,6 +217,7 @@ impl Signal {
                 source: BrokerId(numbers.number()?),
                 after: numbers.position()?,
             },
+            HOLE => Signal::Hole(BrokerId(numbers.number()?), numbers.position()?),
             AUDITED => Signal::Audited(numbers.position()?),
             _ => return None,
         })

@@ -145,7 +145,7 @@ impl Streams {
 
     pub(crate) fn on_path_lost(&mut self, net: &mut Network) {
         self.leaf_streams.on_path_lost(net);
-        self.retrieval.on_path_changed(None, &mut self.replays, base!(self), net);
+        self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
     }
 
     /// Runs the retrieval on the outputs from index `first` on. Returns whether it has done anything.

@@ -145,5 +145,7 @@ impl Streams {
             let unknown = GivenUp { offset: Position::default(), is_from_log: false };
             self.report_given_up((broker, Stream::Durable), unknown, local, net);
         }
+        self.replays.renew_relays_that_lack(broker, &mut self.pacer, net);
+        self.durables.review_backfills(lower!(self), net);
     }
 }

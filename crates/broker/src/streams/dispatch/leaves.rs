@@ -27,7 +27,7 @@ impl Streams {
         self.sources.send_streams_upstream(outlets!(self), net);
         self.sources.announce_standby(&mut self.pacer, &self.journal, net);
         self.durables.restart_feed(lower!(self), net);
-        self.retrieval.on_path_changed(self.leaf_streams.unaudited_since(net), &mut self.replays, base!(self), net);
+        self.retrieval.on_new_path(self.leaf_streams.unaudited_since(net), &mut self.replays, base!(self), net);
         self.replays.request_relays(net);
         self.leaf_streams.schedule_audits(net);
     }
@@ -135,7 +135,7 @@ impl Streams {
         if stream == Stream::Reliable {
             return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
-        self.retrieval.on_missed(missed.source, missed.first);
+        self.retrieval.on_missed(missed.source, missed.first, &mut net.cx);
         let mut clients = local.clients.subscribed_by(latest, |_| true);
         clients.retain(|client| missed.first == Position::default() || !local.clients.retrieves_all(*client));
         report(gap, Cause::Loss, Audience::of(clients), &mut net.cx);
@@ -277,6 +277,9 @@ impl Streams {
         if let StreamMessage::Live { event, previous } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
         {
+            if self.leaf_streams.note_hole((frame.id.origin, stream), *previous, &net.cx) && stream == Stream::Durable {
+                self.on_hole(frame.id.origin, *previous, local, net);
+            }
             if self.leaf_streams.accept_in_transit(frame.id, stream, *previous, net) {
                 self.deliver_at_leaf(frame.id, stream, &event, Some(link), local, net);
             }
@@ -285,6 +288,18 @@ impl Streams {
             }
         }
         net.interest.forward_up(EventFrame { hop_limit, ..frame }, &mut net.cx);
+    }
+
+    /// Handles a hole in the durable events of a leaf of this site. It concerns the other leaves that get them from here.
+    pub(super) fn on_hole(&mut self, source: BrokerId, until: Position, local: &Recipients, net: &mut Network) {
+        self.retrieval.on_hole(source, until, &local.clients, &net.cx);
+        let leaves = &net.interest.leaves;
+        let body = StreamMessage::Signal(Signal::Hole(source, until)).to_bytes(Stream::Durable, None);
+        for (link, _, filters) in leaves.interests().filter(|(link, ..)| leaves.link_to_source(source) != Some(*link)) {
+            if leaves.stated(link).supports(Capability::Holes) && filters.iter().next().is_some() {
+                leaves.send_to_child(link, net.cx.next_control_id(), body.clone(), &mut net.cx);
+            }
+        }
     }
 
     /// Ends the streams of all leaf brokers that were reached over a link that has closed.

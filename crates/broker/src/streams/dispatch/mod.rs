@@ -273,6 +273,7 @@ impl Streams {
                 let supply = if is_lost { Supply::Lost } else { Supply::Complete };
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }
+            Signal::Hole(source, until) if is_leaf => self.on_hole(source, until, local, net),
             Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, &net.cx),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
@@ -312,6 +313,7 @@ impl Streams {
             | Signal::Inquiry(_)
             | Signal::Outcome { .. }
             | Signal::Audited(_)
+            | Signal::Hole(..)
             | Signal::Witness(_) => net.cx.counters.strays += 1,
         }
     }

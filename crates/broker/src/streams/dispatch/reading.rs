@@ -310,9 +310,10 @@ impl Streams {
         }
         let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
         self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
-        let is_history = self.journal.is_only_table_history(latest, cx);
-        let mut audience =
-            self.durables.audience(gap, |_, created| !is_history || created.is_none(), &mut self.journal, cx);
+        let mut audience = match self.journal.is_only_history(latest, cx) {
+            true => self.durables.audience_of_history(lost.is_none(), &mut self.journal),
+            false => self.durables.audience(gap, |_, _| true, &mut self.journal, cx),
+        };
         audience.clients.extend(local.clients.subscribed_by(latest, |_| true));
         audience.has_others = self.replays.archive.covers(origin);
         report(gap, Cause::Loss, audience, cx);
@@ -331,7 +332,7 @@ impl Streams {
         let scope = self.sources.run_scopes.of_gap(Stream::Reliable, gap);
         let may_match = |filter: &Filter| scope.as_ref().is_none_or(|scope| scope.overlaps(filter));
         // A history has no reliable events.
-        let is_history = self.journal.is_only_table_history(latest, cx);
+        let is_history = self.journal.is_only_history(latest, cx);
         let wants = |filter: &Filter, created| !is_history && created <= Some(latest) && may_match(filter);
         let mut audience = self.durables.audience(gap, wants, &mut self.journal, cx);
         audience.clients.extend(local.clients.subscribed_by(latest, may_match));

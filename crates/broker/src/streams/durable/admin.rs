@@ -67,6 +67,7 @@ impl Durables {
                 let is_catching_up = lower.is_catching_up(net);
                 for info in &mut page.subscriptions {
                     info.is_catching_up = is_catching_up;
+                    info.is_backfilling |= self.is_backfill_behind(&info.name, lower, net);
                 }
                 page.absent_homes = lower.journal.absent_homes(net);
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
@@ -128,6 +129,7 @@ impl Durables {
                 let mut info =
                     self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
                 info.is_catching_up = lower.is_catching_up(net);
+                info.is_backfilling |= self.is_backfill_behind(&name, lower, net);
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
             }
             DurableCommand::Update { filter, options, change } => {

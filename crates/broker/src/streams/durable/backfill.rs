@@ -5,20 +5,18 @@
 //! only from the replay, which keeps each source in order. The ledger has the last event of each source, so a restart
 //! resumes there.
 //!
-//! An unreachable source is reported as a gap. If its stream has passed events that the subscription left to the
-//! replay, nothing else can bring them, so the backfill stays open until that source returns, and then catches up
-//! again.
+//! An unreachable source is reported as a gap without an end, and its events follow when it returns. The
+//! [handover](super::handover) decides when the backfill ends.
 
+use super::handover::Debts;
 use super::redelivery::ScheduledTask;
 use super::{Durables, Lower};
 use crate::context::Context;
-use crate::envelope::is_same_run;
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Stream, is_same_run};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::base;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::streams::readers::Readers;
 use crate::streams::replay::{BackfillGap, Selection};
 use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, EventId, Position, RequestId, Time};
@@ -27,26 +25,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Reaches back beyond any log.
-const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// After a restart, a backfill waits this long, so that brokers which are about to be linked do not count as
 /// unreachable.
 const RESUME_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Backfill {
-    name: Arc<str>,
+    pub(super) name: Arc<str>,
     /// The last position of the replay, if it has not been acknowledged because the disk is busy.
     unacknowledged: Option<Position>,
     requested: Option<Requested>,
     /// The sources that the replay has reported as unreachable.
-    unreachable: BTreeSet<BrokerId>,
-    /// Whether one of those sources has answered since.
-    has_source_returned: bool,
-    /// Whether the replay has caught up with all other sources.
-    is_caught_up: bool,
-    /// Whether that was at a leaf without a path to the core, which does not know all sources.
-    needs_path: bool,
+    pub(super) unreachable: BTreeSet<BrokerId>,
+    pub(super) stage: Stage,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Stage {
+    Fetching,
+    /// The replay has all that is available. A leaf may still wait for a path, or for its feed.
+    CaughtUp,
+    HandingOver(Debts),
 }
 
 /// The moment at which a backfill was requested, if it replaces no unacknowledged events. A restart forgets it.
@@ -63,10 +62,6 @@ impl Backfill {
     fn position_at_request(&self, source: BrokerId) -> Option<&Position> {
         self.requested.as_ref()?.positions.get(&source)
     }
-}
-
-fn is_offline(net: &Network) -> bool {
-    net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().is_empty())
 }
 
 fn client_of(output: &Output) -> Option<ClientId> {
@@ -139,9 +134,9 @@ impl Durables {
         }
     }
 
-    /// Whether a backfill has all that is available, and only waits for an unreachable source.
+    /// Whether a backfill has once had all that was available.
     pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
-        self.backfills.values().any(|backfill| *backfill.name == *name && backfill.is_caught_up)
+        self.backfills.values().any(|backfill| *backfill.name == *name && !matches!(backfill.stage, Stage::Fetching))
     }
 
     /// The client of the replay that fetches a subscription's history, while it runs.
@@ -164,23 +159,13 @@ impl Durables {
         self.interrupted_backfills.retain(|it| it != name);
         let sources = lower.readers.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
         let positions = sources.map(|((source, _), at)| (source, at)).collect();
-        self.start_backfill(
-            name,
-            is_harmless.then_some(Requested { at: net.cx.now, positions, losses: BTreeSet::new() }),
-            lower,
-            net,
-        );
-    }
-
-    fn start_backfill(&mut self, name: &Arc<str>, requested: Option<Requested>, lower: &mut Lower, net: &mut Network) {
+        let requested = is_harmless.then_some(Requested { at: net.cx.now, positions, losses: BTreeSet::new() });
         let Some(subscription) = lower.journal.ledger().subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
         if self.backfills.values().any(|backfill| backfill.name == *name) {
             return;
         }
-        let passed =
-            (net.cx.uptime().since(Time(0)) + lower.journal.ledger().downtime).saturating_sub(reach.measured_at);
-        let since = reach.since.map_or(FOREVER, |since| since.min(FOREVER) + passed);
+        let since = reach.length(lower.journal.lifetime(&net.cx));
         let id = |(&origin, at): (_, &Position)| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         let mut after: Vec<EventId> = subscription.details.backfilled.iter().map(id).collect();
         // The subscription reads this broker's own events straight from the log.
@@ -192,11 +177,10 @@ impl Durables {
             unacknowledged: None,
             requested,
             unreachable: BTreeSet::new(),
-            has_source_returned: false,
-            is_caught_up: false,
-            needs_path: false,
+            stage: Stage::Fetching,
         };
         self.backfills.insert(client, backfill);
+        self.schedule_review(&mut net.cx);
         lower.replays.on_replay(
             (client, name.clone()),
             RequestId(0),
@@ -215,8 +199,7 @@ impl Durables {
         }
     }
 
-    /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has ended or
-    /// restarted.
+    /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has advanced.
     pub(crate) fn take_backfill_outputs(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
         for gap in lower.replays.take_backfill_gaps() {
             self.learn_from_gap(gap);
@@ -235,19 +218,15 @@ impl Durables {
             match output {
                 Output::DeliverDurably { at, delivery, durable, age, .. } => {
                     backfill.unacknowledged = Some(at);
-                    backfill.has_source_returned |= durable && backfill.unreachable.contains(&delivery.id.origin);
                     let is_remote = durable && delivery.id.origin != net.cx.identity.id;
                     if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
                         let record = LogRecord::Backfilled { name: name.clone(), id: delivery.id, age };
                         self.append_for(vec![name], &record, (delivery.id, age), &event, lower.journal, &mut net.cx);
                     }
                 }
+                // Each new relay repeats the report.
+                Output::Gap { gap, .. } if gap.is_unreachable() && !backfill.unreachable.insert(gap.until.origin) => {}
                 Output::Gap { gap, .. } => {
-                    if gap.is_unreachable() {
-                        backfill.unreachable.insert(gap.until.origin);
-                    } else {
-                        backfill.has_source_returned |= backfill.unreachable.contains(&gap.until.origin);
-                    }
                     let requested_at = backfill.position_at_request(gap.until.origin);
                     let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
                     let is_loss = backfill.requested.as_ref().is_some_and(|it| it.losses.contains(&gap.until));
@@ -262,46 +241,15 @@ impl Durables {
                         self.record_gap(&name, gap, lower.journal, &mut net.cx);
                     }
                 }
-                Output::CaughtUp { .. } => (backfill.is_caught_up, backfill.needs_path) = (true, is_offline(net)),
+                Output::CaughtUp { .. } => backfill.stage = Stage::CaughtUp,
                 _ => {}
             }
         }
-        let has_changes = self.conclude_backfills(lower, net);
+        let has_changes = self.advance_backfills(lower, net);
         if has_outputs {
             self.acknowledge_backfills(lower, net);
         }
         has_outputs || has_changes
-    }
-
-    /// Ends the backfills that are complete, and restarts those whose missing source has returned. Returns whether
-    /// there were any.
-    fn conclude_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
-        let mut concluded = Vec::new();
-        for (client, backfill) in self.backfills.iter().filter(|(_, it)| it.is_caught_up) {
-            let (awaited, key) =
-                (awaited_sources(backfill, lower.readers, lower.journal), (*client, backfill.name.clone()));
-            // A leaf broker has no routes, so only its relay shows that a source is back.
-            let is_back = |source| {
-                lower.readers.can_fetch_from(source, lower.sources, net)
-                    || lower.replays.has_answered_relay(&key, source)
-            };
-            let has_found_path = backfill.needs_path && !is_offline(net);
-            if backfill.has_source_returned || has_found_path || awaited.iter().copied().any(is_back) {
-                concluded.push((backfill.name.clone(), Some(backfill.requested.clone())));
-            } else if awaited.is_empty() && !backfill.needs_path {
-                concluded.push((backfill.name.clone(), None));
-            }
-        }
-        let has_changes = !concluded.is_empty();
-        for (name, restart) in concluded {
-            self.stop_backfill(&name, lower, net);
-            match restart {
-                // A replay announces only once that it has caught up.
-                Some(requested) => self.start_backfill(&name, requested, lower, net),
-                None => lower.journal.append(&LogRecord::BackfillEnded { name }, None, OnCommit::Nothing, &mut net.cx),
-            }
-        }
-        has_changes
     }
 
     /// Lets the replays continue, if the disk keeps up.
@@ -315,17 +263,4 @@ impl Durables {
             lower.replays.acknowledge_replay(&key, upto, base!(lower), net);
         }
     }
-}
-
-/// The unreachable sources whose streams may have passed events that the subscription has left to its backfill.
-fn awaited_sources(backfill: &Backfill, readers: &Readers, journal: &Journal) -> Vec<BrokerId> {
-    let Some(subscription) = journal.ledger().subscriptions.get(&backfill.name) else { return Vec::new() };
-    let is_awaited = |((source, stream), read): &(Origin, Position)| {
-        let covered = backfill.position_at_request(*source).max(subscription.details.backfilled.get(source));
-        *stream == Stream::Durable
-            && backfill.unreachable.contains(source)
-            && !journal.is_retired(*source)
-            && *read > covered.copied().unwrap_or_default()
-    };
-    readers.offsets().filter(is_awaited).map(|((source, _), _)| source).collect()
 }

@@ -26,7 +26,8 @@ impl Durables {
                 wanted.extend(self.sets.wanted(name).into_iter().map(|(since, it)| (to_local(since), it)));
                 continue;
             }
-            let created = self.created.get(name).copied().unwrap_or_default();
+            let created =
+                self.created.get(name).filter(|_| !self.histories.contains_key(name)).copied().unwrap_or_default();
             let start = |new| match self.replaced_filters.get(name) {
                 Some((changed, old)) if !old.conjunctions().iter().any(|old| overlaps(old, new)) => *changed,
                 _ => created,

@@ -40,7 +40,7 @@ impl Durables {
         Audience { has_sessions, ..audience }
     }
 
-    fn audience_named<'a>(&self, names: Vec<Arc<str>>, journal: &'a mut Journal) -> Audience<'a> {
+    pub(super) fn audience_named<'a>(&self, names: Vec<Arc<str>>, journal: &'a mut Journal) -> Audience<'a> {
         let consumers = Audience::of(names.iter().flat_map(|name| self.consumers_of(name)));
         Audience { stored: Some((Subscriptions::Named(names), journal)), ..consumers }
     }

@@ -74,9 +74,13 @@ impl Durables {
         let is_excluded = |name: &Arc<str>| {
             let subscription = journal.ledger().subscriptions.get(name);
             self.created.get(name).is_some_and(|created| *created > latest)
+                && !(is_durable && self.is_in_history(name, age, journal, cx))
                 || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
         };
         let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
+        if is_durable {
+            self.owe_to_backfills(id, &excluded, cx.now);
+        }
         let cutoff = SetClock::read(cx).latest_publish_time(least_age);
         let mut hits = self.sets.matches(event, cutoff);
         excluded.extend(hits.extract_if(.., |hit| hit.names.is_empty()).map(|hit| hit.set));

@@ -12,6 +12,7 @@ mod counting;
 mod delivery;
 mod feed;
 mod gaps;
+mod handover;
 mod homes;
 mod inspect;
 mod intake;
@@ -36,7 +37,7 @@ pub(crate) use intake::Arrival;
 pub(crate) use retained::Urgency;
 
 use super::gaps::{Audience, Cause, report};
-use super::journal::{Deferral, Journal, LogRecord, OnCommit, read_entry, report_unreadable_entry};
+use super::journal::{BackfillRange, Deferral, Journal, LogRecord, OnCommit, read_entry, report_unreadable_entry};
 use super::leaf::LeafStreams;
 use super::pacing::Pacer;
 use super::readers::Readers;
@@ -74,6 +75,8 @@ pub(crate) struct Durables {
     waiting_scans: VecDeque<Scan>,
     /// The creation times of the subscriptions that this incarnation has created.
     created: BTreeMap<Arc<str>, Time>,
+    /// The [histories](handover) of the subscriptions that this incarnation has moved into the past.
+    histories: BTreeMap<Arc<str>, BackfillRange>,
     /// For a subscription whose filter has changed: the time, and the filter that the feed has served before.
     replaced_filters: BTreeMap<Arc<str>, (Time, Arc<Filter>)>,
     /// The filters of the subscriptions that are not sets.

@@ -35,6 +35,8 @@ pub(super) enum ScheduledTask {
     Handover,
     /// A backfill resumes after a restart.
     Backfill,
+    /// The open backfills review their sources.
+    ReviewBackfills,
     /// A failed count of backlogs is repeated. It belongs to no subscription.
     Count,
     /// The next subscription names are announced. It belongs to no subscription.
@@ -148,6 +150,7 @@ impl Durables {
                 (ScheduledTask::AckTimeout(client), _) => self.check_ack_timeout(client, &name, &mut net.cx),
                 (ScheduledTask::SessionRead, _) => self.sessions.end_session_read(&name),
                 (ScheduledTask::Backfill, _) => self.resume_backfill(&name, false, lower, net),
+                (ScheduledTask::ReviewBackfills, _) => self.review_backfills(lower, net),
                 (ScheduledTask::Dropped, _) => self.report_dropped(lower.journal, &mut net.cx),
                 (ScheduledTask::ReadOverdue, _) => self.on_read_overdue(lower.journal, &mut net.cx),
                 (ScheduledTask::Distribute(read), _) => self.distribute_read(read, lower.journal, net),

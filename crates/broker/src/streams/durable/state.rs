@@ -94,7 +94,7 @@ impl Durables {
     }
 
     /// Whether a client has asked for a subscription's state, which a table does before it creates the subscription.
-    pub(super) fn is_used_by_table(&self, name: &str) -> bool {
+    fn is_used_by_table(&self, name: &str) -> bool {
         self.clients.values().filter_map(|it| it.state.as_ref()).any(|(other, _)| **other == *name)
     }
 

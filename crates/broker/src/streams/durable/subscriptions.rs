@@ -313,6 +313,9 @@ impl Durables {
         let (is_new, has_new_filter) = (existing.is_none(), existing.is_none_or(|it| it.filter != *filter));
         let had_no_backlog = existing.is_none_or(|it| it.waiting == 0 && !it.details.needs_count);
         let has_new_interest = has_new_filter && existing.is_none_or(|it| it.set.is_none());
+        if matches!(seek, Some(Seek::End | Seek::Network { .. })) {
+            self.histories.remove(name);
+        }
         // The cursor of a drained subscription may be far behind, and a new filter must not match the events since.
         let is_drained = existing.is_some_and(|it| it.is_drained(lower.journal.ledger().last_missing));
         let seek = seek.or((has_new_filter && is_drained).then_some(Seek::End));
@@ -320,12 +323,7 @@ impl Durables {
         if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
             self.end_consumers(name, None, &mut net.cx);
         }
-        if let Some(Seek::Network { reach, .. }) = &seek
-            && self.is_used_by_table(name)
-        {
-            // A table also needs the history of the sources that this broker meets after the backfill.
-            lower.journal.note_table_history(reach.since);
-        } else if is_new {
+        if is_new {
             self.created.insert(name.clone(), net.cx.now);
         }
         if has_new_interest {
@@ -389,6 +387,7 @@ impl Durables {
         self.remove_durable(name, net);
         self.delete_set(name, net);
         self.created.remove(name);
+        self.histories.remove(name);
         self.replaced_filters.remove(name);
         self.end_consumers(name, Some(client), &mut net.cx);
         self.stop_backfill(name, lower, net);

@@ -7,6 +7,7 @@ use super::lineage::{Branch, Run};
 use super::retained::RetainedRecord;
 use crate::envelope::ArchiveEntry;
 use crate::envelope::{Origin, Stream, Trail};
+use crate::streams::shared::FOREVER;
 use crate::{BrokerId, EventId, Gap, Position, Recovered, Time};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bytes::Bytes;
@@ -165,6 +166,13 @@ pub(crate) struct BackfillRange {
     pub(crate) measured_at: Duration,
     /// An event after which its origin continues, whatever `since` says.
     pub(crate) after: Option<EventId>,
+}
+
+impl BackfillRange {
+    /// The age of the oldest event to fetch, when the broker's running time plus downtime is `lifetime`.
+    pub(crate) fn length(&self, lifetime: Duration) -> Duration {
+        self.since.map_or(FOREVER, |since| since.min(FOREVER) + lifetime.saturating_sub(self.measured_at))
+    }
 }
 
 /// The effect of retention on one subscription.

@@ -114,8 +114,8 @@ pub(crate) struct Journal {
     awaited_marker: Position,
     /// Whether there are durable subscriptions from earlier incarnations.
     has_old_subscriptions: bool,
-    /// The longest history with which a stored table has started in this incarnation.
-    table_history: Duration,
+    /// The longest history that a subscription has been given in this incarnation.
+    longest_history: Duration,
     /// Sources that are recorded when the log has begun.
     unrecorded_sources: BTreeSet<BrokerId>,
     /// The brokers whose entries in the roster are not in the log yet.
@@ -338,19 +338,19 @@ impl Journal {
         cx.uptime().since(stored) + downtime.saturating_sub(history.downtime_before(at).unwrap_or(*downtime))
     }
 
-    /// Makes the first contact with a source reach back by the history of a new stored table.
-    pub(super) fn note_table_history(&mut self, since: Option<Duration>) {
-        self.table_history = self.table_history.max(since.unwrap_or(FOREVER).min(FOREVER));
+    /// Makes the first contact with a source reach back by the history of a subscription.
+    pub(super) fn note_history(&mut self, since: Option<Duration>) {
+        self.longest_history = self.longest_history.max(since.unwrap_or(FOREVER).min(FOREVER));
     }
 
-    /// Whether only the history of a new stored table reaches back to a time.
-    pub(super) fn is_only_table_history(&self, time: Time, cx: &Context) -> bool {
-        !self.table_history.is_zero() && !self.has_old_subscriptions && time <= cx.started_at
+    /// Whether only the history of a subscription reaches back to a time.
+    pub(super) fn is_only_history(&self, time: Time, cx: &Context) -> bool {
+        !self.longest_history.is_zero() && !self.has_old_subscriptions && time <= cx.started_at
     }
 
     /// The age of the oldest event that a local subscription can want.
     pub(super) fn interested_since(&self, cx: &Context) -> Duration {
-        self.subscribed_since(cx) + self.table_history
+        self.subscribed_since(cx) + self.longest_history
     }
 
     /// The time since this log's first run began.

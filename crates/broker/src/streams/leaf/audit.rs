@@ -61,7 +61,7 @@ struct HeldAudit {
 #[derive(Debug)]
 struct Outage {
     /// The core broker that the leaf had. Events that reached it before `start` have arrived.
-    core: BrokerId,
+    core: Option<BrokerId>,
     start: Time,
     /// The last event of each source before the outage, and the time of its arrival.
     after: Vec<(BrokerId, Position, Time)>,
@@ -74,7 +74,7 @@ impl Outage {
     fn audited_from(&self, stream: Stream, net: &Network) -> Time {
         // The former core broker may have been cut off from a source for this long without reporting it.
         let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
-        if self.core == core_of(net) { self.start } else { before(self.start, lag) }
+        if self.core.is_none_or(|core| core == core_of(net)) { self.start } else { before(self.start, lag) }
     }
 }
 
@@ -84,12 +84,14 @@ impl LeafStreams {
         Some(self.audits.outages[Stream::Durable as usize].as_ref()?.audited_from(Stream::Durable, net))
     }
 
-    /// Records a hole, if a lower leaf's event follows a position that has not arrived here.
-    pub(super) fn note_hole(&mut self, origin: Origin, previous: Position, cx: &Context) {
+    /// Records a hole, if a lower leaf's event follows a position that has not arrived here. Returns whether it does.
+    pub(crate) fn note_hole(&mut self, origin: Origin, previous: Position, cx: &Context) -> bool {
         let last = self.audits.received.get(&origin).map_or_else(Position::default, |(last, _)| *last);
-        if last < previous && previous.number > 0 {
+        let is_hole = last < previous && previous.number > 0;
+        if is_hole {
             self.audits.holes.insert(origin, (last, cx.now));
         }
+        is_hole
     }
 
     /// Records an event of a stream that has come from the parent or from a lower leaf.
@@ -110,11 +112,11 @@ impl LeafStreams {
         }
     }
 
-    /// Records that this leaf has lost its path to the core, if it has ever had one.
+    /// Records that this leaf has lost its path to the core, or has started without one.
     pub(crate) fn on_path_lost(&mut self, net: &Network) {
-        let Some(&core) = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last()) else { return };
+        let core = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last().copied());
         let margin = QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip());
-        let start = before(net.cx.now, margin);
+        let start = if core.is_some() { before(net.cx.now, margin) } else { net.cx.started_at };
         let Audits { received, outages, .. } = &mut self.audits;
         for stream in Stream::ALL {
             let last = received.iter().filter(|((_, of), _)| *of == stream);

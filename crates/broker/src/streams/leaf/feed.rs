@@ -116,6 +116,10 @@ impl LeafStreams {
         reports_end && !self.feed.is_caught_up
     }
 
+    pub(crate) fn has_feed_begun(&self) -> bool {
+        self.feed.received > 0
+    }
+
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
     /// Returns true if the caller has to request a new feed now.
     pub(crate) fn adapt_feed(

@@ -61,7 +61,6 @@ impl LeafStreams {
         previous: Position,
         net: &mut Network,
     ) -> bool {
-        self.note_hole((id.origin, stream), previous, &net.cx);
         self.note_arrival(id, stream, &net.cx);
         let is_new = match net.parent_supports(Capability::Signals) {
             true => !self.has_delivered(id, stream, &net.cx),

@@ -17,6 +17,7 @@ mod feed;
 mod fetch;
 mod read_ahead;
 mod relay;
+mod relaying;
 mod resume;
 mod standby;
 mod starts;
@@ -26,8 +27,8 @@ mod tests;
 
 pub(crate) use archived::Finding;
 pub(crate) use feed::{ACK_BATCH, ACK_BATCH_BYTES};
-pub(crate) use relay::{Relayed, is_relay};
-pub(crate) use resume::BackfillGap;
+pub(crate) use relay::{Relay, RelayState, Relayed, is_relay};
+pub(crate) use resume::{BackfillGap, Reach};
 
 use super::archive::Archive;
 use super::base::Base;
@@ -52,7 +53,7 @@ use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use read_ahead::ReadAhead;
-use relay::{Relay, Relays};
+use relay::Relays;
 use standby::Standby;
 use starts::Starts;
 use std::collections::{BTreeMap, BTreeSet};
@@ -463,8 +464,6 @@ impl Replays {
         net: &mut Network,
     ) -> Arc<Filter> {
         let asks_leaves = match target {
-            // The events that leaves have not sent yet reach the clients of a retrieval as new ones.
-            Target::Client if key.0 == RETRIEVAL_CLIENT => false,
             Target::Client => !since.is_zero() || !after.is_empty() || self.is_backfill(key.0),
             Target::Feed(..) | Target::Archive | Target::Audit(_) => false,
             Target::Relay(_, relay) => relay.number & LIVE_RELAY_BIT == 0,
@@ -496,7 +495,9 @@ impl Replays {
         let mut reading = self.begin_reading(key, target, bookmark, net).map(Box::new);
         let mut sources = BTreeMap::new();
         if let Some(reading) = &mut reading {
-            let named = after.iter().filter(|(_, at)| *at != Position::default()).map(|(source, _)| *source);
+            let is_relay = matches!(target, Target::Relay(..));
+            let named =
+                after.iter().filter(|(_, at)| is_relay || *at != Position::default()).map(|(source, _)| *source);
             (reading.asks_all, reading.named) = (asks_leaves, named.collect());
         } else if target != Target::Archive {
             let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);

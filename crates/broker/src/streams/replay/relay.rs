@@ -4,36 +4,30 @@
 //! replay and **relay** the result, in numbered messages as for a [feed](super::feed). After a change of path or a
 //! missing message, the leaf requests a new relay that continues after the positions it has reached.
 //!
-//! If there is no path, or the core broker is too old to answer, the relay reports the sources as unreachable.
-//! It then gets new durable events as they pass, and a later relay skips those.
+//! If there is no path or no answer, the relay reports the sources as unreachable. The events of the leaf's own site
+//! are then delivered **early**, as they pass, and a later relay skips them. Those from the core wait for that relay,
+//! unless the path cannot relay at all.
 
 use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
-use super::{Key, Replays, Selection, Target};
+use super::{Key, Reach, Replays};
 use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::is_bookmark;
 use crate::envelope::reserved::{FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
-use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
+use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::Readers;
 use crate::streams::shared::{core_of, event_id, gap_of};
-use crate::streams::sources::Sources;
-use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
+use crate::{BrokerId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// The most relays that a core broker runs for one leaf.
-const MAX_RELAYS: usize = 1_024;
 /// A relay that has not caught up is queried after this long without a message.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A leaf's interest has followed its request for a relay after this long, or three round trips.
-const INTEREST_DELAY: Duration = Duration::from_secs(2);
 /// The most bytes of new events that are buffered while a request has no answer.
 const MAX_HELD_BYTES: usize = 16 << 20;
 /// The most ids of events that are remembered because a later relay must skip them.
@@ -54,8 +48,9 @@ pub(super) struct Relays {
 
 /// A leaf broker's state for the relay of one replay.
 #[derive(Debug, Default)]
-pub(super) struct Relay {
-    state: State,
+pub(crate) struct Relay {
+    state: RelayState,
+    requested_at: Time,
     /// The number of the current request, or 0 before the first.
     number: u64,
     received: u64,
@@ -69,22 +64,30 @@ pub(super) struct Relay {
     /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
     offset: BTreeMap<BrokerId, Position>,
-    /// The sources that have answered since they were last reported as unreachable.
+    /// The sources that have answered the current request since they were last reported as unreachable.
     answered: BTreeSet<BrokerId>,
+    /// The sources that have been reported as unreachable in answer to that request.
+    reported: BTreeSet<BrokerId>,
     /// The sources whose events have reached the replay's time window, or that it reads from a position.
     in_window: BTreeSet<BrokerId>,
-    /// New events that are delivered if the request gets no answer.
+    /// New events that are delivered early if the request gets no answer.
     held: Held,
     delivered_early: BTreeSet<EventId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+pub(crate) enum RelayState {
     /// The leaf waits for a path, or for the first message.
     #[default]
     Requested,
     Running,
-    Unavailable,
+    CaughtUp,
+    /// There is no path, or the answer is late.
+    Overdue,
+    /// The core broker has no room for the relay.
+    Refused,
+    /// A broker on the path is too old to relay.
+    Unsupported,
 }
 
 #[derive(Debug, Default)]
@@ -111,7 +114,66 @@ impl Relay {
     }
 
     fn unreachable(&self, source: BrokerId) -> Gap {
-        Gap::unreachable(event_id(source, self.offset.get(&source).copied().unwrap_or_default()))
+        Gap::unreachable(event_id(source, self.position(source)))
+    }
+
+    pub(crate) fn state(&self) -> RelayState {
+        self.state
+    }
+
+    /// Whether a backlog may be on its way.
+    pub(crate) fn is_behind(&self) -> bool {
+        matches!(self.state, RelayState::Requested | RelayState::Running)
+    }
+
+    pub(crate) fn position(&self, source: BrokerId) -> Position {
+        self.offset.get(&source).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (BrokerId, Position)> {
+        self.offset
+            .iter()
+            .map(|(source, at)| (*source, *at))
+            .filter(|(_, at)| *at != Position::default() && !is_bookmark(*at))
+    }
+
+    pub(crate) fn has_reported(&self, source: BrokerId) -> bool {
+        self.reported.contains(&source)
+    }
+
+    /// Whether a source is unreachable, as far as the relay knows.
+    pub(crate) fn is_absent(&self, source: BrokerId) -> bool {
+        self.has_reported(source) && !self.answered.contains(&source)
+    }
+
+    /// Whether the core broker has said nothing about a source, and so no longer expects it. A relay from an archive
+    /// mentions only the sources with events or gaps.
+    pub(crate) fn has_omitted(&self, source: BrokerId) -> bool {
+        !self.has_reported(source) && !self.answered.contains(&source) && !self.reads_archive()
+    }
+
+    fn reads_archive(&self) -> bool {
+        self.offset.values().any(|at| is_bookmark(*at))
+    }
+
+    /// See [`Replays::reach`].
+    pub(super) fn reach(&self, id: EventId, since: Time, has_path: bool) -> Reach {
+        let (source, at) = (id.origin, self.position(id.origin));
+        let is_answered = self.state == RelayState::CaughtUp && since <= self.requested_at;
+        if at >= id.into() {
+            Reach::Reached
+        } else if is_bookmark(id.into()) {
+            let is_obsolete = is_answered && !self.reads_archive() && self.reported.is_empty();
+            if is_obsolete { Reach::Reached } else { Reach::Absent(at) }
+        } else if is_answered && !self.has_reported(source) {
+            if self.has_omitted(source) { Reach::Retired(at) } else { Reach::Reached }
+        } else if !has_path || !(self.is_behind() || self.state == RelayState::CaughtUp) {
+            Reach::Unknown
+        } else if self.is_absent(source) {
+            Reach::Absent(at)
+        } else {
+            Reach::Behind
+        }
     }
 }
 
@@ -132,38 +194,47 @@ fn send_request(request: FeedRequest, net: &mut Network) {
     }
 }
 
+/// The state of a request that has had no answer in time.
+fn unanswered_state(pacer: &Pacer, net: &Network) -> RelayState {
+    let core = core_of(net);
+    let can_relay = net.parent_supports(Capability::ReplayRelay)
+        && (net.supports(core, Capability::ReplayRelay) || pacer.is_paced(core) && !pacer.is_assumed(core));
+    if can_relay { RelayState::Overdue } else { RelayState::Unsupported }
+}
+
+/// Whether an event comes from a lower leaf, or from a leaf on the path.
+fn is_from_site(id: EventId, net: &Network) -> bool {
+    let is_above = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.last_path().contains(&id.origin));
+    net.interest.leaves.link_to_source(id.origin).is_some() || is_above && id.origin != core_of(net)
+}
+
 fn send_cancellation(number: u64, net: &mut Network) {
     let (feed, filter) = (net.cx.own_position(number), Filter::never());
     send_request(FeedRequest { feed, since: Duration::ZERO, after: Vec::new(), filter, starts: Vec::new() }, net);
 }
 
-/// The key of a relay among the core broker's replays.
-fn key_of(leaf: BrokerId, feed: Position) -> Key {
-    (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
-}
-
-/// The leaf broker's side.
 impl Replays {
     fn relay(&mut self, key: &Key) -> Option<&mut Relay> {
         self.replays.get_mut(key)?.relay.as_mut()
     }
 
-    /// Whether a source has answered a replay's relay since it was last reported as unreachable.
-    pub(crate) fn has_answered_relay(&self, key: &Key, source: BrokerId) -> bool {
-        let relay = self.replays.get(key).and_then(|replay| replay.relay.as_ref());
-        relay.is_some_and(|relay| relay.answered.contains(&source))
+    pub(crate) fn relay_of(&self, key: &Key) -> Option<&Relay> {
+        self.replays.get(key)?.relay.as_ref()
     }
 
-    /// All such sources.
-    pub(crate) fn relayed_sources(&self, key: &Key) -> impl Iterator<Item = BrokerId> {
-        let relay = self.replays.get(key).and_then(|replay| replay.relay.as_ref());
-        relay.into_iter().flat_map(|relay| &relay.answered).copied()
-    }
-
-    /// Whether a relay reads an archive, so that only the sources with events or gaps appear in it.
-    pub(crate) fn relays_archive(&self, key: &Key) -> bool {
-        let relay = self.replays.get(key).and_then(|replay| replay.relay.as_ref());
-        relay.is_some_and(|relay| relay.offset.values().any(|at| is_bookmark(*at)))
+    /// Requests a replay's relay again, if it has one. The answer accounts for each of these sources.
+    pub(crate) fn ask_relay_about(
+        &mut self,
+        key: &Key,
+        sources: impl IntoIterator<Item = BrokerId>,
+        net: &mut Network,
+    ) {
+        let Some(relay) = self.relay(key) else { return };
+        for source in sources {
+            // A core broker reports a named source even if it has never met it.
+            relay.offset.entry(source).or_default();
+        }
+        self.request_relay(key, net);
     }
 
     /// The id of a replay's relay, and the number of messages that it has brought.
@@ -187,17 +258,19 @@ impl Replays {
 
     /// Requests the relay for a replay, in place of the previous one.
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
+        let is_backfill = self.is_backfill(key.0);
         let Some(replay) = self.replays.get_mut(key) else { return };
         // The margin covers the request's way to the core. Events that it adds are skipped here.
         let since = replay.window_length(net.cx.now) + request_timeout(net);
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
-        let flag = if replay.asks_leaves && !replay.is_caught_up { 0 } else { LIVE_RELAY_BIT };
+        let flag = if is_backfill || replay.asks_leaves && !replay.is_caught_up { 0 } else { LIVE_RELAY_BIT };
         let number = FIRST_RELAY_NUMBER + flag + self.relays.requests;
         self.relays.requests += 1;
         self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
-        (relay.state, relay.active_at) = (State::Requested, net.cx.now);
+        (relay.state, relay.requested_at, relay.active_at) = (RelayState::Requested, net.cx.now, net.cx.now);
+        (relay.answered, relay.reported) = Default::default();
         (relay.received, relay.acknowledged, relay.bytes, relay.downtime) = (0, 0, 0, Duration::ZERO);
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
@@ -239,7 +312,10 @@ impl Replays {
         if number != relay.received + 1 {
             return self.request_relay(&key, net);
         }
-        (relay.state, relay.received, relay.active_at) = (State::Running, number, now);
+        (relay.received, relay.active_at) = (number, now);
+        if relay.state != RelayState::CaughtUp {
+            relay.state = RelayState::Running;
+        }
         relay.held = Held::default();
         match message {
             Relayed::FeedEvent { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
@@ -248,7 +324,7 @@ impl Replays {
                 relay.offset.insert(id.origin, id.into());
                 relay.answered.insert(id.origin);
                 let age = Age { running: age, downtime: relay.downtime };
-                if relay.is_done || (!event.is_empty() && age.total() <= window) {
+                if relay.state == RelayState::CaughtUp || (!event.is_empty() && age.total() <= window) {
                     relay.in_window.insert(id.origin);
                 }
                 if !relay.delivered_early.remove(&id)
@@ -265,6 +341,7 @@ impl Replays {
                     && relay.offset.get(&until.origin).is_some_and(|at| is_bookmark(*at)) => {}
             Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
                 relay.answered.remove(&until.origin);
+                relay.reported.insert(until.origin);
                 let gap = relay.unreachable(until.origin);
                 report(gap, Cause::Absence, Audience::of([key.0]), &mut net.cx);
             }
@@ -277,7 +354,9 @@ impl Replays {
                 report(gap, Cause::Loss, Audience::of([key.0]), &mut net.cx);
             }
             Relayed::Status { is_caught_up } => {
-                relay.is_done |= is_caught_up;
+                if is_caught_up {
+                    (relay.state, relay.is_done) = (RelayState::CaughtUp, true);
+                }
                 self.check_caught_up(&key, base, net);
             }
         }
@@ -294,7 +373,7 @@ impl Replays {
             let ack = StreamMessage::RelayAck { feed: net.cx.own_position(feed), number };
             net.interest.send_stream_message_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
         }
-        if !relay.is_done {
+        if relay.is_behind() {
             self.check_replay_soon(key, &mut net.cx);
         }
     }
@@ -309,7 +388,11 @@ impl Replays {
     }
 
     pub(crate) fn on_relay_ended(&mut self, feed: Position, net: &mut Network) {
-        if let Some(key) = self.relays.keys.get(&feed.number).cloned() {
+        let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
+        if let Some(relay) = self.relay(&key).filter(|it| it.state == RelayState::Overdue && it.received == 0) {
+            relay.state = RelayState::Refused;
+            self.release_held(&key, net);
+        } else {
             self.request_relay(&key, net);
         }
     }
@@ -323,42 +406,35 @@ impl Replays {
         let silence = net.cx.now.since(relay.active_at);
         let is_unanswered = silence >= request_timeout(net) || !net.parent_supports(Capability::ReplayRelay);
         match relay.state {
-            State::Unavailable => {}
+            RelayState::CaughtUp | RelayState::Overdue | RelayState::Refused | RelayState::Unsupported => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
-            State::Running if relay.is_done || !replay.window.has_room() => {}
+            RelayState::Running if !replay.window.has_room() => {}
             _ if !has_path && !expects_path => {
-                self.on_relay_unavailable(key, base.readers, base.sources, base.journal, net)
+                let state = if net.interest.has_old_parent() { RelayState::Unsupported } else { RelayState::Overdue };
+                self.on_relay_unavailable(key, state, base, net)
             }
-            State::Requested if has_path && is_unanswered => {
-                self.on_relay_unavailable(key, base.readers, base.sources, base.journal, net)
+            RelayState::Requested if has_path && is_unanswered => {
+                self.on_relay_unavailable(key, unanswered_state(base.pacer, net), base, net);
+                self.query_relay(key, base.pacer, net)
             }
-            State::Running if has_path && silence >= STALL_TIMEOUT => self.query_relay(key, base.pacer, net),
-            State::Requested | State::Running => self.check_replay_soon(key, &mut net.cx),
+            RelayState::Running if has_path && silence >= STALL_TIMEOUT => self.query_relay(key, base.pacer, net),
+            RelayState::Requested | RelayState::Running => self.check_replay_soon(key, &mut net.cx),
         }
     }
 
-    /// Tells the client which sources it lacks, and delivers the new events that were held back.
-    fn on_relay_unavailable(
-        &mut self,
-        key: &Key,
-        readers: &Readers,
-        sources: &Sources,
-        journal: &Journal,
-        net: &mut Network,
-    ) {
+    /// Tells the client which sources it lacks.
+    fn on_relay_unavailable(&mut self, key: &Key, state: RelayState, base: &Base, net: &mut Network) {
         let own = net.cx.identity.id;
         let path = net.interest.uplink.as_ref().map_or(&[][..], |uplink| uplink.last_path());
         // The core broker stands for the sources that are not known here. A leaf that has never had a path names
         // itself.
         let stand_in = path.last().copied().unwrap_or(own);
         let mut missing: BTreeSet<BrokerId> =
-            readers.durable_sources(sources, journal, &net.cx).filter(|it| *it != own).collect();
+            base.readers.durable_sources(base.sources, base.journal, &net.cx).filter(|it| *it != own).collect();
         missing.insert(stand_in);
         let has_parent = net.interest.has_path_to_core() || net.interest.has_old_parent();
         let Some(relay) = self.relay(key) else { return };
-        relay.state = State::Unavailable;
-        relay.answered.clear();
-        let held = std::mem::take(&mut relay.held);
+        relay.state = state;
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
             missing.extend(relay.offset.iter().filter(|(_, at)| !is_bookmark(**at)).map(|(source, _)| source));
@@ -366,8 +442,20 @@ impl Replays {
                 report(relay.unreachable(source), Cause::Absence, Audience::of([key.0]), &mut net.cx);
             }
         }
-        self.count_dropped(key, held.dropped, &mut net.cx);
-        for (id, event) in &held.events {
+        self.release_held(key, net);
+    }
+
+    /// Delivers those held events early that no longer wait for the relay.
+    fn release_held(&mut self, key: &Key, net: &mut Network) {
+        let Some(Relay { state, held, .. }) = self.relay(key) else { return };
+        let released = if *state == RelayState::Overdue {
+            held.events.extract_if(.., |(id, _)| is_from_site(*id, net)).collect()
+        } else {
+            let Held { events, dropped, .. } = std::mem::take(held);
+            self.count_dropped(key, dropped, &mut net.cx);
+            events
+        };
+        for (id, event) in &released {
             self.deliver_early(key, *id, event, net);
         }
     }
@@ -379,13 +467,17 @@ impl Replays {
         for key in &keys {
             let Some(relay) = self.relay(key) else { continue };
             match relay.state {
-                State::Running if has_path => {}
-                State::Requested if relay.held.bytes >= MAX_HELD_BYTES => relay.held.dropped += 1,
-                State::Requested => {
+                RelayState::Refused | RelayState::Unsupported => self.deliver_early(key, id, event, net),
+                RelayState::Running | RelayState::CaughtUp if has_path || !is_from_site(id, net) => {}
+                RelayState::Running | RelayState::CaughtUp => self.deliver_early(key, id, event, net),
+                RelayState::Overdue if is_from_site(id, net) => self.deliver_early(key, id, event, net),
+                RelayState::Requested | RelayState::Overdue if relay.held.bytes >= MAX_HELD_BYTES => {
+                    relay.held.dropped += 1
+                }
+                RelayState::Requested | RelayState::Overdue => {
                     relay.held.bytes += event.as_bytes().len() + size_of::<(EventId, Event)>();
                     relay.held.events.push((id, event.unshared()));
                 }
-                State::Running | State::Unavailable => self.deliver_early(key, id, event, net),
             }
         }
         keys.len()
@@ -408,73 +500,5 @@ impl Replays {
         }
         relay.delivered_early.insert(id);
         self.deliver(key, id, event, false, Age::default(), net);
-    }
-}
-
-/// The core broker's side.
-impl Replays {
-    /// Starts a relay for a leaf, or ends it if the filter matches nothing.
-    pub(crate) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest, base: &mut Base, net: &mut Network) {
-        let FeedRequest { feed, since, after, filter, .. } = request;
-        let key = key_of(leaf, feed);
-        self.end_replay(&key, base, net);
-        // The leaf reports a request without an answer to its client.
-        if filter.conjunctions().is_empty()
-            || filter.conjunctions().iter().any(has_reserved_constraint)
-            || self.replays_of(key.0).count() > MAX_RELAYS
-        {
-            return;
-        }
-        self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, base, net);
-        self.send_relay_status(&key, false, net);
-        self.check_replay_soon(&key, &mut net.cx);
-        self.resume_replay(&key, base, net);
-    }
-
-    /// Ends the relays of a leaf's earlier incarnations. Its new path can replace the old one before that has ended.
-    pub(crate) fn end_earlier_relays(&mut self, leaf: BrokerId, incarnation: u64, base: &mut Base, net: &mut Network) {
-        let is_earlier = |key: &&Key| matches!(self.replays[*key].target, Target::Relay(_, relay) if relay.incarnation < incarnation);
-        for key in self.replays_of(ClientId(leaf.0)).filter(is_earlier).cloned().collect::<Vec<_>>() {
-            self.end_replay(&key, base, net);
-        }
-    }
-
-    /// Withdraws a relay's filter once the leaf's own interest covers it. It would draw that leaf's events up the link.
-    pub(super) fn withdraw_relay_interest(&mut self, key: &Key, net: &mut Network) {
-        let Some(replay) = self.replays.get_mut(key) else { return };
-        let (Target::Relay(leaf, _), Some(id)) = (replay.target, replay.interest) else { return };
-        if net.cx.now < replay.created + net.retry_delay(leaf, INTEREST_DELAY) {
-            return self.check_replay_soon(key, &mut net.cx);
-        }
-        if net.interest.leaves.is_wanted_below(leaf, &replay.filter) {
-            replay.interest = None;
-            net.interest.replace_subscriptions(&[], &[(id, replay.filter.clone())], &mut net.router, &mut net.cx);
-        }
-    }
-
-    pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
-        let id = net.cx.next_control_id();
-        self.send_to_feed(key, id, 0, |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up });
-    }
-
-    /// Answers a query with a numbered message, which shows the leaf whether it has missed any.
-    pub(crate) fn on_relay_query(&mut self, leaf: BrokerId, feed: Position, pacer: &mut Pacer, net: &mut Network) {
-        let key = key_of(leaf, feed);
-        match self.replays.get(&key) {
-            Some(replay) => self.send_relay_status(&key, replay.is_caught_up, net),
-            None => pacer.send_signal(leaf, (leaf, Stream::Durable), Signal::Ended(Request::Relay(feed)), net),
-        }
-    }
-
-    pub(crate) fn on_relay_ack(
-        &mut self,
-        leaf: BrokerId,
-        feed: Position,
-        number: u64,
-        base: &mut Base,
-        net: &mut Network,
-    ) {
-        let key = key_of(leaf, feed);
-        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number }, base, net);
     }
 }

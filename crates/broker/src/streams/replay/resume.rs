@@ -9,6 +9,7 @@ use crate::streams::base::Base;
 use crate::streams::journal::Journal;
 use crate::streams::readers::Readers;
 use crate::streams::shared::FOREVER;
+use crate::streams::sources::Sources;
 use crate::{BrokerId, ClientId, EventId, Gap, Position, Time};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;
@@ -26,7 +27,45 @@ pub(crate) struct BackfillGap {
     pub(crate) loss: Option<Gap>,
 }
 
+/// How a replay stands towards a position in a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// It has delivered all matching events up to there.
+    Reached,
+    /// The rest is on its way.
+    Behind,
+    /// The source is unreachable, and the replay is at this position.
+    Absent(Position),
+    /// The source is no longer expected, and the replay is at this position.
+    Retired(Position),
+    /// This leaf has no relay at the moment.
+    Unknown,
+}
+
 impl Replays {
+    /// Compares a replay with a position that this broker's cursor or feed has reached by the time `since`.
+    pub(crate) fn reach(
+        &self,
+        key: &Key,
+        id: EventId,
+        since: Time,
+        readers: &Readers,
+        sources: &Sources,
+        net: &Network,
+    ) -> Reach {
+        if let Some(relay) = self.relay_of(key) {
+            return relay.reach(id, since, net.interest.has_path_to_core());
+        }
+        let progress = self.replays.get(key).and_then(|it| it.sources.get(&id.origin)).copied().unwrap_or_default();
+        if progress.is_live || progress.offset >= id.into() {
+            Reach::Reached
+        } else if readers.can_fetch_from(id.origin, sources, net) {
+            Reach::Behind
+        } else {
+            Reach::Absent(progress.offset)
+        }
+    }
+
     /// Allocates the client id for the replay of a backfill.
     pub(crate) fn new_backfill_client(&mut self) -> ClientId {
         let client = ClientId(LAST_BACKFILL_CLIENT - self.backfills);
@@ -71,14 +110,22 @@ impl Replays {
         self.resume_replay(key, base, net);
     }
 
-    /// Starts a replay at a leaf broker that does not read the leaf's own log, and sends other leaves no barriers.
-    pub(crate) fn replay_only_relay(&mut self, key: &Key, selection: Selection, base: &mut Base, net: &mut Network) {
+    /// Starts a replay at a leaf broker that does not read the leaf's own log. It sends barriers only if it `asks_leaves`.
+    pub(crate) fn replay_only_relay(
+        &mut self,
+        key: &Key,
+        selection: Selection,
+        asks_leaves: bool,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let named: Vec<BrokerId> = selection.after.iter().map(|(source, _)| *source).collect();
         self.begin_replay(key, Target::Client, selection, base, net);
         if let Some(replay) = self.replays.get_mut(key) {
             replay.sources.clear();
-            replay.asks_leaves = false;
+            replay.asks_leaves = asks_leaves;
         }
-        self.request_relay(key, net);
+        self.ask_relay_about(key, named, net);
     }
 
     /// The position in each source up to which a replay has delivered all matching events. Unlike the id of the last

@@ -131,6 +131,7 @@ impl Durables {
         }
         for name in &subscriptions {
             self.created.remove(name);
+            self.histories.remove(name);
             self.replaced_filters.remove(name);
             self.end_consumers(name, None, &mut net.cx);
             self.stop_backfill(name, lower, net);

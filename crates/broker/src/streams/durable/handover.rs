@@ -1,0 +1,217 @@
+//! Hands a subscription over from its [backfill](super::backfill) to the streams, or to the feed of a leaf.
+//!
+//! The streams keep moving while a backfill runs, and the subscription gets none of their durable events.
+//!
+//! 1. When the replay has caught up, the subscription gets a **history**: the first contact with a source now reaches
+//!    back as far as the subscription does. A source that is met later thus brings its past in its stream.
+//! 2. Every position that the streams have reached by then is **owed**, as is each matching event that they pass later.
+//! 3. The backfill ends when its replay has reached all owed positions. An unreachable source keeps it open.
+//! 4. A source that is retired before that is a gap.
+
+use super::backfill::Stage;
+use super::redelivery::ScheduledTask;
+use super::{Durables, Lower};
+use crate::context::Context;
+use crate::envelope::{Stream, is_bookmark};
+use crate::interest::Network;
+use crate::streams::gaps::Audience;
+use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, is_retired};
+use crate::streams::replay::{Key, Reach, Relay, RelayState};
+use crate::streams::shared::{before, event_id};
+use crate::{BrokerId, EventId, Gap, Position, Time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which an open backfill reviews all its sources, and stores its positions.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A position that a backfill has to reach.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Owed {
+    upto: Position,
+    /// The time by which the source is known to have had it.
+    since: Time,
+}
+
+/// The owed position of each source. Those of a leaf include its bookmarks, which stand for many sources.
+pub(super) type Debts = BTreeMap<BrokerId, Owed>;
+
+fn reach(key: &Key, source: BrokerId, Owed { upto, since }: Owed, lower: &Lower, net: &Network) -> Reach {
+    // A restore may have led the stream back.
+    let upto = lower.readers.cursors().get(&(source, Stream::Durable)).map_or(upto, |it| upto.min(it.offset()));
+    match lower.replays.reach(key, event_id(source, upto), since, lower.readers, lower.sources, net) {
+        Reach::Absent(at) if net.cx.config.leaf => {
+            // A leaf can remember a source that no core broker knows any more.
+            let owed_at = before(net.cx.uptime(), net.cx.now.since(since));
+            if is_retired(owed_at, &net.cx) { Reach::Retired(at) } else { Reach::Absent(at) }
+        }
+        Reach::Absent(at)
+            if lower.journal.is_retired(source) || lower.readers.is_source_retired(source, lower.journal, &net.cx) =>
+        {
+            Reach::Retired(at)
+        }
+        other => other,
+    }
+}
+
+impl Durables {
+    /// Records that a stream has passed an event which these subscriptions match, but have not been given.
+    pub(super) fn owe_to_backfills(&mut self, id: EventId, names: &[Arc<str>], now: Time) {
+        for backfill in self.backfills.values_mut().filter(|_| !names.is_empty()) {
+            if let Stage::HandingOver(debts) = &mut backfill.stage
+                && names.contains(&backfill.name)
+            {
+                debts.insert(id.origin, Owed { upto: id.into(), since: now });
+            }
+        }
+    }
+
+    /// Whether a subscription's history includes a durable event of this age.
+    pub(super) fn is_in_history(&self, name: &str, age: Duration, journal: &Journal, cx: &Context) -> bool {
+        self.histories.get(name).is_some_and(|history| age <= history.length(journal.lifetime(cx)))
+    }
+
+    /// The audience of a gap from before this run: the subscriptions with a history. Those from the start ask only for the
+    /// events that are retained, so a source's retention is no gap for them.
+    pub(crate) fn audience_of_history<'a>(&self, is_retention: bool, journal: &'a mut Journal) -> Audience<'a> {
+        let concerned = self.histories.iter().filter(|(_, it)| it.since.is_some() || !is_retention);
+        self.audience_named(concerned.map(|(name, _)| name.clone()).collect(), journal)
+    }
+
+    /// Whether a backfill has yet to bring events that are available now.
+    pub(super) fn is_backfill_behind(&self, name: &str, lower: &Lower, net: &Network) -> bool {
+        self.backfills.iter().filter(|(_, it)| *it.name == *name).any(|(client, backfill)| {
+            let key = (*client, backfill.name.clone());
+            let is_relay_behind = lower.replays.relay_of(&key).is_some_and(Relay::is_behind);
+            let is_behind =
+                |(source, owed): (&BrokerId, &Owed)| reach(&key, *source, *owed, lower, net) == Reach::Behind;
+            is_relay_behind || matches!(&backfill.stage, Stage::HandingOver(debts) if debts.iter().any(is_behind))
+        })
+    }
+
+    /// Moves each backfill to its next stage if it is ready. Returns whether any was.
+    pub(super) fn advance_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
+        let mut has_changes = false;
+        for key in self.backfills.iter().map(|(client, it)| (*client, it.name.clone())).collect::<Vec<_>>() {
+            has_changes |= self.advance_backfill(&key, lower, net);
+        }
+        has_changes
+    }
+
+    fn advance_backfill(&mut self, key: &Key, lower: &mut Lower, net: &mut Network) -> bool {
+        let Some(backfill) = self.backfills.get_mut(&key.0) else { return false };
+        match (&mut backfill.stage, lower.replays.relay_of(key).map(Relay::state)) {
+            (Stage::Fetching, _) => return false,
+            // Only the feed can bring any events, and the sources have been reported as unreachable.
+            (_, Some(RelayState::Unsupported)) if lower.leaf_streams.has_feed_begun() => {
+                self.end_backfill(key, lower, net)
+            }
+            (Stage::CaughtUp, None) => self.begin_handover(key, lower, net),
+            // A feed without positions would bring the history a second time.
+            (Stage::CaughtUp, Some(RelayState::CaughtUp)) if !lower.leaf_streams.is_feed_behind(lower.pacer, net) => {
+                self.begin_handover(key, lower, net)
+            }
+            (Stage::CaughtUp, _) => return false,
+            // One open debt is enough to keep waiting, so an input costs the same however many there are.
+            (Stage::HandingOver(debts), _) => match debts.first_key_value() {
+                Some((&source, &owed)) => return self.settle(key, source, owed, lower, net),
+                None => self.end_backfill(key, lower, net),
+            },
+        }
+        true
+    }
+
+    fn begin_handover(&mut self, key: &Key, lower: &mut Lower, net: &mut Network) {
+        let Some((backfill, range)) = self.backfills.get_mut(&key.0).zip(range_of(&key.1, lower.journal)) else {
+            return;
+        };
+        let passed = lower.readers.offsets().filter(|((source, stream), at)| {
+            *stream == Stream::Durable && *source != net.cx.identity.id && *at != Position::default()
+        });
+        let debts: Debts = passed.map(|((source, _), upto)| (source, Owed { upto, since: net.cx.now })).collect();
+        let is_open = |(source, owed): &(&BrokerId, &Owed)| reach(key, **source, **owed, lower, net) != Reach::Reached;
+        let open: Debts = debts.iter().filter(is_open).map(|(source, owed)| (*source, *owed)).collect();
+        if !open.is_empty() {
+            let sources = open.iter().filter(|(_, owed)| !is_bookmark(owed.upto)).map(|(source, _)| *source);
+            lower.replays.ask_relay_about(key, sources, net);
+        }
+        backfill.stage = Stage::HandingOver(open);
+        lower.journal.note_history(range.since);
+        self.histories.insert(key.1.clone(), range);
+        if net.interest.uplink.is_some() {
+            self.restart_feed(lower, net);
+        }
+    }
+
+    /// Removes a debt that is paid or lost, and returns whether it has.
+    fn settle(&mut self, key: &Key, source: BrokerId, owed: Owed, lower: &mut Lower, net: &mut Network) -> bool {
+        let reach = reach(key, source, owed, lower, net);
+        let Some(backfill) = self.backfills.get_mut(&key.0) else { return false };
+        let (Stage::HandingOver(debts), Reach::Reached | Reach::Retired(_)) = (&mut backfill.stage, reach) else {
+            return false;
+        };
+        debts.remove(&source);
+        // A subscription expects nothing of a source that was retired before it asked, or had left before its start.
+        if let Reach::Retired(at) = reach
+            && backfill.unreachable.contains(&source)
+            && !has_left_before_start(&key.1, source, lower.journal, &net.cx)
+        {
+            let gap = Gap { after: event_id(source, at), until: event_id(source, owed.upto) };
+            self.record_gap(&key.1, gap, lower.journal, &mut net.cx);
+        }
+        true
+    }
+
+    fn end_backfill(&mut self, (_, name): &Key, lower: &mut Lower, net: &mut Network) {
+        self.stop_backfill(name, lower, net);
+        lower.journal.append(&LogRecord::BackfillEnded { name: name.clone() }, None, OnCommit::Nothing, &mut net.cx);
+    }
+
+    /// Schedules the next review. Reviews fall on multiples of their interval, so that all backfills share one task.
+    pub(super) fn schedule_review(&mut self, cx: &mut Context) {
+        let time = Time((cx.now.0 + 1).next_multiple_of(REVIEW_INTERVAL.as_micros() as u64));
+        self.schedule(time, &"".into(), ScheduledTask::ReviewBackfills, cx);
+    }
+
+    /// Settles the debts behind the first open one, and repeats the relays that a core broker had no room for.
+    pub(crate) fn review_backfills(&mut self, lower: &mut Lower, net: &mut Network) {
+        // A position counts only when the events before it are in the log.
+        while self.take_backfill_outputs(lower, net) {}
+        let open = self.backfills.iter().map(|(client, it)| ((*client, it.name.clone()), it.stage.clone()));
+        for (key, stage) in open.collect::<Vec<_>>() {
+            if lower.replays.relay_of(&key).is_some_and(|relay| relay.state() == RelayState::Refused) {
+                lower.replays.ask_relay_about(&key, [], net);
+            }
+            if let Stage::HandingOver(debts) = stage {
+                for (source, owed) in debts {
+                    self.settle(&key, source, owed, lower, net);
+                }
+                store_positions(&key, lower, &mut net.cx);
+            }
+            self.schedule_review(&mut net.cx);
+        }
+    }
+}
+
+fn range_of(name: &str, journal: &Journal) -> Option<BackfillRange> {
+    journal.ledger().subscriptions.get(name)?.details.backfill.clone()
+}
+
+fn has_left_before_start(name: &str, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+    let Some((range, record)) = range_of(name, journal).zip(journal.roster_record(source)) else { return false };
+    range.length(journal.lifetime(cx)) < record.age(cx) && range.after.is_none_or(|id| id.origin != source)
+}
+
+/// Stores how far a backfill has read. A restart would otherwise return to its last matches, which retention may pass.
+fn store_positions(key: &Key, lower: &mut Lower, cx: &mut Context) {
+    let mut positions = lower.replays.replay_positions(key, lower.readers, lower.journal, cx);
+    positions.extend(lower.replays.relay_of(key).into_iter().flat_map(Relay::positions));
+    for (source, at) in positions {
+        let stored = lower.journal.ledger().subscriptions.get(&key.1).and_then(|it| it.details.backfilled.get(&source));
+        if source != cx.identity.id && stored < Some(&at) {
+            let record = LogRecord::Backfilled { name: key.1.clone(), id: event_id(source, at), age: Duration::ZERO };
+            lower.journal.append(&record, None, OnCommit::Nothing, cx);
+        }
+    }
+}

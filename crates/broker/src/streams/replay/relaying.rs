@@ -1,0 +1,109 @@
+//! The core broker's side of a [relay](super::relay), which it serves as a replay.
+
+use super::{Key, Replays, Selection, Target};
+use crate::envelope::{FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
+use crate::interest::Network;
+use crate::streams::base::Base;
+use crate::streams::pacing::Pacer;
+use crate::streams::shared::event_id;
+use crate::{BrokerId, ClientId, Position};
+use std::time::Duration;
+
+/// The most relays that a core broker runs for one leaf.
+const MAX_RELAYS: usize = 1_024;
+/// A leaf's interest has followed its request for a relay after this long, or three round trips.
+const INTEREST_DELAY: Duration = Duration::from_secs(2);
+
+/// The key of a relay among the core broker's replays.
+fn key_of(leaf: BrokerId, feed: Position) -> Key {
+    (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
+}
+
+impl Replays {
+    /// Starts a relay for a leaf, or ends it if the filter matches nothing.
+    pub(crate) fn relay_to_leaf(&mut self, leaf: BrokerId, request: FeedRequest, base: &mut Base, net: &mut Network) {
+        let FeedRequest { feed, since, after, filter, .. } = request;
+        let key = key_of(leaf, feed);
+        self.end_replay(&key, base, net);
+        // The leaf reports a request without an answer to its client.
+        if filter.conjunctions().is_empty()
+            || filter.conjunctions().iter().any(has_reserved_constraint)
+            || self.replays_of(key.0).count() > MAX_RELAYS
+        {
+            return;
+        }
+        self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, base, net);
+        self.send_relay_status(&key, false, net);
+        self.check_replay_soon(&key, &mut net.cx);
+        self.resume_replay(&key, base, net);
+    }
+
+    /// Ends the relays of a leaf's earlier incarnations. Its new path can replace the old one before that has ended.
+    pub(crate) fn end_earlier_relays(&mut self, leaf: BrokerId, incarnation: u64, base: &mut Base, net: &mut Network) {
+        let is_earlier = |key: &&Key| matches!(self.replays[*key].target, Target::Relay(_, relay) if relay.incarnation < incarnation);
+        for key in self.replays_of(ClientId(leaf.0)).filter(is_earlier).cloned().collect::<Vec<_>>() {
+            self.end_replay(&key, base, net);
+        }
+    }
+
+    /// Withdraws a relay's filter once the leaf's own interest covers it. It would draw that leaf's events up the link.
+    pub(super) fn withdraw_relay_interest(&mut self, key: &Key, net: &mut Network) {
+        let Some(replay) = self.replays.get_mut(key) else { return };
+        let (Target::Relay(leaf, _), Some(id)) = (replay.target, replay.interest) else { return };
+        if net.cx.now < replay.created + net.retry_delay(leaf, INTEREST_DELAY) {
+            return self.check_replay_soon(key, &mut net.cx);
+        }
+        if net.interest.leaves.is_wanted_below(leaf, &replay.filter) {
+            replay.interest = None;
+            net.interest.replace_subscriptions(&[], &[(id, replay.filter.clone())], &mut net.router, &mut net.cx);
+        }
+    }
+
+    pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
+        let id = net.cx.next_control_id();
+        self.send_to_feed(key, id, 0, |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up });
+    }
+
+    /// Tells the leaf how far the archive has brought a relay in the absent sources that its request has named.
+    pub(super) fn mark_absent_sources(&mut self, key: &Key) {
+        let Some(replay) = self.replays.get(key).filter(|it| matches!(it.target, Target::Relay(..))) else { return };
+        let named = replay.reading.iter().filter(|it| it.asks_all).flat_map(|it| &it.named);
+        let absent = named.filter_map(|source| {
+            let progress = replay.sources.get(source).filter(|it| !it.is_live && !it.is_reported)?;
+            (progress.offset != Position::default()).then(|| event_id(*source, progress.offset))
+        });
+        for id in absent.collect::<Vec<_>>() {
+            self.send_mark(key, id, Duration::ZERO);
+        }
+    }
+
+    /// Makes the leaves request those relays again that wait for a retired source. The new ones no longer report it.
+    pub(crate) fn renew_relays_that_lack(&self, source: BrokerId, pacer: &mut Pacer, net: &mut Network) {
+        for replay in self.replays.values().filter(|it| it.sources.get(&source).is_some_and(|it| it.is_reported)) {
+            if let Target::Relay(leaf, relay) = replay.target {
+                pacer.send_signal(leaf, (leaf, Stream::Durable), Signal::Ended(Request::Relay(relay)), net);
+            }
+        }
+    }
+
+    /// Answers a query with a numbered message, which shows the leaf whether it has missed any.
+    pub(crate) fn on_relay_query(&mut self, leaf: BrokerId, feed: Position, pacer: &mut Pacer, net: &mut Network) {
+        let key = key_of(leaf, feed);
+        match self.replays.get(&key) {
+            Some(replay) => self.send_relay_status(&key, replay.is_caught_up, net),
+            None => pacer.send_signal(leaf, (leaf, Stream::Durable), Signal::Ended(Request::Relay(feed)), net),
+        }
+    }
+
+    pub(crate) fn on_relay_ack(
+        &mut self,
+        leaf: BrokerId,
+        feed: Position,
+        number: u64,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let key = key_of(leaf, feed);
+        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number }, base, net);
+    }
+}

@@ -1,0 +1,287 @@
+//! The replay of a retrieval: its requests, its messages, and the sources that it fails to reach.
+
+use super::{CHECK_INTERVAL, Finding, Phase, RECOVERY_TIME, Retrieval, is_retrievable, key, local_time, retrievable};
+use crate::capabilities::Capability;
+use crate::common::{MAX_COVER_BYTES, cover};
+use crate::context::{Context, Timer};
+use crate::envelope::reserved::RETRIEVAL_CLIENT;
+use crate::interest::Network;
+use crate::output::Output;
+use crate::streams::base::Base;
+use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::journal::{Journal, before, stated_time};
+use crate::streams::replay::{Relay, RelayState, Replays, Selection};
+use crate::streams::shared::{core_of, event_id};
+use crate::subscribers::Clients;
+use crate::{BrokerId, ClientId, EventId, Gap, Time};
+use enroute_filter::{Event, Filter, Limits};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// If the replay brings nothing for this long or three round trips while a copy is held, it asks the leaves.
+const STALL_TIME: Duration = Duration::from_secs(2);
+
+/// The request for a replay.
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) filter: Filter,
+    sent_at: Time,
+    /// Whether it waits for the events that leaves have not sent yet, or keep for themselves.
+    asks_leaves: bool,
+    /// The sources that continue without a hole. `None` stands for all: the window is as old as the subscriptions.
+    continued: Option<BTreeSet<BrokerId>>,
+    /// The time at which it caught up, or last brought a message that was missing.
+    active_at: Time,
+}
+
+fn is_for_retrieval(output: &Output) -> bool {
+    matches!(
+        output,
+        Output::DeliverDurably { client: RETRIEVAL_CLIENT, .. }
+            | Output::Gap { client: RETRIEVAL_CLIENT, .. }
+            | Output::Dropped { client: RETRIEVAL_CLIENT, .. }
+            | Output::CaughtUp { client: RETRIEVAL_CLIENT, .. }
+    )
+}
+
+impl Retrieval {
+    /// Takes the replay's outputs from index `first` on, and starts or ends it. Returns whether it has done anything.
+    pub(in crate::streams) fn run(
+        &mut self,
+        first: usize,
+        clients: &mut Clients,
+        replays: &mut Replays,
+        base: &mut Base,
+        net: &mut Network,
+    ) -> bool {
+        if self.take_outputs(first, clients, replays, base, net) {
+            return true;
+        }
+        match (self.phase, replays.relay_of(&key()).map(Relay::state)) {
+            (Phase::Due, _)
+                if net.interest.has_path_to_core() && net.interest.parent_has_acked(self.path.interest_version) =>
+            {
+                self.request(false, clients, replays, base, net)
+            }
+            (Phase::Idle | Phase::Due, _) => return false,
+            (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
+            (Phase::Fetching, Some(RelayState::CaughtUp)) => {
+                if let Some(request) = &mut self.path.request {
+                    self.path.trusted_since.get_or_insert(request.sent_at);
+                    request.active_at = net.cx.now;
+                }
+                self.phase = Phase::Concluding;
+                self.check(clients, replays, base, net);
+            }
+            (_, Some(RelayState::CaughtUp)) if net.cx.now >= self.path.next_check => {
+                self.check(clients, replays, base, net)
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    fn take_outputs(
+        &mut self,
+        first: usize,
+        clients: &mut Clients,
+        replays: &mut Replays,
+        base: &mut Base,
+        net: &mut Network,
+    ) -> bool {
+        let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_retrieval(output)).collect();
+        let (has_outputs, mut upto) = (!outputs.is_empty(), None);
+        for output in outputs {
+            match output {
+                Output::DeliverDurably { at, delivery, durable: true, age, .. } => {
+                    upto = Some(at);
+                    if let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
+                        self.on_replayed(delivery.id, &event, age, clients, &mut net.cx);
+                    }
+                }
+                Output::Gap { gap, .. } if !gap.is_unreachable() && gap.until.origin != net.cx.identity.id => {
+                    self.note_loss(&mut net.cx)
+                }
+                _ => {}
+            }
+        }
+        if let Some(upto) = upto {
+            replays.acknowledge_replay(&key(), upto, base, net);
+        }
+        has_outputs
+    }
+
+    /// Starts a replay in place of the previous one.
+    fn request(
+        &mut self,
+        asks_leaves: bool,
+        clients: &mut Clients,
+        replays: &mut Replays,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        let oldest = clients.retrieving().map(|(_, since, _)| since).min();
+        let Some(oldest) = oldest.filter(|_| net.parent_supports(Capability::ReplayRelay)) else {
+            return self.end(clients, replays, base, net);
+        };
+        let wanted = cover(clients.retrieving().flat_map(|(.., filter)| filter.conjunctions()), MAX_COVER_BYTES);
+        let filter = wanted.and(&retrievable(), &Limits::default()).unwrap_or(wanted);
+        let (start, now) = (self.start.max(oldest), net.cx.now);
+        // Retention may have passed an older position without deleting any message of the outage.
+        let mut after = self.inbox.positions_since(start);
+        after.extend(self.holes.keys().filter_map(|&source| Some((source, self.inbox.last(source)?))));
+        for (&source, Finding { first, is_requested, .. }) in &mut self.findings {
+            *is_requested = true;
+            // A message that a site has uploaded late can be older than the window.
+            let is_earliest = oldest < start && self.inbox.first_held(source).is_none_or(|(held, _)| *first <= held);
+            if self.inbox.is_overtaken(event_id(source, *first)) || is_earliest && !after.contains_key(&source) {
+                after.insert(source, before(*first));
+            }
+        }
+        let continued = (oldest < start).then(|| after.keys().copied().collect());
+        // A core broker reports a source that it has never met only if the request names it.
+        for source in self.findings.keys().copied().chain(self.inbox.stalled().map(|(source, _)| source)) {
+            after.entry(source).or_default();
+        }
+        self.path.request =
+            Some(Request { filter: filter.clone(), sent_at: now, asks_leaves, continued, active_at: now });
+        self.phase = Phase::Fetching;
+        let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
+        replays.replay_only_relay(&key(), selection, asks_leaves, base, net);
+    }
+
+    fn on_replayed(&mut self, id: EventId, event: &Event, age: Duration, clients: &mut Clients, cx: &mut Context) {
+        let (source, latest) = (id.origin, cx.latest_publish_time(age));
+        if source == cx.identity.id || !is_retrievable(event) {
+            return;
+        } else if self.inbox.is_overtaken(id) {
+            if !clients.retrieving_for(event, latest).is_empty() {
+                self.inbox.remember_id(id);
+                self.note_loss(cx);
+            }
+            return;
+        }
+        let Some(request) = self.path.request.as_mut().filter(|_| !self.path.joined.contains(&source)) else { return };
+        request.active_at = cx.now;
+        if request.continued.as_mut().is_some_and(|it| it.insert(source)) {
+            self.inbox.skip_to(id);
+        }
+        let arrived = self.inbox.arrival_of(id);
+        self.inbox.release(source, id.into(), clients, cx);
+        match arrived {
+            Some(arrived) => self.try_join(id, arrived, clients, cx),
+            None if self.inbox.has_passed(id) || self.inbox.remembers(id) => {}
+            None => self.inbox.deliver(id, event, latest, clients, cx),
+        }
+    }
+
+    fn note_loss(&mut self, cx: &mut Context) {
+        self.has_loss = true;
+        if self.phase == Phase::Following {
+            self.phase = Phase::Concluding;
+            self.wake(cx);
+        }
+    }
+
+    /// Decides how to continue with a replay that has caught up.
+    fn check(&mut self, clients: &mut Clients, replays: &mut Replays, base: &mut Base, net: &mut Network) {
+        let Some((relay, request)) = replays.relay_of(&key()).zip(self.path.request.as_ref()) else { return };
+        let (&Request { sent_at, asks_leaves, active_at, .. }, now) = (request, net.cx.now);
+        let mut has_stalled = false;
+        for (source, since) in self.inbox.stalled().collect::<Vec<_>>() {
+            // The replay skips the messages that have expired or precede its window.
+            self.inbox.release(source, relay.position(source), clients, &mut net.cx);
+            if now.since(since.max(self.path.found_at)) >= RECOVERY_TIME && now.since(active_at) >= STALL_TIME {
+                self.give_up(source, clients, &mut net.cx);
+            }
+            has_stalled |= self.inbox.is_holding(source)
+                && !relay.is_absent(source)
+                && !(asks_leaves && since <= sent_at)
+                && now.since(since.max(active_at)) >= net.retry_delay(core_of(net), STALL_TIME);
+        }
+        if self.settle_findings(relay, &mut net.cx) || has_stalled {
+            return self.request(has_stalled, clients, replays, base, net);
+        }
+        if self.phase == Phase::Concluding && self.inbox.stalled().next().is_none() {
+            self.conclude(clients, base.journal, &mut net.cx);
+        }
+        match active_at + RECOVERY_TIME {
+            _ if self.is_waiting() => self.check_at(now + CHECK_INTERVAL, &mut net.cx),
+            end if now < end => self.check_at(end, &mut net.cx),
+            _ => self.end(clients, replays, base, net),
+        }
+    }
+
+    /// Removes the findings that the replay has covered, or never will. Returns whether any needs a new replay.
+    fn settle_findings(&mut self, relay: &Relay, cx: &mut Context) -> bool {
+        let (mut needs_replay, mut has_loss) = (false, false);
+        self.findings.retain(|&source, finding| {
+            let has_first = self.inbox.has_passed(event_id(source, finding.first));
+            if has_first && self.path.joined.contains(&source) {
+                false
+            } else if relay.is_absent(source) {
+                let is_awaited = cx.now.since(finding.found_at.max(self.path.found_at)) < cx.config.stream_age;
+                has_loss |= !is_awaited;
+                is_awaited
+            } else if relay.has_reported(source) || !finding.is_requested && !has_first {
+                needs_replay = true;
+                true
+            } else {
+                has_loss |= relay.has_omitted(source);
+                false
+            }
+        });
+        if has_loss {
+            self.note_loss(cx);
+        }
+        needs_replay
+    }
+
+    /// Delivers the held copies of a source without its earlier messages. Those become a gap if a replay finds them.
+    fn give_up(&mut self, source: BrokerId, clients: &mut Clients, cx: &mut Context) {
+        if self.inbox.has_overflow(source) {
+            self.note_loss(cx);
+        }
+        if let Some(last) = self.inbox.last_held(source) {
+            self.inbox.skip_to(event_id(source, last));
+        }
+        self.join(source, clients, cx);
+    }
+
+    fn conclude(&mut self, clients: &mut Clients, journal: &Journal, cx: &mut Context) {
+        for (topic, delivered) in &mut self.inbox.topics {
+            if let Some(current) = journal.retained().get(topic)
+                && let Some(stated) = stated_time(&current.event).filter(|stated| stated > delivered)
+            {
+                *delivered = stated;
+                clients.deliver_retrieved(cx.next_event_id(), &current.event, local_time(stated, cx), cx);
+            }
+        }
+        if std::mem::take(&mut self.has_loss) {
+            let started = self.path.request.as_ref().map_or(self.path.found_at, |it| it.sent_at);
+            let older = clients.retrieving().filter(|(_, since, _)| *since <= started);
+            let older: BTreeSet<ClientId> = older.map(|(client, ..)| client).collect();
+            let gap = Gap::unreachable(cx.own_id(Default::default()));
+            report(gap, Cause::Loss, Audience::of(older), cx);
+        }
+        self.phase = Phase::Following;
+    }
+
+    /// Ends the retrieval, and reports what it still lacks.
+    fn end(&mut self, clients: &mut Clients, replays: &mut Replays, base: &mut Base, net: &mut Network) {
+        replays.end_replay(&key(), base, net);
+        let cx = &mut net.cx;
+        cx.out.retain(|output| !is_for_retrieval(output));
+        for (source, _) in self.inbox.stalled().collect::<Vec<_>>() {
+            self.give_up(source, clients, cx);
+        }
+        if !std::mem::take(&mut self.findings).is_empty() {
+            self.note_loss(cx);
+        }
+        if self.phase != Phase::Following {
+            self.conclude(clients, base.journal, cx);
+        }
+        cx.timers.set(Timer::CheckRetrieval, None);
+        (self.phase, self.path.recovers_until) = (Phase::Idle, cx.now);
+    }
+}
