@@ -58,6 +58,11 @@ impl Streams {
             return leaves.send_down(leaf, frame.id, body, &mut net.cx);
         }
         if from == core_of(net) {
+            if Capabilities::of_control_frame(frame.id).is_some()
+                && self.leaf_streams.note_core_run(frame.id.incarnation, net)
+            {
+                self.request_audits(local, net);
+            }
             self.sources.note_release_of_sender(frame.id, outlets!(self), net);
             self.leaf_streams.release_audits(&self.sources, net);
         }

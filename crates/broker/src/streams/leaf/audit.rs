@@ -44,6 +44,8 @@ pub(super) struct Audits {
     outages: [Option<Outage>; 2],
     last_request: u64,
     continuations: u64,
+    /// The incarnation of the core broker that this leaf has last heard from.
+    core_run: u64,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
     held: BTreeMap<Origin, HeldAudit>,
 }
@@ -62,6 +64,8 @@ struct HeldAudit {
 struct Outage {
     /// The core broker that the leaf had. Events that reached it before `start` have arrived.
     core: Option<BrokerId>,
+    /// Whether that broker has restarted since, and so may not know what it had yet to read.
+    has_core_restarted: bool,
     start: Time,
     /// The last event of each source before the outage, and the time of its arrival.
     after: Vec<(BrokerId, Position, Time)>,
@@ -74,7 +78,11 @@ impl Outage {
     fn audited_from(&self, stream: Stream, net: &Network) -> Time {
         // The former core broker may have been cut off from a source for this long without reporting it.
         let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
-        if self.core.is_none_or(|core| core == core_of(net)) { self.start } else { before(self.start, lag) }
+        if self.core.is_none_or(|core| core == core_of(net) && !self.has_core_restarted) {
+            self.start
+        } else {
+            before(self.start, lag)
+        }
     }
 }
 
@@ -123,6 +131,7 @@ impl LeafStreams {
             let after = last.map(|((source, _), (at, time))| (*source, *at, *time)).collect();
             let outage = outages[stream as usize].get_or_insert(Outage {
                 core,
+                has_core_restarted: false,
                 start,
                 after,
                 interest_version: None,
@@ -130,6 +139,21 @@ impl LeafStreams {
             });
             (outage.interest_version, outage.request) = (None, 0);
         }
+    }
+
+    /// Notes the incarnation of the core broker. Returns whether an audit has to be requested again, further back.
+    pub(crate) fn note_core_run(&mut self, incarnation: u64, net: &Network) -> bool {
+        let previous = std::mem::replace(&mut self.audits.core_run, incarnation);
+        if previous == incarnation || previous == 0 {
+            return false;
+        }
+        let mut is_due = false;
+        for outage in self.audits.outages.iter_mut().flatten().filter(|it| it.core == Some(core_of(net))) {
+            if !std::mem::replace(&mut outage.has_core_restarted, true) && outage.request != 0 {
+                (outage.interest_version, outage.request, is_due) = (Some(net.interest.version()), 0, true);
+            }
+        }
+        is_due
     }
 
     /// Lets the audits wait for the interest on a new path. Events can be missed until the sources have it.

@@ -204,8 +204,9 @@ fn unanswered_state(pacer: &Pacer, net: &Network) -> RelayState {
 
 /// Whether an event comes from a lower leaf, or from a leaf on the path.
 fn is_from_site(id: EventId, net: &Network) -> bool {
-    let is_above = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.last_path().contains(&id.origin));
-    net.interest.leaves.link_to_source(id.origin).is_some() || is_above && id.origin != core_of(net)
+    let path = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().split_last());
+    net.interest.leaves.link_to_source(id.origin).is_some()
+        || path.is_some_and(|(_, leaves)| leaves.contains(&id.origin))
 }
 
 fn send_cancellation(number: u64, net: &mut Network) {

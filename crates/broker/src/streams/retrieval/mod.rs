@@ -220,7 +220,9 @@ impl Retrieval {
         if may_overtake {
             self.inbox.remember_id(id);
         } else {
-            if self.path.joined.len() < net.cx.config.brokers && self.path.joined.insert(source) {
+            // Subscriptions that are younger than the path have had no outage.
+            let may_have_missed = || clients.retrieving().any(|(_, since, _)| since <= self.path.found_at);
+            if self.path.joined.len() < net.cx.config.brokers && self.path.joined.insert(source) && may_have_missed() {
                 self.inbox.skip_to(id);
             }
             self.inbox.advance(id, &net.cx);
