@@ -15,6 +15,7 @@ mod leaves;
 mod long_runs;
 mod mqtt;
 mod operations;
+mod ordinary;
 mod random;
 mod replays;
 mod reports;

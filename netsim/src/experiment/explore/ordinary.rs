@@ -235,6 +235,9 @@ impl Draft {
             self.features.iter().filter_map(|it| if let Feature::Reader(kind) = it { Some(*kind) } else { None });
         let Some(kind) = pick(&mut self.random, &kinds.collect::<Vec<_>>()) else { return };
         let (reader, broker) = (format!("r{}", self.readers.len()), self.broker());
+        // A path with the capabilities of release 0.1.2 cannot continue an audit, so it does not keep rule 5.
+        let needs_core = kind == ReaderKind::Plain && self.has(Feature::LegacyBrokers);
+        let broker = if needs_core { self.brokers[0].clone() } else { broker };
         let filter = if self.random.random_bool(0.5) { "topic LIKE 't/%'" } else { one_of(&mut self.random, &FILTERS) };
         let from_start = kind.has_position() && self.random.random_bool(0.6);
         self.readers.push((reader.clone(), kind));

@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// The time limit for convergence. It exceeds the wait for a former peer and the longest retry together.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(900);
+/// Each leaf with `keep_unwanted_local` on its way may hold back a retained message for this long.
+const WITHHELD_DELAY: Duration = Duration::from_secs(600);
 /// This exceeds the longest delay of an announcement.
 const SILENCE: Duration = Duration::from_secs(65);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,7 +39,8 @@ impl World {
         self.oracle.disturb();
         self.run_for(self.restore_detection_time().unwrap_or_default());
         self.expire_keep_alives();
-        let deadline = self.now + CONVERGENCE_TIMEOUT;
+        let withholding = self.hosts.iter().filter(|host| host.profile.keep_unwanted_local).count() as u32;
+        let deadline = self.now + CONVERGENCE_TIMEOUT + WITHHELD_DELAY * withholding;
         let mut violations = vec!["the brokers keep sending although nothing changes".to_owned()];
         while self.now < deadline && !violations.is_empty() {
             self.reconnect_devices();

@@ -52,7 +52,8 @@ impl World {
         let may_have_lost = self.has_volatile_events()
             || self.clients.iter().any(|it| it.host == host && !it.subscriptions.is_empty())
             || self.readers.by_name.values().any(|it| it.host == host && self.may_have_lost(it));
-        let may_be_delayed = self.may_have_legacy_path(host);
+        // The report of an outage stays if that has ended in a loss.
+        let may_be_delayed = may_have_lost || self.may_have_legacy_path(host);
         let core = self.hosts[host].core.as_mut().ok_or("is down")?;
         let (counters, status) = (core.brief_status().counters, core.status_ext());
         require(may_have_lost || counters.gaps == status.counters.source_outages, "counts a loss that nobody has")?;

@@ -41,7 +41,10 @@ const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An audit waits for an absent source until the outage's start is this old. While it waits, each reconnection of the
 /// leaf audits all sources from that start again.
-const MAX_AWAITED_AGE: Duration = Duration::from_secs(24 * 3600);
+pub(super) const MAX_AWAITED_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// A fetch reaches back at least this much further than its audit.
+const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// A source can publish into a dead link for this long before its readers notice the interruption.
 const DETECTION_MARGIN: Duration = Duration::from_secs(300);
@@ -365,7 +368,9 @@ impl Auditor {
             return;
         };
         let (proxy, fetch_id) = (base.readers.proxy_or_source(origin), net.cx.own_position(number));
-        let (since, filter) = (audit.age(&net.cx) + lead.unwrap_or_default(), audit.filter.requested.clone());
+        // The source measures from the arrival of the fetch. The events that the margin adds are skipped by their age.
+        let margin = net.retry_delay(origin.0, MIN_TRANSIT_MARGIN);
+        let (since, filter) = (audit.age(&net.cx) + lead.unwrap_or_default() + margin, audit.filter.requested.clone());
         if proxy == net.cx.identity.id {
             base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net);
         } else {

@@ -128,7 +128,11 @@ impl Streams {
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
                 self.on_gap_from_parent(stream, missed, local, net);
             }
-            StreamMessage::Signal(signal) => self.on_signal(from, [own; 2], signal, local, net),
+            StreamMessage::Signal(signal) => {
+                self.on_signal(from, [own; 2], signal, local, net);
+                // The end of a hold lets a partial stream skip its last events, which no echo follows.
+                self.leaf_streams.release_audits(&self.sources, net)
+            }
             _ => net.cx.counters.strays += 1,
         }
     }
@@ -136,14 +140,19 @@ impl Streams {
     /// Handles the finding of an audit.
     pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
         let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
-        // Even a finding without an end is a loss, because it includes the events of this leaf's own outage.
+        // Even a finding without an end includes the events of this leaf's own outage, which only a retrieval brings.
         if stream == Stream::Reliable {
             return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
-        self.retrieval.on_missed(missed.source, missed.first, &mut net.cx);
-        let mut clients = local.clients.subscribed_by(latest, |_| true);
-        clients.retain(|client| missed.first == Position::default() || !local.clients.retrieves_all(*client));
-        report(gap, Cause::Loss, Audience::of(clients), &mut net.cx);
+        self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
+        let is_retrievable = missed.first != Position::default() || gap.is_unreachable();
+        let clients = local.clients.subscribed_by(latest, |_| true).into_iter();
+        let (retrieving, others): (Vec<_>, Vec<_>) =
+            clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
+        report(gap, Cause::Loss, Audience::of(others), &mut net.cx);
+        if gap.is_unreachable() {
+            report(gap, Cause::Outage(stream), Audience::of(retrieving), &mut net.cx);
+        }
     }
 
     /// Handles a gap of the core broker. Feeds and relays have their own gaps for durable events.

@@ -103,7 +103,10 @@ impl Streams {
                 self.readers.on_fetch_due((broker, stream), &mut self.pacer, &self.journal, net)
             }
             Timer::Probe(broker, stream) => self.sources.on_probe_due(broker, stream, outlets!(self), net),
-            Timer::Resume(broker, stream) => self.sources.on_resume_due(broker, stream, outlets!(self), net),
+            Timer::Resume(broker, stream) => {
+                self.sources.on_resume_due(broker, stream, outlets!(self), net);
+                self.leaf_streams.release_audits(&self.sources, net)
+            }
             Timer::Prompt(source) => self.readers.on_prompt_due(source, &mut self.pacer, &self.journal, net),
             Timer::CheckAudit(fetch) => self.auditor.on_audit_due(fetch, base!(self), net),
             Timer::SendAck(broker, stream) => self.readers.on_ack_due((broker, stream), &mut self.pacer, net),

@@ -38,8 +38,9 @@ pub(super) struct Owed {
 pub(super) type Debts = BTreeMap<BrokerId, Owed>;
 
 fn reach(key: &Key, source: BrokerId, Owed { upto, since }: Owed, lower: &Lower, net: &Network) -> Reach {
-    // A restore may have led the stream back.
-    let upto = lower.readers.cursors().get(&(source, Stream::Durable)).map_or(upto, |it| upto.min(it.offset()));
+    // A restore may have led the stream back. At a core broker, a verdict can also move it forward without any event.
+    let current = lower.readers.cursors().get(&(source, Stream::Durable)).map_or(upto, |it| it.offset());
+    let upto = if net.cx.config.leaf { upto.min(current) } else { current };
     match lower.replays.reach(key, event_id(source, upto), since, lower.readers, lower.sources, net) {
         Reach::Absent(at) if net.cx.config.leaf => {
             // A leaf can remember a source that no core broker knows any more.

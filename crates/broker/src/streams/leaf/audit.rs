@@ -12,7 +12,7 @@ use super::LeafStreams;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
-use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage};
+use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage, is_same_run};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::pacing::Pacer;
@@ -26,7 +26,7 @@ use std::time::Duration;
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
 const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
 /// It reaches back at least this much further than the oldest subscription.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_millis(200);
+const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 /// An audit that would have to continue more often than this reports a gap instead.
 const MAX_CONTINUATIONS: u64 = 256;
 
@@ -268,7 +268,7 @@ impl LeafStreams {
         let Missed { source, after, until, first, age } = missed;
         let has_first = first != Position::default() && self.has_delivered(event_id(source, first), stream, &net.cx);
         if source == net.cx.identity.id
-            || has_first && (first == until || self.check_after((source, stream), first, pacer, net))
+            || has_first && (first == until || self.check_after((source, stream), [first, until], pacer, net))
         {
             return None;
         }
@@ -277,10 +277,23 @@ impl LeafStreams {
     }
 
     /// Lets the audit continue after a received event, if later ones may be missing. Returns false if it cannot.
-    fn check_after(&mut self, (source, stream): Origin, after: Position, pacer: &mut Pacer, net: &mut Network) -> bool {
+    fn check_after(
+        &mut self,
+        (source, stream): Origin,
+        [mut after, until]: [Position; 2],
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) -> bool {
         let audits = &mut self.audits;
         let has_rest = audits.resumed.get(&(source, stream)).is_some_and(|resumed| *resumed <= after);
-        if has_rest || !net.supports(core_of(net), Capability::Lineage) {
+        // The core sends down the rest of a run that it has fetched, but not what a leaf of this site has pushed since.
+        let has_later_run = after.incarnation < until.incarnation && until.number > 0;
+        if let Some((last, _)) =
+            audits.received.get(&(source, stream)).filter(|(last, _)| has_rest && is_same_run(*last, after))
+        {
+            after = after.max(*last);
+        }
+        if has_rest && !has_later_run || !net.supports(core_of(net), Capability::Lineage) {
             return true;
         } else if audits.continuations >= MAX_CONTINUATIONS {
             return false;

@@ -39,9 +39,7 @@ use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::{
-    ARCHIVE_CLIENT, BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, RETRIEVAL_CLIENT, is_internal_client,
-};
+use crate::envelope::reserved::{ARCHIVE_CLIENT, BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, is_internal_client};
 use crate::envelope::{
     Age, ArchiveEntry, EntryKind, LostRange, Stream, StreamMessage, Trail, from_bookmark, is_bookmark, is_same_run,
 };

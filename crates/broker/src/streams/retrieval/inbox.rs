@@ -1,12 +1,12 @@
 //! The messages of each source that a retrieval has delivered, and those that it holds back.
 
 use crate::context::Context;
-use crate::envelope::Trail;
+use crate::envelope::{Trail, is_same_run};
 use crate::streams::journal::{retained_topic, stated_time};
 use crate::streams::shared::event_id;
 use crate::subscribers::Clients;
 use crate::{BrokerId, EventId, Position, Time};
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bytes of held messages. Of further ones only the last position is kept, and the replay has to bring them.
@@ -20,6 +20,9 @@ pub(super) struct Inbox {
     progress: BTreeMap<BrokerId, Progress>,
     queues: BTreeMap<BrokerId, Queue>,
     held_bytes: usize,
+    /// The last copy of each source that has bypassed a replay, and the time and filter of that replay's request.
+    /// Younger subscriptions have had those of their messages up to that copy which the filter does not match.
+    bypassed: BTreeMap<BrokerId, (Position, Time, Filter)>,
     /// The recent deliveries, some of which the positions do not show.
     delivered: BTreeSet<EventId>,
     /// The stated time of the last delivered message of each retained topic, or 0 if its repair was deferred.
@@ -110,6 +113,16 @@ impl Inbox {
         self.delivered.insert(id);
     }
 
+    pub(super) fn note_bypass(&mut self, id: EventId, requested_at: Time, filter: &Filter, cx: &Context) {
+        match self.bypassed.get_mut(&id.origin) {
+            Some((at, known, _)) if *known == requested_at => *at = id.into(),
+            _ => _ = self.bypassed.insert(id.origin, (id.into(), requested_at, filter.clone())),
+        }
+        if self.bypassed.len() > cx.config.brokers {
+            self.bypassed.pop_first();
+        }
+    }
+
     pub(super) fn remember_topic(&mut self, event: &Event) {
         if let Some((topic, stated)) = retained_topic(event).zip(stated_time(event))
             && (self.topics.len() < MAX_REMEMBERED || self.topics.contains_key(topic))
@@ -120,6 +133,11 @@ impl Inbox {
 
     /// Delivers the next message of a source to the subscriptions that retrieved at the time `latest`.
     pub(super) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, to: &mut Clients, cx: &mut Context) {
+        let bypass = self
+            .bypassed
+            .get(&id.origin)
+            .filter(|(at, _, filter)| is_same_run(*at, id.into()) && *at > id.into() && !filter.matches(event));
+        let latest = bypass.map_or(latest, |(_, requested_at, _)| latest.min(*requested_at));
         to.deliver_retrieved(id, event, latest, cx);
         self.advance(id, cx);
         self.remember_topic(event);

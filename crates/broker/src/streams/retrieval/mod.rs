@@ -156,11 +156,12 @@ impl Retrieval {
     }
 
     /// Handles an audit's finding. `first` is the first missed event, or 0.0 if the audit could not name one.
-    pub(super) fn on_missed(&mut self, source: BrokerId, first: Position, cx: &mut Context) {
+    /// A source that `is_absent` is asked for all messages of the outage when it returns.
+    pub(super) fn on_missed(&mut self, source: BrokerId, first: Position, is_absent: bool, cx: &mut Context) {
         if self.path.joined.contains(&source) && !self.inbox.is_overtaken(event_id(source, first)) {
             return;
         }
-        if first != Position::default() && self.findings.get(&source).is_none_or(|it| first < it.first) {
+        if (is_absent || first != Position::default()) && self.findings.get(&source).is_none_or(|it| first < it.first) {
             self.findings.insert(source, Finding { first, found_at: cx.now, is_requested: false });
         }
         self.wake(cx);
@@ -203,6 +204,10 @@ impl Retrieval {
         }
         let (source, at) = (id.origin, Position::from(id));
         let (last, is_late) = (self.inbox.last(source), self.inbox.is_overtaken(id));
+        if self.is_replaying() && Some(at) < last && !is_late && !self.inbox.has_passed(id) {
+            // Only the replay can tell a late copy of an earlier run from the new events of a restored source.
+            self.path.joined.remove(&source);
+        }
         let may_overtake = self.may_overtake(source, awaits_audit, net);
         // The replay has not brought the messages that only a newer subscription matches.
         let is_requested = self.path.request.as_ref().is_none_or(|it| it.filter.matches(event));
@@ -219,6 +224,9 @@ impl Retrieval {
         }
         if may_overtake {
             self.inbox.remember_id(id);
+            if let Some(request) = self.path.request.as_ref().filter(|_| !is_requested) {
+                self.inbox.note_bypass(id, request.sent_at, &request.filter, &net.cx);
+            }
         } else {
             // Subscriptions that are younger than the path have had no outage.
             let may_have_missed = || clients.retrieving().any(|(_, since, _)| since <= self.path.found_at);

@@ -7,6 +7,7 @@ use crate::context::{Context, Timer};
 use crate::envelope::reserved::RETRIEVAL_CLIENT;
 use crate::interest::Network;
 use crate::output::Output;
+use crate::streams::auditor::MAX_AWAITED_AGE;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{Journal, before, stated_time};
@@ -25,7 +26,7 @@ const STALL_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) filter: Filter,
-    sent_at: Time,
+    pub(super) sent_at: Time,
     /// Whether it waits for the events that leaves have not sent yet, or keep for themselves.
     asks_leaves: bool,
     /// The sources that continue without a hole. `None` stands for all: the window is as old as the subscriptions.
@@ -220,7 +221,7 @@ impl Retrieval {
             if has_first && self.path.joined.contains(&source) {
                 false
             } else if relay.is_absent(source) {
-                let is_awaited = cx.now.since(finding.found_at.max(self.path.found_at)) < cx.config.stream_age;
+                let is_awaited = cx.now.since(finding.found_at.max(self.path.found_at)) < MAX_AWAITED_AGE;
                 has_loss |= !is_awaited;
                 is_awaited
             } else if relay.has_reported(source) || !finding.is_requested && !has_first {
