@@ -9,7 +9,7 @@ use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::subscribers::ANY_TIME;
-use crate::{EventId, Gap, Position, Time};
+use crate::{BrokerId, EventId, Gap, Position, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,6 +89,7 @@ impl Durables {
         }
         if is_durable {
             self.exclude_backfills(&mut excluded, journal);
+            self.exclude_overtakers(id, &mut excluded, journal);
         }
         excluded.append(&mut sessions.excluded);
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
@@ -117,6 +118,22 @@ impl Durables {
         count
     }
 
+    /// Excludes the subscriptions whose backfills have passed an event, even if it does not match them. A later change
+    /// of filter would deliver it after its successors.
+    fn exclude_overtakers(&self, id: EventId, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
+        if self.backfilled_upto.get(&id.origin).is_some_and(|upto| Position::from(id) <= *upto) {
+            let ahead = journal.ledger().subscriptions.iter().filter(|(_, it)| it.is_backfilled(id));
+            excluded.extend(ahead.map(|(name, _)| name.clone()));
+            excluded.sort_unstable();
+            excluded.dedup();
+        }
+    }
+
+    pub(super) fn note_backfilled(&mut self, source: BrokerId, at: Position) {
+        let upto = self.backfilled_upto.entry(source).or_default();
+        *upto = at.max(*upto);
+    }
+
     /// Appends an event to the backlogs of some subscriptions.
     pub(super) fn append_for(
         &mut self,
@@ -127,6 +144,9 @@ impl Durables {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
+        if matches!(record, LogRecord::Backfilled { .. }) {
+            self.note_backfilled(id.origin, id.into());
+        }
         journal.count_waiting(&names, cx);
         journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), record.matched(), names), cx);
         self.collect_appended(journal);

@@ -81,6 +81,8 @@ pub(crate) struct Durables {
     replaced_filters: BTreeMap<Arc<str>, (Time, Arc<Filter>)>,
     /// The filters of the subscriptions that are not sets.
     subscriptions: FilterIndex<Arc<str>>,
+    /// The last event that any backfill has stored of each source.
+    backfilled_upto: BTreeMap<BrokerId, Position>,
     sets: SetIndex,
     /// The consumers of each durable subscription.
     consumers: BTreeMap<Arc<str>, ConsumerSet>,
@@ -173,6 +175,9 @@ impl Durables {
         }
         journal.add_downtime(downtime);
         self.recover_sets(last_event, journal, net);
+        for (source, at) in journal.ledger().subscriptions.values().flat_map(|it| &it.details.backfilled) {
+            self.note_backfilled(*source, *at);
+        }
         self.sessions.orphan_sessions(downtime, journal, net);
     }
 

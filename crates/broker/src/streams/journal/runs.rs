@@ -27,6 +27,11 @@ impl Journal {
         self.ledger.lineage.runs.contains_key(&incarnation)
     }
 
+    /// Whether a restart has found the wall clock unset or behind, so that its downtime is unknown.
+    pub(crate) fn has_unmeasured_downtime(&self) -> bool {
+        self.ledger.lineage.runs.values().skip(1).any(|run| run.is_clock_behind)
+    }
+
     pub(crate) fn on_log_format(&mut self, format: u32, cx: &mut Context) {
         self.log_format = self.log_format.max(format);
         self.begin_run(cx);

@@ -178,9 +178,9 @@ impl LeafStreams {
         let named = read.filter(|((source, _), _)| !(self.feed.is_brief && self.dispensable.contains(source)));
         let after = named.map(|((source, _), cursor)| (*source, cursor.offset())).collect();
         // Once this leaf has had a position for every source, all events of any other source are new to it. Until then
-        // only the clock keeps out events that are older than the subscriptions.
+        // only the clock keeps out events that are older than the subscriptions, unless it is known to be wrong.
         let has_positions = readers.cursors().contains_key(&net.cx.own_stream(Stream::Durable));
-        let since = if has_positions {
+        let since = if has_positions || journal.has_unmeasured_downtime() {
             journal.first_contact_span(Stream::Durable, &net.cx)
         } else {
             journal.interested_since(&net.cx).min(FOREVER)
