@@ -202,7 +202,9 @@ impl Streams {
             (StreamMessage::Signal(Signal::Roster(it)), _) if **it == RosterMessage::DuplicateKey => {}
             _ => {
                 let earlier = net.interest.leaves.sources.insert(leaf, link);
-                if earlier != Some(link) {
+                // A restarted leaf can return below the same link before its old path has ended.
+                if earlier != Some(link) || matches!(message, StreamMessage::Signal(Signal::Capabilities { .. })) {
+                    let earlier = earlier.filter(|earlier| *earlier != link);
                     self.roster.on_leaf_path((leaf, frame.id.incarnation), earlier, &mut self.journal, net);
                 }
             }

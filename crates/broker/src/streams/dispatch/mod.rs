@@ -150,6 +150,11 @@ impl Streams {
             if let StreamMessage::Prompt { stated, .. } | StreamMessage::Fetch { stated, .. } = message {
                 net.cx.statements.set(from, stated);
             }
+        } else if let StreamMessage::Prompt { stated, .. } = message
+            && self.readers.knows_stream_of(from, &self.journal, &net.cx)
+        {
+            // A prompt can overtake its route, and decides whether this broker presents its trail.
+            net.cx.statements.set(from, stated);
         }
         let theirs = (named.unwrap_or(from), stream);
         let requested = (named.unwrap_or(net.cx.identity.id), stream);

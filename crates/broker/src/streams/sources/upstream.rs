@@ -96,7 +96,10 @@ fn is_partial(stream: Stream, net: &Network) -> bool {
 impl Sources {
     /// Discards the offers and the responses that belong to this leaf's previous path.
     pub(crate) fn forget_path(&mut self, pacer: &mut Pacer, cx: &Context) {
-        (self.upstreams, self.lower_readers) = Default::default();
+        self.lower_readers = Default::default();
+        // Readers that were behind still are. New events would take the start of a brief connection from them.
+        let held_until = std::mem::take(&mut self.upstreams)[Stream::Durable as usize].held_until;
+        self.upstreams[Stream::Durable as usize].held_until = held_until;
         pacer.forget_all();
         self.paused.clear();
         self.reads.retain(|_, response| response.to == cx.identity.id);
@@ -203,6 +206,7 @@ impl Sources {
         if is_first && net.interest.has_path_to_core() && (!is_parent || net.parent_supports(Capability::Signals)) {
             pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
         }
+        self.extend_hold(stream, net);
         self.offers += 1;
         let number = (self.offers << 32) + net.cx.ids.base;
         let prompt = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
