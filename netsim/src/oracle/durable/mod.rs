@@ -203,9 +203,15 @@ impl DurableOracle {
         }
     }
 
-    /// Notes that a broker has lost everything that it stored from a moment on. `stored` is the new end of its log.
+    /// Notes that a broker has lost everything that it stored from a moment on. `stored` has its remaining entries.
     /// Returns the number of events that were owed to the subscriptions whose definitions are lost.
-    pub(crate) fn roll_back(&mut self, host: usize, moment: u64, stored: Position, reliable: &ReliableOracle) -> u64 {
+    pub(crate) fn roll_back(
+        &mut self,
+        host: usize,
+        moment: u64,
+        stored: &BTreeSet<Position>,
+        reliable: &ReliableOracle,
+    ) -> u64 {
         let survives = |it: &Subscription| it.answered.is_some_and(|answered| answered.max(it.moved) < moment);
         let lost = self.subscriptions.extract_if(.., |(home, _), it| *home == host && !survives(it));
         let owed = |it: Subscription| {
@@ -508,11 +514,11 @@ impl Subscription {
         self.acknowledged.last().map_or(Position::default(), |(upto, _)| *upto)
     }
 
-    /// Forgets what its broker stored from a moment on. `stored` is the new end of the log.
-    fn roll_back(&mut self, moment: u64, stored: Position) {
+    /// Forgets what its broker stored from a moment on. `stored` has the remaining entries.
+    fn roll_back(&mut self, moment: u64, stored: &BTreeSet<Position>) {
         let finished: Vec<usize> = self.delivered.keys().copied().filter(|&number| self.has_done(number)).collect();
         self.finished.extend(finished);
-        self.delivered.retain(|_, at| *at <= stored);
+        self.delivered.retain(|_, at| stored.contains(at));
         self.acknowledged.retain(|(_, replied)| *replied < moment);
         self.requested_ack = self.acknowledged_upto();
         self.before = Cutoff::default();

@@ -129,8 +129,8 @@ impl World {
         (self.hosts[host].is_rolled_back, self.hosts[host].disk.has_had_fault) = (true, true);
         self.oracle.replays.roll_back(host);
         self.roll_back_gateway(host, moment);
-        let stored = self.hosts[host].disk.log.stored();
-        self.oracle.history.undetectable += self.oracle.durable.roll_back(host, moment, stored, &self.oracle.reliable);
+        let stored = self.hosts[host].disk.log.entries().map(|entry| entry.at).collect();
+        self.oracle.history.undetectable += self.oracle.durable.roll_back(host, moment, &stored, &self.oracle.reliable);
         for client in self.clients.iter_mut().filter(|client| client.host == host) {
             client.producer.roll_back();
         }
