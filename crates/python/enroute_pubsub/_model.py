@@ -17,7 +17,7 @@ class Receipt:
         id: The event's id.
         destinations: The number of other brokers to which the event was sent.
         complete: Whether the broker knew the subscriptions of all reachable brokers.
-        duplicate: Whether the broker already had the event under its idempotency key.
+        duplicate: Whether the broker already had the event under its idempotency key or its producer id.
         warnings: The values that filters cannot see, or see changed.
     """
 

@@ -194,7 +194,12 @@ impl Client {
         payload: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Operation> {
         let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
-        Ok(Operation::new(async move { Ok(receipt_fields(session.send(route, event).await?.await?, false, warnings)) }))
+        Ok(Operation::new(async move {
+            let receipt = session.send(route, event).await?.await?;
+            // The broker no longer knows the id of a producer's event that it already had.
+            let is_duplicate = route >= MODES.len() && receipt.id.sequence == 0;
+            Ok(receipt_fields(receipt, is_duplicate, warnings))
+        }))
     }
 
     /// Publishes with an idempotency key. `untraced` identifies the content, because a retry has a new trace context.

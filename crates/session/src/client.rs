@@ -290,7 +290,7 @@ impl Client {
     }
 
     /// Returns an idempotent producer, which stores each durable event exactly once; see [`Publisher`]. A session has
-    /// one producer id at a time.
+    /// one producer at a time, so the later events of its previous one fail with `TakenOver`.
     ///
     /// # Errors
     /// As [`Client::subscribe`]. A broker without a data directory refuses.
@@ -483,7 +483,7 @@ impl Client {
     }
 
     /// Queues a request, and waits for its reply.
-    async fn call<T>(
+    pub(crate) async fn call<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<T, ClientError>>) -> Request,
     ) -> Result<T, ClientError> {

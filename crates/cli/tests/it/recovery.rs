@@ -92,6 +92,21 @@ fn a_producer_id_resumes_only_the_same_input() {
 }
 
 #[test]
+fn a_different_input_is_refused_early_also_after_a_restart() {
+    let scratch = TempDir::new("producer-stream");
+    let start = || Broker::start(&["--data-dir", &scratch.path("data")]);
+    let broker = start();
+    publish(&broker.address, lines(1..=100), &["--producer-id", "job"]).succeeds();
+    broker.running.kill();
+    let broker = start();
+    for input in [lines([101]), lines([1, 2, 103, 104])] {
+        let mut job = Running::start(&["pub", "--broker", &broker.address, "--durable", "--producer-id", "job"]);
+        job.write(input);
+        job.wait_for_message("does not start with the 100 events");
+    }
+}
+
+#[test]
 fn a_producer_stays_with_the_broker_that_has_its_id_unless_failover_is_allowed() {
     let scratch = TempDir::new("producer-home");
     let [home, other] = ["home", "other"].map(|name| Broker::start(&["--data-dir", &scratch.path(name)]));

@@ -19,8 +19,6 @@ struct Entries {
     shared: BTreeMap<Arc<str>, ConsumerEntry>,
     /// The effective filters of the subscriptions that the access rules have narrowed.
     narrowed: BTreeMap<Arc<str>, Filter>,
-    /// The session's producer id.
-    publisher: Option<Arc<str>>,
 }
 
 enum ConsumerEntry {
@@ -80,8 +78,8 @@ impl ActiveSubscriptions {
                 drop(filters.shared.insert(name.clone(), ConsumerEntry::Group(command.clone())))
             }
             Command::Forget { name } => drop(filters.shared.remove(name)),
-            Command::Publisher { name } => filters.publisher = Some(name.clone()),
-            Command::Acknowledge { .. }
+            Command::Publisher { .. }
+            | Command::Acknowledge { .. }
             | Command::Refuse { .. }
             | Command::Replay { .. }
             | Command::FindDurable { .. }
@@ -162,7 +160,7 @@ impl ActiveSubscriptions {
         }
     }
 
-    /// The requests that restore the state, with the producer id and the advertisements first.
+    /// The requests that restore the state, with the advertisements first.
     pub(crate) fn restore_requests(&self, has_extensions: bool) -> VecDeque<Request> {
         let mut filters = self.0.lock();
         // The next broker may have other rules.
@@ -171,8 +169,7 @@ impl ActiveSubscriptions {
             |(name, filter): (&Arc<str>, &Filter)| Command::Advertise { name: name.clone(), filter: filter.clone() };
         let subscribe =
             |(name, filter): (&Arc<str>, &Filter)| Command::Subscribe { name: name.clone(), filter: filter.clone() };
-        let publisher = filters.publisher.iter().map(|name| Command::Publisher { name: name.clone() });
-        let advertisements = publisher.chain(filters.advertisements.iter().map(advertise));
+        let advertisements = filters.advertisements.iter().map(advertise);
         let commands = advertisements.chain(filters.subscriptions.iter().map(subscribe));
         let consumers = filters.shared.iter().filter_map(|(name, consumer)| consumer.request(name, has_extensions));
         commands.map(|command| Request::Restore { command: Box::new(command) }).chain(consumers).collect()

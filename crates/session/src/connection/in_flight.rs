@@ -1,6 +1,6 @@
 //! The requests of a connection that have no reply yet.
 
-use super::request::{Request, Waiter};
+use super::request::{ClaimAnswer, Request, Waiter};
 use crate::ClientError;
 use crate::publish::receipts::Ticket;
 use enroute_protocol::RequestId;
@@ -22,6 +22,8 @@ pub(crate) struct InFlight {
 pub(crate) struct Window {
     /// Requests that wait to be sent.
     pub(crate) unsent: VecDeque<Request>,
+    /// The caller that waits for the claim in progress, which takes several requests.
+    pub(crate) claimant: Option<ClaimAnswer>,
     /// The request number of the first entry of `waiters`.
     first: u64,
     /// `None` for a request that has its reply. The first entry is never `None`.
@@ -103,8 +105,9 @@ impl InFlight {
 
     /// Takes all unfinished requests.
     pub(crate) fn abandoned(&self) -> Abandoned {
-        let Window { unsent, waiters, .. } = std::mem::take(&mut *self.lock());
-        Abandoned { sent: waiters.into_iter().flatten().collect(), unsent }
+        let Window { unsent, waiters, claimant, .. } = std::mem::take(&mut *self.lock());
+        let claimant = claimant.map(|answer| Waiter::Claim { answer });
+        Abandoned { sent: waiters.into_iter().flatten().chain(claimant).collect(), unsent }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Window> {

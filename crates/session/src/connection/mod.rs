@@ -4,12 +4,14 @@
 //! sends them, and they are [`in_flight`] until the [`reader`] has their replies.
 
 pub(crate) mod active;
+mod claiming;
 pub(crate) mod direct_write;
 pub(crate) mod failover;
 mod handles;
 pub(crate) mod in_flight;
 pub(crate) mod keepalive;
 pub(crate) mod notices;
+mod producer_gate;
 pub(crate) mod reader;
 pub(crate) mod request;
 pub(crate) mod request_queue;
@@ -170,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         }
         let ServerHello { version, broker, limits, .. } = self.hello;
         let (read_half, write_half) = tokio::io::split(self.stream);
-        let mut writer = Writer::new(write_half, version, self.queue.is_none());
+        let mut writer = Writer::new(write_half, broker, version, self.queue.is_none());
         let interval = self.liveness.interval_for(version, self.suggested_interval);
         if let Some(interval) = interval {
             writer.set_keep_alive(interval)?;

@@ -5,12 +5,15 @@ use super::request_queue::RequestQueue;
 use super::task::SessionState;
 use crate::ClientError;
 use crate::publish::batch::PublishBatch;
+use crate::publish::claim::Claim;
 use crate::publish::receipts::Ticket;
 use enroute_filter::Event;
-use enroute_protocol::{Command, CommandExt, Purpose, Reply, ReplyExt};
+use enroute_protocol::{Command, CommandExt, ProducerClaim, Purpose, Reply, ReplyExt};
 use enroute_wire::{ServerFrame, decode_reply_ext};
 use std::sync::Arc;
 use tokio::sync::oneshot;
+
+pub(crate) type ClaimAnswer = oneshot::Sender<Result<ProducerClaim, ClientError>>;
 
 /// An event to publish.
 #[derive(Clone, Debug)]
@@ -18,6 +21,8 @@ pub(crate) struct Outgoing {
     pub(crate) purpose: Purpose,
     pub(crate) event: Event,
     pub(crate) ticket: Ticket,
+    /// The claim of the producer that has numbered it.
+    pub(crate) claim: Option<Arc<Claim>>,
 }
 
 impl Outgoing {
@@ -44,6 +49,11 @@ pub(crate) enum Request {
     /// Attaches a durable consumer again on a new connection.
     Reattach {
         command: Box<CommandExt>,
+    },
+    /// Obtains or restores a claim on a producer id.
+    Claim {
+        claim: Arc<Claim>,
+        answer: ClaimAnswer,
     },
     Publish(Outgoing),
     Batch(PublishBatch),
@@ -79,6 +89,7 @@ impl Request {
             Request::Status { event: _, answer } => Waiter::Status { answer },
             Request::Extension { command: _, answer } => Waiter::Extension { answer },
             Request::Reattach { command } => Waiter::Reattach { name: command.name().into() },
+            Request::Claim { claim: _, answer } => Waiter::Claim { answer },
             Request::Close { .. } | Request::Batch(_) => unreachable!("the caller handles these"),
         }
     }
@@ -96,6 +107,9 @@ pub(crate) enum Waiter {
     },
     Reattach {
         name: Arc<str>,
+    },
+    Claim {
+        answer: ClaimAnswer,
     },
     Publish {
         ticket: Ticket,
@@ -115,6 +129,7 @@ impl Waiter {
             Waiter::Command { answer: Some(answer), .. } => drop(answer.send(Err(error))),
             Waiter::Status { answer } => drop(answer.send(Err(error))),
             Waiter::Extension { answer } => drop(answer.send(Err(error))),
+            Waiter::Claim { answer } => drop(answer.send(Err(error))),
             Waiter::Command { answer: None, .. } | Waiter::Reattach { .. } => {}
         }
     }

@@ -8,6 +8,7 @@ use super::direct_write::DirectWrite;
 use super::request::{Outgoing, Request};
 use crate::ClientError;
 use crate::publish::batch::PublishBatch;
+use crate::publish::claim::{Claim, CurrentProducer};
 use crate::publish::receipts::{Receipts, Ticket};
 use enroute_filter::Event;
 use enroute_protocol::{Purpose, Receipt};
@@ -32,7 +33,7 @@ pub(crate) struct RequestQueue {
     state: Mutex<State>,
     /// The subscriptions and advertisements that result from the requests taken so far.
     pub(crate) active: ActiveSubscriptions,
-    pub(crate) producer: crate::publish::producer::CurrentProducer,
+    pub(crate) producer: CurrentProducer,
     /// The writer of the current connection.
     pub(crate) writing: DirectWrite,
     /// Signals free capacity or the end of the session.
@@ -147,27 +148,43 @@ impl RequestQueue {
     }
 
     /// Queues a publication, waiting for capacity.
-    pub(crate) async fn publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, ClientError> {
-        Ok(self.push_publication(self.room().await?, purpose, event))
+    pub(crate) async fn publish(
+        &self,
+        purpose: Purpose,
+        claim: Option<&Arc<Claim>>,
+        event: Event,
+    ) -> Result<Ticket, ClientError> {
+        Ok(self.push_publication(self.room().await?, purpose, claim, event))
     }
 
     /// Queues a publication if there is capacity, and otherwise returns the event.
     #[inline(always)]
-    pub(crate) fn try_publish(&self, purpose: Purpose, event: Event) -> Result<Ticket, Event> {
+    pub(crate) fn try_publish(
+        &self,
+        purpose: Purpose,
+        claim: Option<&Arc<Claim>>,
+        event: Event,
+    ) -> Result<Ticket, Event> {
         let state = self.state.lock();
         match state.ended.is_none() && state.has_room() {
-            true => Ok(self.push_publication(state, purpose, event)),
+            true => Ok(self.push_publication(state, purpose, claim, event)),
             false => Err(event),
         }
     }
 
     #[inline(always)]
-    fn push_publication(&self, mut state: MutexGuard<'_, State>, purpose: Purpose, event: Event) -> Ticket {
+    fn push_publication(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        purpose: Purpose,
+        claim: Option<&Arc<Claim>>,
+        event: Event,
+    ) -> Ticket {
         let is_idle = state.receipts.unanswered() == 0;
         let ticket = state.receipts.open();
         // The first event of a burst also finds the session idle, but the last event of the previous burst did not.
         if std::mem::replace(&mut state.was_idle, is_idle) && is_idle {
-            self.write_directly(state, Outgoing { purpose, event, ticket });
+            self.write_directly(state, Outgoing { purpose, event, ticket, claim: claim.cloned() });
             return ticket;
         }
         let bytes = event.as_bytes();
@@ -177,7 +194,7 @@ impl RequestQueue {
             drop(state);
             return ticket;
         }
-        self.push_and_wake(state, Request::Publish(Outgoing { purpose, event, ticket }));
+        self.push_and_wake(state, Request::Publish(Outgoing { purpose, event, ticket, claim: claim.cloned() }));
         ticket
     }
 
@@ -355,9 +372,9 @@ mod tests {
     fn a_full_queue_blocks_senders_until_it_is_drained() {
         let requests = RequestQueue::default();
         for _ in 0..MAX_QUEUED_REQUESTS * SHORT_EVENTS_PER_REQUEST {
-            requests.publish(Purpose::default(), event()).now_or_never().expect("room").unwrap();
+            requests.publish(Purpose::default(), None, event()).now_or_never().expect("room").unwrap();
         }
-        let mut one_more = std::pin::pin!(requests.publish(Purpose::default(), event()));
+        let mut one_more = std::pin::pin!(requests.publish(Purpose::default(), None, event()));
         assert!(one_more.as_mut().now_or_never().is_none());
         let mut taken = VecDeque::new();
         assert_eq!(requests.take(&mut taken).now_or_never(), Some(true));
@@ -401,7 +418,7 @@ mod tests {
     #[test]
     fn senders_that_are_not_polled_do_not_block_later_ones() {
         let requests = RequestQueue::default();
-        let publish = || requests.publish(Purpose::default(), event());
+        let publish = || requests.publish(Purpose::default(), None, event());
         let mut blocked: Vec<_> = (0..20 * MAX_QUEUED_REQUESTS).map(|_| Box::pin(publish())).collect();
         blocked.retain_mut(|publish| publish.now_or_never().is_none());
         let mut last = std::pin::pin!(publish());
@@ -419,10 +436,10 @@ mod tests {
     #[test]
     fn ending_the_session_fails_all_waiters() {
         let requests = RequestQueue::default();
-        let ticket = requests.publish(Purpose::default(), event()).now_or_never().unwrap().unwrap();
+        let ticket = requests.publish(Purpose::default(), None, event()).now_or_never().unwrap().unwrap();
         let mut waiting = None;
         for _ in 0..MAX_QUEUED_REQUESTS * SHORT_EVENTS_PER_REQUEST {
-            let mut publish = Box::pin(requests.publish(Purpose::default(), event()));
+            let mut publish = Box::pin(requests.publish(Purpose::default(), None, event()));
             if publish.as_mut().now_or_never().is_none() {
                 waiting = Some(publish);
             }
@@ -431,6 +448,6 @@ mod tests {
         assert!(waiting.expect("the last finds no room").now_or_never().unwrap().is_err());
         let context = Context::from_waker(std::task::Waker::noop());
         assert_eq!(requests.poll(ticket, &context), Poll::Ready(Err(session_ended())));
-        assert!(requests.publish(Purpose::default(), event()).now_or_never().unwrap().is_err());
+        assert!(requests.publish(Purpose::default(), None, event()).now_or_never().unwrap().is_err());
     }
 }

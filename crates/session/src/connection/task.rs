@@ -207,7 +207,6 @@ where
                     let replays = self.session.inbox.durable.restore_commands();
                     first.extend(replays.into_iter().map(|command| Request::Restore { command: Box::new(command) }));
                     first.extend(self.session.gaps.restore_request().filter(|_| connection.has_extensions()));
-                    first.extend(self.session.requests.producer.failover_request(connection.broker()));
                     first.extend(self.session.offline.take());
                     (connection, first)
                 }
@@ -338,7 +337,10 @@ fn on_reply(waiter: Waiter, frame: ServerFrame, session: &SessionState) {
                 None => on_restored(*command, reply, session),
             }
         }
-        (Waiter::Publish { ticket, .. }, ServerFrame::Reply { reply, .. }) => {
+        (Waiter::Publish { ticket, again }, ServerFrame::Reply { reply, .. }) => {
+            if let (Some(claim), Reply::Refused(Refusal::TakenOver { .. })) = (again.and_then(|it| it.claim), &reply) {
+                claim.end();
+            }
             requests.answer([(ticket, expect_receipt(reply))]);
         }
         (Waiter::Status { answer }, ServerFrame::Status { json, .. }) => drop(answer.send(Ok(json))),

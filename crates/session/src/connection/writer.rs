@@ -2,6 +2,7 @@
 
 use super::connection_lost;
 use super::in_flight::{InFlight, Window};
+use super::producer_gate::{Admission, ProducerGate};
 use super::request::{Outgoing, Request, Waiter};
 use super::request_queue::RequestQueue;
 use crate::consume::inbox::Inbox;
@@ -9,7 +10,7 @@ use crate::publish::batch::PublishBatch;
 use crate::{ClientError, Keepalive};
 use bytes::BytesMut;
 use enroute_filter::Event;
-use enroute_protocol::Purpose;
+use enroute_protocol::{BrokerId, Purpose};
 use enroute_wire::{self as wire, ClientFrame, Goodbye, Kind, MAX_V1_ATTRIBUTES, WireError};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,6 +28,7 @@ pub(super) struct Writer<S> {
     version: u16,
     buffer: BytesMut,
     keepalive: Keepalive,
+    gate: ProducerGate,
     /// Dropping it notifies [`Client::close`](crate::Client::close) that the session has ended.
     closing: Option<oneshot::Sender<()>>,
 }
@@ -39,14 +41,16 @@ enum Progress {
     BufferFull,
     /// The broker accepts no more requests until it has replied to some.
     WindowFull,
+    /// The next request waits for a claim on a producer id.
+    Claiming,
     /// The session is closing.
     Close(oneshot::Sender<()>),
 }
 
 impl<S: AsyncWrite> Writer<S> {
-    pub(super) fn new(writer: WriteHalf<S>, version: u16, sends_heartbeats: bool) -> Writer<S> {
+    pub(super) fn new(writer: WriteHalf<S>, broker: BrokerId, version: u16, sends_heartbeats: bool) -> Writer<S> {
         let keepalive = Keepalive::new(sends_heartbeats && wire::supports_keepalive(version));
-        Writer { writer, version, buffer: BytesMut::new(), keepalive, closing: None }
+        Writer { writer, version, buffer: BytesMut::new(), keepalive, gate: ProducerGate::new(broker), closing: None }
     }
 
     /// Changes the heartbeat interval, and asks the broker to do the same.
@@ -79,7 +83,11 @@ impl<S: AsyncWrite> Writer<S> {
                     // Keep granting credit, because the broker may not reply until its queued deliveries have left.
                     Progress::WindowFull => tokio::select! {
                         () = pending.room() => {}
-                        frame = self.next_control_frame(inbox) => self.put(&frame)?,
+                        frame = next_control_frame(&mut self.keepalive, inbox) => self.put(&frame)?,
+                    },
+                    Progress::Claiming => tokio::select! {
+                        () = self.gate.advance(requests, pending) => {}
+                        frame = next_control_frame(&mut self.keepalive, inbox) => self.put(&frame)?,
                     },
                     Progress::Close(done) => {
                         self.closing = Some(done);
@@ -88,7 +96,8 @@ impl<S: AsyncWrite> Writer<S> {
                 }
             }
             tokio::select! {
-                frame = self.next_control_frame(inbox) => self.put(&frame)?,
+                frame = next_control_frame(&mut self.keepalive, inbox) => self.put(&frame)?,
+                () = self.gate.advance(requests, pending) => {}
                 any = requests.take(&mut taken) => {
                     if !any {
                         return Ok(());
@@ -97,14 +106,6 @@ impl<S: AsyncWrite> Writer<S> {
                     std::mem::swap(&mut pending.lock().unsent, &mut taken);
                 }
             }
-        }
-    }
-
-    /// Waits until credit or a heartbeat is due. Cancel safe.
-    async fn next_control_frame(&mut self, inbox: &Inbox) -> ClientFrame {
-        tokio::select! {
-            deliveries = inbox.grant() => ClientFrame::Credit { deliveries },
-            () = self.keepalive.due() => ClientFrame::KeepAlive,
         }
     }
 
@@ -122,6 +123,17 @@ impl<S: AsyncWrite> Writer<S> {
                     sent.unsent.push_front(Request::Batch(batch));
                 }
                 continue;
+            }
+            match self.gate.admit(&request) {
+                Admission::Send => {}
+                Admission::Wait => {
+                    sent.unsent.push_front(request);
+                    return Progress::Claiming;
+                }
+                Admission::Fail(error) => {
+                    request.into_waiter().fail(requests, error);
+                    continue;
+                }
             }
             let number = sent.next();
             let encoded = match &request {
@@ -146,10 +158,14 @@ impl<S: AsyncWrite> Writer<S> {
                     ClientFrame::Trace { request: number, event: event.as_bytes().clone() }.encode(&mut self.buffer)
                 }
                 Request::Status { event: Some(_), .. } => Err(WireError::Older { what: "traces" }),
-                Request::Close { .. } | Request::Batch(_) => Ok(()),
+                Request::Close { .. } | Request::Claim { .. } | Request::Batch(_) => Ok(()),
             };
             match (request, encoded) {
                 (Request::Close { done }, _) => return Progress::Close(done),
+                (Request::Claim { claim, answer }, _) => {
+                    sent.claimant = Some(answer);
+                    self.gate.begin(claim);
+                }
                 (request, Ok(())) => sent.push(request.into_waiter()),
                 (request, Err(error)) => {
                     if let Request::Command { command, .. } | Request::Restore { command } = &request {
@@ -184,6 +200,14 @@ impl<S: AsyncWrite> Writer<S> {
             self.writer.flush().await.map_err(connection_lost)?;
         }
         Ok(())
+    }
+}
+
+/// Waits until credit or a heartbeat is due. Cancel safe.
+async fn next_control_frame(keepalive: &mut Keepalive, inbox: &Inbox) -> ClientFrame {
+    tokio::select! {
+        deliveries = inbox.grant() => ClientFrame::Credit { deliveries },
+        () = keepalive.due() => ClientFrame::KeepAlive,
     }
 }
 

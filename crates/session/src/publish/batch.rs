@@ -63,7 +63,7 @@ impl PublishBatch {
             let (ticket, bytes) = self.pop()?;
             let event = Event::from_bytes(Bytes::copy_from_slice(bytes), &Limits::default());
             let event = event.expect("these are the bytes of an event");
-            Some(Outgoing { purpose: Purpose::default(), event, ticket })
+            Some(Outgoing { purpose: Purpose::default(), event, ticket, claim: None })
         })
     }
 }

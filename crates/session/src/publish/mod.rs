@@ -2,6 +2,7 @@
 
 pub(crate) mod advertising;
 pub(crate) mod batch;
+pub(crate) mod claim;
 pub(crate) mod keyed;
 pub(crate) mod offline_buffer;
 pub(crate) mod producer;
@@ -91,15 +92,20 @@ impl Client {
     /// # Errors
     /// As [`Client::publish_nowait`].
     pub async fn publish_as_nowait(&self, mode: Mode, event: Event) -> Result<Publication, ClientError> {
-        self.publish_for(Purpose::Event(mode), event).await
+        self.publish_for(Purpose::Event(mode), None, event).await
     }
 
-    pub(crate) async fn publish_for(&self, purpose: Purpose, event: Event) -> Result<Publication, ClientError> {
+    pub(crate) async fn publish_for(
+        &self,
+        purpose: Purpose,
+        claim: Option<&Arc<claim::Claim>>,
+        event: Event,
+    ) -> Result<Publication, ClientError> {
         warn_of_hidden_values(&event);
-        let ticket = match self.shared.requests.try_publish(purpose, event) {
+        let ticket = match self.shared.requests.try_publish(purpose, claim, event) {
             Ok(ticket) => ticket,
             // The slow path is boxed, because this future is created and moved for every event.
-            Err(event) => Box::pin(self.shared.requests.publish(purpose, event)).await?,
+            Err(event) => Box::pin(self.shared.requests.publish(purpose, claim, event)).await?,
         };
         Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket), sequenced: None })
     }

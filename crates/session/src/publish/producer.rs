@@ -1,17 +1,17 @@
 //! Idempotent producers.
 
-use crate::client::{expect_stored, unexpected};
+use super::claim::Claim;
+use crate::client::expect_stored;
 use crate::connection::request::Request;
 use crate::{Client, ClientError, Publication, Response};
 use enroute_filter::Event;
-use enroute_protocol::{BrokerId, Command, CommandExt, ProducerInfo, Purpose, Receipt};
-use enroute_protocol::{Refusal, RejectionKind, Reply, ReplyExt};
+use enroute_protocol::{CommandExt, ProducerClaim, ProducerInfo, Purpose, Receipt};
+use enroute_protocol::{Refusal, ReplyExt};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use tokio::sync::oneshot;
 
 /// An idempotent producer: it publishes durable events exactly once, across reconnections and restarts. Create one with
 /// [`Client::publisher`].
@@ -30,7 +30,11 @@ use tokio::sync::oneshot;
 /// # }
 /// ```
 ///
-/// One client at a time holds a producer id, and a later client takes it over.
+/// One client at a time holds a producer id, and a later client takes it over. From then on, the events of the
+/// replaced producer fail with [`Refusal::TakenOver`], also if it was disconnected at that time. A second
+/// [`Client::publisher`] of the same client replaces the first in the same way, whatever its id.
+///
+/// The receipt of an event that the broker already had has the sequence 0 in its id.
 ///
 /// # Refused events
 ///
@@ -44,11 +48,14 @@ use tokio::sync::oneshot;
 /// unless you call [`Publisher::allow_failover`]. If the broker has lost acknowledged events, as after a restore from a
 /// backup, publishing fails with [`RejectionKind::OutOfSequence`]. Call [`Client::publisher`] again, and resume from
 /// the new [`Publisher::last`].
+///
+/// [`RejectionKind::OutOfSequence`]: enroute_protocol::RejectionKind::OutOfSequence
 #[derive(Debug)]
 pub struct Publisher {
     client: Client,
-    name: Arc<str>,
+    claim: Arc<Claim>,
     last: u64,
+    prefixes: Vec<(u64, u64)>,
     next: u64,
     progress: Arc<Progress>,
 }
@@ -62,11 +69,6 @@ impl std::panic::RefUnwindSafe for Progress {}
 
 #[derive(Debug, Default)]
 struct State {
-    /// The broker that has the producer id.
-    home: Option<BrokerId>,
-    allows_failover: bool,
-    /// The highest number that is known to be stored.
-    acknowledged: u64,
     /// Counts resynchronizations. A failure from before the last one is already accounted for.
     epoch: u64,
     needs_resync: bool,
@@ -76,14 +78,11 @@ struct State {
 
 /// Ties a [`Publication`] to its producer.
 pub(crate) struct Sequenced {
+    claim: Arc<Claim>,
     progress: Arc<Progress>,
     number: u64,
     epoch: u64,
 }
-
-/// The session's reference to its producer, if it has one.
-#[derive(Default)]
-pub(crate) struct CurrentProducer(Mutex<Weak<Progress>>);
 
 impl Client {
     /// Returns the state of a producer id without claiming it, or `None` if this broker has no events of it.
@@ -111,11 +110,9 @@ impl Client {
 
 impl Publisher {
     pub(crate) async fn begin(client: Client, name: Arc<str>) -> Result<Publisher, ClientError> {
-        let last = claim(&client, &name).await?;
-        let state = State { home: Some(client.broker()), acknowledged: last, ..State::default() };
-        let progress = Arc::new(Progress(Mutex::new(state)));
-        *client.shared.requests.producer.0.lock() = Arc::downgrade(&progress);
-        Ok(Publisher { client, name, last, next: last + 1, progress })
+        let claim = Arc::new(Claim::new(name));
+        let ProducerClaim { stored, prefixes, .. } = request_claim(&client, &claim).await?;
+        Ok(Publisher { client, claim, last: stored.last, prefixes, next: stored.last + 1, progress: Arc::default() })
     }
 
     /// The number of events that the broker had stored under the producer id when this producer was created.
@@ -131,11 +128,18 @@ impl Publisher {
     /// # Errors
     /// [`ClientError::Refused`], [`ClientError::Disconnected`].
     pub async fn digest(&self) -> Result<Option<u64>, ClientError> {
-        match self.client.describe_producer(&self.name).await {
+        match self.client.describe_producer(&self.claim.name).await {
             Ok(info) => Ok(info.map_or(Some(0), |info| info.digest)),
             Err(ClientError::Unsendable(_)) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Some numbers up to [`Publisher::last`], each with the digest of the events up to it. Only this project's program
+    /// uses it, and it may change.
+    #[doc(hidden)]
+    pub fn prefix_digests(&self) -> &[(u64, u64)] {
+        &self.prefixes
     }
 
     /// Lets the client fail over to a broker that lacks this producer's events, and continue the sequence there.
@@ -143,7 +147,7 @@ impl Publisher {
     /// Events that were unacknowledged at the failover may then be published twice, and a program that later resumes at
     /// the first broker repeats those that the second one has stored.
     pub fn allow_failover(&mut self) {
-        self.progress.0.lock().allows_failover = true;
+        self.claim.allow_failover();
     }
 
     /// Publishes an event, and returns when the broker has stored it.
@@ -161,12 +165,13 @@ impl Publisher {
     /// acknowledged events. If an earlier [`Publication`] failed and you dropped it, its error is returned here, once.
     /// After any error, this event is not published.
     pub async fn publish_nowait(&mut self, event: Event) -> Result<Publication, ClientError> {
-        if self.progress.check()? {
+        if self.progress.check(&self.claim)? {
             Box::pin(self.resync()).await?;
         }
-        let mut publication = self.client.publish_for(Purpose::Numbered(self.next), event).await?;
+        let mut publication = self.client.publish_for(Purpose::Numbered(self.next), Some(&self.claim), event).await?;
         let epoch = self.progress.0.lock().epoch;
-        publication.sequenced = Some(Box::new(Sequenced { progress: self.progress.clone(), number: self.next, epoch }));
+        let (claim, progress) = (self.claim.clone(), self.progress.clone());
+        publication.sequenced = Some(Box::new(Sequenced { claim, progress, number: self.next, epoch }));
         self.next += 1;
         Ok(publication)
     }
@@ -174,45 +179,32 @@ impl Publisher {
     /// Asks the broker for its last number. It answers after everything that was sent before.
     async fn resync(&mut self) -> Result<(), ClientError> {
         let last = loop {
-            match claim(&self.client, &self.name).await {
+            match request_claim(&self.client, &self.claim).await {
                 Err(ClientError::Disconnected { .. }) => drop(self.client.connected().await?),
-                result => break result?,
+                result => break result?.stored.last,
             }
         };
         let mut state = self.progress.0.lock();
-        let has_failed_over = state.home != Some(self.client.broker());
-        if last < state.acknowledged && !has_failed_over {
-            let message = format!(
-                "the broker has only {last} of the {} events that it acknowledged to the producer '{}'; it may have been \
-                 restored from a backup",
-                state.acknowledged, self.name
-            );
-            return Err(RejectionKind::OutOfSequence.refusal(message).into());
-        }
-        state.acknowledged = state.acknowledged.max(last);
         (state.epoch, state.needs_resync) = (state.epoch + 1, false);
-        self.next = state.acknowledged + 1;
+        self.next = self.claim.rewind(last);
         Ok(())
     }
 }
 
-async fn claim(client: &Client, name: &Arc<str>) -> Result<u64, ClientError> {
-    match client.command(Command::Publisher { name: name.clone() }).await? {
-        Reply::Publisher { last } => Ok(last),
-        reply => Err(unexpected(reply)),
-    }
+async fn request_claim(client: &Client, claim: &Arc<Claim>) -> Result<ProducerClaim, ClientError> {
+    client.call(|answer| Request::Claim { claim: claim.clone(), answer }).await
 }
 
 impl Progress {
     /// Returns whether the producer has to resynchronize, or the first failure that the application has not seen.
-    fn check(&self) -> Result<bool, ClientError> {
+    fn check(&self, claim: &Claim) -> Result<bool, ClientError> {
         let mut state = self.0.lock();
         while let Some((publication, number, epoch)) = state.unobserved.front_mut()
             && let Poll::Ready(result) = Pin::new(publication).poll(&mut Context::from_waker(Waker::noop()))
         {
             let (number, epoch) = (*number, *epoch);
             state.unobserved.pop_front();
-            if state.observe(number, epoch, &result) {
+            if state.observe(claim, number, epoch, &result) {
                 result?;
             }
         }
@@ -222,13 +214,13 @@ impl Progress {
 
 impl State {
     /// Returns whether the result is a failure that does not follow from a known one.
-    fn observe(&mut self, number: u64, epoch: u64, result: &Result<Receipt, ClientError>) -> bool {
+    fn observe(&mut self, claim: &Claim, number: u64, epoch: u64, result: &Result<Receipt, ClientError>) -> bool {
         match result {
             Ok(_) => {
-                self.acknowledged = self.acknowledged.max(number);
+                claim.on_acknowledged(number);
                 false
             }
-            // Resynchronizing would take the id back from its new holder.
+            // The claim has ended, so there is nothing to resynchronize.
             Err(ClientError::Refused(Refusal::TakenOver { .. })) => true,
             Err(_) => epoch == self.epoch && !std::mem::replace(&mut self.needs_resync, true),
         }
@@ -238,42 +230,11 @@ impl State {
 impl Sequenced {
     /// The application has received the result.
     pub(crate) fn observe(&self, result: &Result<Receipt, ClientError>) {
-        self.progress.0.lock().observe(self.number, self.epoch, result);
+        self.progress.0.lock().observe(&self.claim, self.number, self.epoch, result);
     }
 
     /// The application will not wait for the result, so the producer does.
     pub(crate) fn adopt(&self, publication: Publication) {
         self.progress.0.lock().unobserved.push_back((publication, self.number, self.epoch));
-    }
-}
-
-impl CurrentProducer {
-    /// Refuses a new connection to a broker that lacks the producer's events.
-    pub(crate) fn admit(&self, broker: BrokerId) -> Result<(), ClientError> {
-        match self.home_elsewhere(broker) {
-            Some((home, false)) => {
-                let message =
-                    format!("the producer id is stored at broker {home}, so broker {broker} cannot take over");
-                Err(RejectionKind::HomeUnreachable.refusal(message).into())
-            }
-            Some((_, true)) | None => Ok(()),
-        }
-    }
-
-    /// The request that lets the sequence continue after a failover to this broker.
-    pub(crate) fn failover_request(&self, broker: BrokerId) -> Option<Request> {
-        let progress = self.0.lock().upgrade()?;
-        let mut state = progress.0.lock();
-        // After a failover no broker has the whole sequence, not even the first one.
-        state.home = state.home.filter(|home| *home == broker);
-        let command = state.home.is_none().then(|| Box::new(CommandExt::AllowSequenceGaps))?;
-        Some(Request::Extension { command, answer: oneshot::channel().0 })
-    }
-
-    /// The producer's broker if it is not this one, and whether failover is allowed.
-    fn home_elsewhere(&self, broker: BrokerId) -> Option<(BrokerId, bool)> {
-        let progress = self.0.lock().upgrade()?;
-        let state = progress.0.lock();
-        state.home.filter(|home| *home != broker).map(|home| (home, state.allows_failover))
     }
 }

@@ -93,7 +93,7 @@ impl Client {
     /// # Errors
     /// As [`Client::publish`].
     pub async fn reply(&self, request: &Delivery, event: Event) -> Result<Receipt, ClientError> {
-        self.publish_for(Purpose::Answer(request.id), event).await?.await
+        self.publish_for(Purpose::Answer(request.id), None, event).await?.await
     }
 }
 
@@ -111,7 +111,7 @@ impl Answers {
         let (sender, answers) = mpsc::unbounded_channel();
         client.inbox().replies.0.lock().insert(token, sender);
         let replies = Answers { client: client.clone(), token, answers };
-        client.publish_for(Purpose::Request(token), event).await?.await?;
+        client.publish_for(Purpose::Request(token), None, event).await?.await?;
         Ok(replies)
     }
 

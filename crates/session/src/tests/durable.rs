@@ -2,19 +2,12 @@
 
 use super::*;
 use crate::{Delivery, ResumeToken};
-use enroute_protocol::{Attachment, CommandExt, DurableCommand, Gap, Home, Purpose, RejectionKind};
+use enroute_protocol::{Attachment, CommandExt, DurableCommand, Gap, Home, RejectionKind};
 use enroute_wire::ClientFrameExt;
 use std::sync::Arc;
 
 impl Broker {
     /// The next numbered publication.
-    async fn next_numbered(&mut self) -> (RequestId, u64) {
-        match self.next_request().await {
-            ClientFrame::PublishAs { request, purpose: Purpose::Numbered(number), .. } => (request, number),
-            frame => panic!("{frame:?}"),
-        }
-    }
-
     /// Answers the attachment that follows a reconnect.
     pub(super) async fn reattach(&mut self, reply: Reply) -> Attachment {
         loop {
@@ -39,31 +32,6 @@ impl Broker {
 
 fn sequence(delivery: Option<Delivery>) -> u64 {
     delivery.expect("an event").id.sequence
-}
-
-#[tokio::test(start_paused = true)]
-async fn numbered_events_are_published_again_in_order_until_they_are_answered() {
-    let (client, mut broker, mut streams) = start(reconnecting(), 2).await;
-    let mut publisher = tokio::join!(client.publisher("meter"), broker.confirm()).0.unwrap();
-    assert_eq!(publisher.last(), 7);
-    let mut publications = Vec::new();
-    for _ in 0..4 {
-        publications.push(publisher.publish_nowait(event()).await.unwrap());
-    }
-    let (request, number) = broker.next_numbered().await;
-    assert_eq!(number, 8);
-    broker.answer(request, 1, 1).await;
-    assert_eq!(publications.remove(0).await, Ok(receipt(1)));
-    assert_eq!(broker.next_numbered().await.1, 9);
-    drop(broker);
-    let mut broker = Broker::accept(streams.recv().await.unwrap(), 2).await;
-    assert!(matches!(broker.confirm().await, Command::Publisher { .. }));
-    for (expected, publication) in (9..).zip(publications) {
-        let (request, number) = broker.next_numbered().await;
-        assert_eq!(number, expected);
-        broker.answer(request, 1, number).await;
-        assert_eq!(publication.await, Ok(receipt(number)));
-    }
 }
 
 #[tokio::test(start_paused = true)]

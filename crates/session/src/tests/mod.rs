@@ -477,6 +477,7 @@ mod batches;
 mod durable;
 mod groups;
 mod offline;
+mod producers;
 mod shared;
 mod streams;
 mod subscriptions;

@@ -72,6 +72,9 @@ impl Durables {
                 page.absent_homes = lower.journal.absent_homes(net);
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
             }
+            CommandExt::ClaimProducer { name, token } => {
+                self.claim_fenced((client, request), &name, token, lower, net)?
+            }
             CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, lower, net)?,
             CommandExt::DeleteProducer { name } => {
                 self.delete_producer(client, request, name, lower.journal, &mut net.cx)?

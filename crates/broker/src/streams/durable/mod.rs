@@ -105,6 +105,8 @@ pub(crate) struct Durables {
     pub(crate) retained: RetainedStore,
     /// The client that currently holds each producer id.
     producers: BTreeMap<Arc<str>, ClientId>,
+    /// The number of fencing tokens that this process has issued.
+    issued_tokens: u64,
     /// The producer id and subscriptions of each client that uses the log.
     clients: BTreeMap<ClientId, ClientState>,
 }
@@ -132,6 +134,8 @@ impl Lower<'_> {
 #[derive(Debug, Default)]
 struct ClientState {
     producer_id: Option<Arc<str>>,
+    /// Its claim on that id.
+    claim: super::journal::Claim,
     allows_sequence_gaps: bool,
     /// If it is a stored table: its subscription, and the parts of its next block.
     state: Option<(Arc<str>, Vec<u8>)>,

@@ -1,13 +1,18 @@
 //! Durable publishing: an event is stored first and then sent. A publisher with a producer id numbers its events, so
 //! that a retry after a missing receipt creates no duplicate.
+//!
+//! 1. Each claim on a producer id gets a higher fencing token than all earlier ones, and replaces them.
+//! 2. A client that reconnects presents its token, and is refused if the id has a later claim.
+//! 3. The log has the latest claim on each id that has events, so rule 2 also holds after a restart or a failover.
 
 use super::{Durables, Lower};
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::streams::journal::{Journal, KeyRecord, LogRecord, OnCommit};
-use crate::{ClientId, EventId, KeyedEvent, ProducerInfo, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
+use crate::streams::journal::{Claim, Claimant, Journal, KeyRecord, Ledger, LogRecord, OnCommit, ProducerRecord};
+use crate::{ClientId, EventId, KeyedEvent, Position, ProducerClaim, ProducerInfo};
+use crate::{Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
 use enroute_filter::Event;
 use std::sync::Arc;
 
@@ -36,16 +41,35 @@ impl Durables {
         Ok(())
     }
 
-    fn producer_id_of(&self, client: ClientId) -> Result<Arc<str>, Refusal> {
-        let name = self.clients.get(&client).and_then(|user| user.producer_id.clone()).unwrap_or_default();
+    /// The producer id that a client holds, with its claim.
+    fn producer_id_of(&self, client: ClientId) -> Result<(Arc<str>, Claim), Refusal> {
+        let claimed = self.clients.get(&client).and_then(|user| Some((user.producer_id.clone()?, user.claim)));
+        let (name, claim) = claimed.unwrap_or_default();
         match self.producers.get(&name) {
-            Some(producers) if *producers == client => Ok(name),
+            Some(holder) if *holder == client => Ok((name, claim)),
             // The client that took the id over may have disconnected since.
             _ => Err(Refusal::TakenOver { name }),
         }
     }
 
-    /// Gives a producer id to a client, and takes it from its previous holder.
+    fn release_producer(&mut self, client: ClientId) {
+        if let Ok((name, _)) = self.producer_id_of(client) {
+            self.producers.remove(&name);
+        }
+    }
+
+    /// The claim of the connected holder, or else the stored one.
+    fn latest_claim(&self, name: &str, ledger: &Ledger) -> Option<Claim> {
+        let holder = self.producers.get(name).and_then(|holder| self.clients.get(holder));
+        holder.map(|user| user.claim).or_else(|| Some(ledger.producer_record(name)?.claim))
+    }
+
+    fn issue_token(&mut self, cx: &Context) -> Position {
+        self.issued_tokens += 1;
+        Position { incarnation: cx.identity.incarnation, number: self.issued_tokens }
+    }
+
+    /// Gives a producer id to a client that knows no tokens.
     pub(crate) fn on_claim_producer(
         &mut self,
         client: ClientId,
@@ -54,20 +78,67 @@ impl Durables {
         lower: &mut Lower,
         net: &mut Network,
     ) {
-        let known = lower.journal.ledger().publishers.get(&name).copied();
-        let is_full = known.is_none() && lower.journal.ledger().publishers.len() >= MAX_PRODUCERS;
-        let limit = Refusal::Limit {
-            what: "producer ids of this broker (`enroute producer delete` frees one)".into(),
-            limit: MAX_PRODUCERS as u64,
+        let last = lower.journal.ledger().publishers.get(&name).copied().unwrap_or(0);
+        let foreign_upto = match self.latest_claim(&name, lower.journal.ledger()).map(|claim| claim.claimant) {
+            Some(Claimant::Fenced) => last,
+            Some(Claimant::Unfenced { foreign_upto }) => foreign_upto.min(last),
+            None => 0,
         };
-        let refusal = lower.journal.check_storage(0, &net.cx).and(if is_full { Err(limit) } else { Ok(()) });
-        if let Err(refusal) = refusal {
-            return net.cx.refuse(client, request, refusal);
+        let claim = Claim { token: self.issue_token(&net.cx), claimant: Claimant::Unfenced { foreign_upto } };
+        match self.grant_producer(client, &name, claim, lower.journal, &mut net.cx) {
+            // The publisher resumes after the last sequence number, so that number must be stored first.
+            Ok(_) => self.when_stored(OnCommit::Reply(client, request, Reply::Publisher { last }), lower, net),
+            Err(refusal) => net.cx.refuse(client, request, refusal),
         }
-        self.clients.entry(client).or_default().producer_id = Some(name.clone());
-        self.producers.insert(name, client);
-        // The publisher resumes after the last sequence number, so that number must be stored first.
-        self.when_stored(OnCommit::Reply(client, request, Reply::Publisher { last: known.unwrap_or(0) }), lower, net);
+    }
+
+    /// Restores the claim that has a token, or makes a new one.
+    pub(super) fn claim_fenced(
+        &mut self,
+        (client, request): (ClientId, RequestId),
+        name: &Arc<str>,
+        token: Option<Position>,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        let latest = self.latest_claim(name, lower.journal.ledger());
+        if token.zip(latest).is_some_and(|(token, latest)| token < latest.token) {
+            // The client's next events are meant for this id, and must not count under its previous one.
+            self.release_producer(client);
+            return Err(Refusal::TakenOver { name: name.clone() });
+        }
+        let token = token.unwrap_or_else(|| self.issue_token(&net.cx));
+        let claim = Claim { token, claimant: Claimant::Fenced };
+        let record = self.grant_producer(client, name, claim, lower.journal, &mut net.cx)?;
+        let mut granted = Box::<ProducerClaim>::default();
+        (granted.token, granted.prefixes) = (Some(token), record.prefixes);
+        granted.stored = producer_info(name, lower.journal.ledger()).unwrap_or_default();
+        self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::ProducerClaim(granted)), lower, net);
+        Ok(())
+    }
+
+    /// Gives a producer id to a client in place of its previous id, and takes it from its previous holder.
+    fn grant_producer(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        claim: Claim,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Result<ProducerRecord, Refusal> {
+        journal.check_storage(0, cx)?;
+        let known = &journal.ledger().publishers;
+        if !known.contains_key(name) && known.len() >= MAX_PRODUCERS {
+            let what = "producer ids of this broker (`enroute producer delete` frees one)".into();
+            return Err(Refusal::Limit { what, limit: MAX_PRODUCERS as u64 });
+        }
+        self.release_producer(client);
+        let user = self.clients.entry(client).or_default();
+        (user.producer_id, user.claim) = (Some(name.clone()), claim);
+        self.producers.insert(name.clone(), client);
+        let record = ProducerRecord { claim, ..journal.ledger().producer_record(name).unwrap_or_default() };
+        journal.store_producer(name, &record, cx);
+        Ok(record)
     }
 
     pub(super) fn describe_producer(
@@ -79,11 +150,7 @@ impl Durables {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         lower.journal.check_log()?;
-        let info = lower.journal.ledger().publishers.get(name).map(|last| {
-            let mut info = ProducerInfo::default();
-            (info.last, info.digest) = (*last, lower.journal.ledger().digests.get(name).copied());
-            info
-        });
+        let info = producer_info(name, lower.journal.ledger());
         self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Producer(info)), lower, net);
         Ok(())
     }
@@ -103,13 +170,18 @@ impl Durables {
         if event.as_bytes().len() > max_event_bytes() {
             return Err(Refusal::Limit { what: "bytes of a durable event".into(), limit: max_event_bytes() as u64 });
         }
-        let publisher = match number {
+        let numbered = match number {
             Some(number) => Some((self.producer_id_of(client)?, number)),
             None => None,
         };
-        if let Some((name, number)) = &publisher {
-            let last = lower.journal.ledger().publishers.get(name).copied();
+        let last = numbered.as_ref().and_then(|((name, _), _)| lower.journal.ledger().publishers.get(name).copied());
+        if let Some(((name, claim), number)) = &numbered {
             if last.is_some_and(|last| *number <= last) {
+                if matches!(claim.claimant, Claimant::Unfenced { foreign_upto } if (1..=foreign_upto).contains(number))
+                {
+                    self.producers.remove(name);
+                    return Err(Refusal::TakenOver { name: name.clone() });
+                }
                 self.when_stored(OnCommit::Receipt(client, request), lower, net);
                 return Ok(());
             }
@@ -132,6 +204,7 @@ impl Durables {
             other => other?,
         }
         let (event, names) = (event.unshared(), self.add_to_backlog(event, lower.journal, &net.cx));
+        let publisher = numbered.as_ref().map(|((name, _), number)| (name.clone(), *number));
         let record = LogRecord::Published { publisher };
         self.append_published(
             &record,
@@ -140,8 +213,27 @@ impl Durables {
             lower.journal,
             net,
         );
+        if let Some(((name, claim), number)) = numbered
+            && (last.is_none() || number.is_power_of_two())
+        {
+            store_prefix(&name, claim, number, lower.journal, &mut net.cx);
+        }
         Ok(())
     }
+}
+
+fn producer_info(name: &str, ledger: &Ledger) -> Option<ProducerInfo> {
+    let mut info = ProducerInfo::default();
+    (info.last, info.digest) = (*ledger.publishers.get(name)?, ledger.digests.get(name).copied());
+    Some(info)
+}
+
+/// Stores the digest of a producer's events so far, so that a later run detects a different input early.
+fn store_prefix(name: &str, claim: Claim, number: u64, journal: &mut Journal, cx: &mut Context) {
+    let mut prefixes = journal.ledger().producer_record(name).unwrap_or_default().prefixes;
+    prefixes.retain(|(earlier, _)| *earlier < number);
+    prefixes.extend(journal.ledger().digests.get(name).map(|digest| (number, *digest)));
+    journal.store_producer(name, &ProducerRecord { claim, prefixes }, cx);
 }
 
 /// Sends the receipt for a duplicate. The id of the original event is no longer known.

@@ -540,10 +540,7 @@ impl Ledger {
                     (details.redelivered_upto, details.dead_letters) = (*from, details.dead_letters.saturating_sub(1));
                 })
             }
-            LogRecord::ProducerDeleted { name } => {
-                self.publishers.remove(name);
-                self.digests.remove(name);
-            }
+            LogRecord::ProducerDeleted { name } => self.delete_producer(name),
             LogRecord::RemoteHome(broker) => _ = self.remote_homes.insert(*broker, at),
             LogRecord::Rewound { source, from, to } => {
                 let backfilled = self.subscriptions.values_mut().filter_map(|it| it.details.backfilled.get_mut(source));

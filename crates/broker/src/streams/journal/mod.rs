@@ -21,6 +21,7 @@ mod history;
 mod keys;
 mod ledger;
 mod lineage;
+mod producers;
 mod read_filter;
 mod reliable_scope;
 mod retained;
@@ -49,6 +50,7 @@ pub(crate) use filter_table::{FilterTable, row_size};
 pub(crate) use keys::KeyRecord;
 pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
 pub(crate) use lineage::{Branch, Loss, OPEN_END};
+pub(crate) use producers::{Claim, Claimant, ProducerRecord};
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use retained::{
     RetainedMap, RetainedRecord, SourcePositions, fingerprint, hidden_from_maps, is_deletion, old_retained_filter,

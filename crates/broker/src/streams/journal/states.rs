@@ -58,6 +58,14 @@ impl States {
         self.bytes -= self.by_name.remove(name).map_or(0, |blocks| blocks.values().map(Bytes::len).sum());
     }
 
+    pub(super) fn remove_block(&mut self, name: &str, number: u64) {
+        let Some(blocks) = self.by_name.get_mut(name) else { return };
+        self.bytes -= blocks.remove(&number).map_or(0, |block| block.len());
+        if blocks.is_empty() {
+            self.by_name.remove(name);
+        }
+    }
+
     pub(crate) fn of(&self, name: &str) -> Option<&BTreeMap<u64, Bytes>> {
         self.by_name.get(name)
     }

@@ -12,6 +12,7 @@ mod gaps;
 mod keys;
 mod leaf_outages;
 mod leaves;
+mod producers;
 mod reliable;
 mod replay;
 mod replay_gaps;

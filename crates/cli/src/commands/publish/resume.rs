@@ -9,6 +9,7 @@ use enroute_broker::{BrokerId, Refusal};
 use enroute_client::{Client, ClientError, Publisher};
 use enroute_filter::Event;
 use futures::future::join_all;
+use std::collections::BTreeMap;
 
 const DIFFERENT_INPUT_HINT: &str = "use a new --producer-id for a new input, or free this one with \
     `enroute producer delete`; --force-resume skips the records without comparing them";
@@ -28,6 +29,8 @@ pub(super) struct Skipped {
     seen: u64,
     /// The broker's digest of them, if it is to be compared.
     expected: Option<u64>,
+    /// Its digests of the first few, by their number. They reveal a different input before much of it is consumed.
+    prefixes: BTreeMap<u64, u64>,
     digests: Digests,
     is_forced: bool,
 }
@@ -91,18 +94,21 @@ impl Producer {
             publisher.allow_failover();
         }
         let (id, stored) = (self.id.clone(), publisher.last());
-        let mut expected = None;
+        let (mut expected, mut prefixes) = (None, BTreeMap::new());
         if stored > 0 && !self.force_resume {
             expected = publisher.digest().await.map_err(|error| self.refused(&error))?;
+            prefixes.extend(publisher.prefix_digests().iter().copied());
             if expected.is_none() {
                 tell(format_args!("note: the broker has no digest for '{id}', so the input cannot be compared"));
+            } else if stored > 1 && !prefixes.contains_key(&1) {
+                tell(format_args!("note: an earlier release began '{id}', so a different input is detected late"));
             }
         }
         if stored > 0 {
             let records = counted(stored, "record", "records");
             tell(format_args!("resuming '{id}': skipping the first {records}, which the broker already has"));
         }
-        Ok((publisher, Skipped { id, stored, expected, is_forced: self.force_resume, ..Skipped::default() }))
+        Ok((publisher, Skipped { id, stored, expected, prefixes, is_forced: self.force_resume, ..Skipped::default() }))
     }
 
     fn refused(&self, error: &ClientError) -> Failure {
@@ -124,12 +130,16 @@ impl Skipped {
         self.seen < self.stored
     }
 
-    /// Skips an event. After the last one, this fails if they are not the events that the broker has.
+    /// Skips an event. This fails as soon as a digest shows that the broker has other events.
     pub(super) fn skip(&mut self, event: &Event) -> Result<(), Failure> {
         self.seen += 1;
-        let Some(expected) = self.expected else { return Ok(()) };
+        if self.expected.is_none() && self.prefixes.is_empty() {
+            return Ok(());
+        }
         self.digests.add(event);
-        if self.has_more() || self.digests.is_current(expected) {
+        let prefix = self.prefixes.remove(&self.seen);
+        let Some(expected) = self.expected.filter(|_| !self.has_more()).or(prefix) else { return Ok(()) };
+        if self.digests.is_current(expected) || (self.has_more() && self.digests.is_legacy(expected)) {
             return Ok(());
         }
         if self.digests.is_legacy(expected) {

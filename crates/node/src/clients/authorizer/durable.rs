@@ -93,6 +93,7 @@ impl ClientAuthorizer {
         match command {
             CommandExt::Durable { name, command } => return self.authorize_durable(name, command),
             CommandExt::FilterSet { name, command } => return self.authorize_set(name, command),
+            CommandExt::ClaimProducer { name, .. } => self.claim_producer(name)?,
             CommandExt::DescribeProducer { name } => {
                 self.require_or_admin(Right::Publish)?;
                 self.check_name(name)?;
@@ -132,6 +133,13 @@ impl ClientAuthorizer {
             _ => self.require(Right::Operate)?,
         }
         Ok(None)
+    }
+
+    pub(super) fn claim_producer(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
+        self.require(Right::Publish)?;
+        self.check_name(name)?;
+        (self.producer, self.lost_producer) = (Some(name.clone()), None);
+        Ok(())
     }
 
     fn authorize_durable(&mut self, name: &Arc<str>, command: &mut DurableCommand) -> Result<Option<Filter>, Refusal> {

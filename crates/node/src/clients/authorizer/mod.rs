@@ -249,11 +249,7 @@ impl ClientAuthorizer {
             Command::Join { name, filter, .. } => *filter = self.register(Kind::Member, name, filter)?,
             Command::SubscribeDurably { name, filter, .. } => *filter = self.register(Kind::Durable, name, filter)?,
             Command::Advertise { filter, .. } => _ = self.permitted(self.permit.advertise(filter), Some(filter))?,
-            Command::Publisher { name } => {
-                self.require(Right::Publish)?;
-                self.check_name(name)?;
-                (self.producer, self.lost_producer) = (Some(name.clone()), None);
-            }
+            Command::Publisher { name } => self.claim_producer(name)?,
             Command::FindDurable { .. } => self.require_or_admin(Right::Subscribe)?,
             Command::Forget { name } => self.delete(name)?,
             Command::Unsubscribe { name } => self.subscriptions.remove(name),
