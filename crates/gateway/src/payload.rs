@@ -2,9 +2,10 @@
 
 use crate::problem::Problem;
 use bytes::Bytes;
-use enroute_filter::{Event, EventBuilder, JsonEvent, JsonEvents, JsonReader, Limits, PayloadFields, Value};
+use enroute_filter::{Event, EventBuilder, JsonEvent, JsonEvents, JsonReader, Limits, PayloadFields, Value, ValueRef};
 use enroute_protocol::attribute::TTL;
 use enroute_session::conversion::{self, MAX_VALUE_BYTES, is_reserved, trimmed};
+use serde::de::IgnoredAny;
 use std::cell::RefCell;
 
 type Attribute = (String, Value);
@@ -67,11 +68,34 @@ fn read_repeated(text: &str) -> Option<JsonEvent> {
 }
 
 /// The general path of [`event`], which renames and drops fields as necessary.
-pub(crate) fn fit(attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, Problem> {
+pub(crate) fn fit(mut attributes: Vec<Attribute>, payload: Bytes) -> Result<Converted, Problem> {
     let has_topic = attributes.iter().any(|(name, _)| name == "topic.l1");
     let is_reserved = |name: &str| has_topic && is_reserved_field(name);
-    let (event, warning) = fields(&payload).into_event(&attributes, &is_reserved, &payload, &Limits::default())?;
+    let fields = fields(&payload);
+    if has_topic && attributes.iter().all(|(name, _)| name != TTL) {
+        // The fields of several objects in a row are not attributes.
+        let is_one_object = || {
+            serde_json::Deserializer::from_slice(&payload).into_iter::<IgnoredAny>().map_while(Result::ok).count() < 2
+        };
+        attributes
+            .extend(time_to_live(&fields).filter(|_| is_one_object()).map(|seconds| (TTL.to_owned(), seconds.clone())));
+    }
+    let (event, warning) = fields.into_event(&attributes, &is_reserved, &payload, &Limits::default())?;
     Ok(Converted { event, warning })
+}
+
+/// Returns the time to live that a payload states once. Only a positive one counts, because any other would discard the
+/// message on arrival.
+fn time_to_live(fields: &PayloadFields) -> Option<&Value> {
+    let mut stated = fields.values.iter().filter(|(name, _)| name == TTL).map(|(_, value)| value);
+    let value = stated.next().filter(|_| stated.next().is_none())?;
+    let is_positive = match value.as_ref() {
+        ValueRef::Int(seconds) => seconds > 0,
+        ValueRef::Float(seconds) => seconds > 0.0,
+        ValueRef::String(text) => text.len() <= MAX_VALUE_BYTES && text.trim().parse().is_ok_and(|it: f64| it > 0.0),
+        ValueRef::Bool(_) | ValueRef::Time(_) => false,
+    };
+    is_positive.then_some(value)
 }
 
 fn fields(payload: &[u8]) -> PayloadFields {
@@ -88,7 +112,7 @@ pub(crate) fn or_document(event: &Event) -> Bytes {
     if payload.is_empty() && event.has_shape() { event.to_document().into() } else { payload }
 }
 
-/// Returns whether a field of a topic's payload has to be renamed. A payload cannot make its message expire.
+/// Returns whether a field of a topic's payload has to be renamed.
 fn is_reserved_field(name: &str) -> bool {
     is_reserved(name) || name == TTL
 }
@@ -154,11 +178,24 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_cannot_set_the_time_to_live() {
-        for payload in [r#"{"enroute":{"ttl":0}}"#, r#"{"enroute.ttl":0}"#] {
-            let event = event(topics::attributes("a").unwrap(), payload.into()).unwrap().event;
-            assert!(event.get(TTL).is_none() && event.get("payload.enroute.ttl").is_some(), "{payload}");
+    fn a_payload_sets_a_positive_time_to_live_unless_the_message_has_one() {
+        let convert = |payload: &str, own: Option<i64>| {
+            let mut attributes = topics::attributes("a").unwrap();
+            attributes.extend(own.map(|seconds| (TTL.to_owned(), seconds.into())));
+            event(attributes, payload.to_owned().into()).unwrap().event
+        };
+        for (text, counts) in
+            [("2", true), ("0.5", true), ("\"2\"", true), ("0", false), ("-1", false), ("true", false)]
+        {
+            let stated = value(text);
+            for payload in [format!(r#"{{"enroute":{{"ttl":{text}}}}}"#), format!(r#"{{"enroute.ttl":{text}}}"#)] {
+                let event = convert(&payload, None);
+                assert_eq!(event.get(TTL), counts.then_some(stated.as_ref()), "{payload}");
+                assert_eq!(event.get("payload.enroute.ttl"), Some(stated.as_ref()), "{payload}");
+                assert_eq!(convert(&payload, Some(60)).get(TTL), Some(ValueRef::Int(60)), "{payload}");
+            }
         }
+        assert_eq!(convert(r#"{"enroute.ttl":2} {"n":1}"#, None).get(TTL), None);
     }
 
     #[test]

@@ -199,7 +199,8 @@ fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
         let age =
             event.get(MQTT_AT).and_then(ValueRef::as_i64).map_or(0, |at| now().saturating_sub(at).max(0) / SECOND);
-        properties.message_expiry_interval = Some(NonZeroU32::new(u32::try_from(ttl.saturating_sub(age)).ok()?)?);
+        let remaining = ttl.saturating_sub(age).min(u32::MAX.into());
+        properties.message_expiry_interval = Some(NonZeroU32::new(u32::try_from(remaining).ok()?)?);
     }
     let retain = is_retained(event);
     Some(Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties: Some(properties) })
