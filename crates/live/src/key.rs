@@ -1,7 +1,6 @@
-//! The keys of rows, and the comparison of ordering values.
+//! The keys of rows.
 
-use enroute_filter::{Event, Formula, Number, Timestamp, TimestampError, Value, ValueRef};
-use std::cmp::Ordering;
+use enroute_filter::{Event, Formula, Number, Timestamp, Value, ValueRef};
 use triomphe::ThinArc;
 
 const BOOL: u8 = 0;
@@ -94,16 +93,6 @@ pub(crate) fn to_topic(key: &Key) -> Option<&str> {
     std::str::from_utf8(key.as_bytes().strip_prefix(&[TOPIC])?).ok()
 }
 
-/// Reads a string as a time if it is one. A date and time without a zone counts as UTC.
-fn as_time(value: ValueRef<'_>) -> ValueRef<'_> {
-    let Some(text) = value.as_str() else { return value };
-    let time = text.parse().or_else(|error| match error {
-        TimestampError::NoZone => format!("{text}Z").parse().or_else(|_| format!("{text}T00:00Z").parse()),
-        error => Err(error),
-    });
-    time.map_or(value, ValueRef::Time)
-}
-
 fn decode(bytes: &[u8]) -> Option<ValueRef<'_>> {
     Some(match bytes.split_first()? {
         (&BOOL, &[value]) => ValueRef::Bool(value != 0),
@@ -120,22 +109,5 @@ pub(crate) fn normalise(value: ValueRef<'_>) -> Option<ValueRef<'_>> {
     match value {
         ValueRef::Float(float) => Some(Number::from_f64(float)?.to_value()),
         value => Some(value),
-    }
-}
-
-/// Compares two values as a filter does, but the texts of times as times. Values of different types are
-/// ordered by their types.
-pub(crate) fn compare(left: ValueRef<'_>, right: ValueRef<'_>) -> Ordering {
-    let (left, right) = (as_time(left), as_time(right));
-    let number = |value| match value {
-        ValueRef::Int(int) => Some(Number::from(int)),
-        ValueRef::Float(float) => Number::from_f64(float),
-        _ => None,
-    };
-    match (left, right) {
-        (ValueRef::Bool(left), ValueRef::Bool(right)) => left.cmp(&right),
-        (ValueRef::String(left), ValueRef::String(right)) => left.cmp(right),
-        (ValueRef::Time(left), ValueRef::Time(right)) => left.cmp(&right),
-        _ => left.class().cmp(&right.class()).then_with(|| number(left).cmp(&number(right))),
     }
 }

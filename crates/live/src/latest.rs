@@ -1,5 +1,6 @@
 //! Decides which event is the latest of its key, and when a row ends.
 
+use crate::order::compare;
 use crate::retained::{self, FROM_MAP, WatchedTopics, retained_topic};
 use crate::rows::{Rows, StoredRow};
 use crate::{Counters, Key, LeaveReason, TableOptions, key};
@@ -56,11 +57,11 @@ impl Latest {
             heard = heard.max(old.heard);
             let (is_newer, has_moved) = (new.is_published_after(old), new.id.origin != old.id.origin);
             self.counters.is_unordered |= has_moved && options.order.is_none() && old.id.origin != FROM_MAP;
-            let rank = order.and_then(|(name, order)| Some(key::compare(order, old.event.expanded().get(name)?)));
+            let rank = order.and_then(|(name, order)| Some(compare(order, old.event.expanded().get(name)?)));
             // A deletion often repeats the order of its row, and the ids of two brokers do not say which came later.
             let tie = (has_moved && is_deletion, new.id).cmp(&(has_moved && was_deleted, old.id));
             let is_stale =
-                || order.zip(old.event.get(ROW_ORDER)).is_some_and(|((_, new), old)| key::compare(new, old).is_lt());
+                || order.zip(old.event.get(ROW_ORDER)).is_some_and(|((_, new), old)| compare(new, old).is_lt());
             let is_later = rank.map_or_else(|| is_newer && !is_stale(), |rank| rank.then(tie).is_gt());
             if !is_later {
                 self.counters.outranked += u64::from(is_newer);

@@ -38,6 +38,7 @@ mod key_map;
 mod latest;
 mod message;
 mod options;
+mod order;
 mod reader;
 mod retained;
 mod rows;
