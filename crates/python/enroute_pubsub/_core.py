@@ -220,6 +220,16 @@ class BaseDelivery(Message):
         self._is_settled = True
         self._message.nack(reason.encode(errors="replace").decode())
 
+    def release(self) -> None:
+        """Leaves an event of a shared subscription unprocessed, without using up a delivery attempt.
+
+        Call it before you close the subscription. The event stays in flight until then, and goes to another consumer.
+        """
+        if self._subscription._kind != "shared":
+            raise error("invalid_argument", "only the events of a shared() subscription can be released")
+        self._is_settled = True
+        self._message.release()
+
     def _ack(self) -> _native.Operation[None]:
         if self._subscription._kind == "durable":
             self._subscription._failed.acknowledge(self)

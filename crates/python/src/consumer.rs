@@ -262,6 +262,14 @@ impl Message {
         }
         Ok(())
     }
+
+    fn release(&self) -> Result<(), Failure> {
+        let ticket = self.ticket.get()?;
+        if let Some(handle) = ticket.consumer.inner.lock().unsettled.remove(&ticket.number) {
+            handle.release();
+        }
+        Ok(())
+    }
 }
 
 impl Ticket {
@@ -270,7 +278,7 @@ impl Ticket {
         let confirmation = match (inner.unsettled.remove(&self.number), &inner.source) {
             (Some(handle), _) => handle.ack()?,
             (None, Some(source)) if source.can_nack() => {
-                return Err(Failure::invalid("the message has already been rejected"));
+                return Err(Failure::invalid("the message has already been rejected or released"));
             }
             (None, Some(_)) => None,
             (None, None) => {

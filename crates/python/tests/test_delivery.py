@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from conftest import WAIT, numbers
+from conftest import WAIT, Broker, numbers
 
 import enroute_pubsub as enroute
 from enroute_pubsub import _options
@@ -185,6 +185,30 @@ def test_closing_a_shared_consumer_returns_the_events_that_the_program_still_hol
         assert sorted(numbers(other.shared("jobs"), 3)) == [0, 1, 2]
     with pytest.raises(enroute.ClosedError):
         held.ack()
+
+
+def test_released_events_keep_their_attempts(client: enroute.Client) -> None:
+    client.create_durable("jobs", "n >= 0", max_attempts=1)
+    publish_numbers(client, range(3), durable=True)
+    with client.shared("jobs") as jobs:
+        for job in [jobs.next(WAIT) for _ in range(3)]:
+            with job:
+                job.release()
+        with pytest.raises(enroute.InvalidArgumentError, match="released"):
+            job.ack()
+    assert sorted(numbers(client.shared("jobs"), 3)) == [0, 1, 2]
+
+
+def test_a_replaced_publisher_stays_replaced_after_a_crash(broker: Broker, client: enroute.Client) -> None:
+    old = client.publisher("meter")
+    assert not old.publish({"n": 0}).duplicate
+    with enroute.connect(broker.address) as other:
+        new = other.publisher("meter")
+        broker.kill()
+        assert broker.start()
+        with pytest.raises(enroute.RefusedError, match="taken over"):
+            old.publish({"n": -1})
+        assert not new.publish({"n": 1}).duplicate
 
 
 def test_a_consumer_that_is_taken_over_or_deleted_raises(broker, client):

@@ -56,6 +56,11 @@ export interface SharedMessage<T = JsonObject> extends DurableMessage<T> {
   redeliveries: number;
   /** Rejects the event, which is redelivered after a delay or becomes a dead letter. Resolves like `ack`. */
   nack(reason?: string, options?: Abortable): Promise<boolean>;
+  /**
+   * Leaves the event unprocessed without using up a delivery attempt. Call it before you close the consumer or leave
+   * its loop. The event stays in flight until then, and goes to another consumer.
+   */
+  release(): void;
 }
 
 /** A request. */
@@ -99,6 +104,10 @@ function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Targ
       const text = reason === undefined ? reason : String(reason).slice(0, MAX_REASON_LENGTH);
       const send = (): Promise<boolean> => attachment.nack(number, text?.replace(/\p{Surrogate}/gu, "\ufffd"));
       return abortable(jobs.settle(message, send), signal);
+    },
+    release() {
+      if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be released", "use shared()");
+      jobs.release(message);
     },
     async reply(reply, options = {}) {
       checkOptions(options, ["signal", "traceparent", "tracestate"]);

@@ -9,7 +9,7 @@ interface Job {
 
 export class Jobs {
   readonly #timers = new Map<Job, ReturnType<typeof setTimeout> | undefined>();
-  readonly #rejected = new WeakSet<Job>();
+  readonly #returned = new WeakSet<Job>();
   readonly #timeout: number;
   readonly #onStalled: () => void;
   /** Whether a job has timed out since the application last took one. */
@@ -30,13 +30,18 @@ export class Jobs {
     this.#timers.set(job, this.#timeout > MAX_TIMEOUT ? undefined : setTimeout(expire, this.#timeout));
   }
 
-  /** Sends the outcome of a job, unless a timeout or closing has rejected it. */
+  /** Sends the outcome of a job, unless it was released, or a timeout or closing has rejected it. */
   settle(job: Job, send: () => Promise<boolean>): Promise<boolean> {
-    if (this.#rejected.has(job)) return Promise.resolve(false);
+    if (this.#returned.has(job)) return Promise.resolve(false);
     const isConfirmed = send();
-    clearTimeout(this.#timers.get(job));
-    if (this.#timers.delete(job) && this.#timers.size === 0 && this.#hasTimedOut) this.#onStalled();
+    this.#finish(job);
     return isConfirmed;
+  }
+
+  /** Gives a job up without an outcome. The gateway returns its event when the consumer leaves. */
+  release(job: Job): void {
+    if (this.#timers.has(job)) this.#returned.add(job);
+    this.#finish(job);
   }
 
   rejectAll(reason: string): void {
@@ -44,8 +49,13 @@ export class Jobs {
     for (const job of this.#timers.keys()) this.#reject(job, reason);
   }
 
+  #finish(job: Job): void {
+    clearTimeout(this.#timers.get(job));
+    if (this.#timers.delete(job) && this.#timers.size === 0 && this.#hasTimedOut) this.#onStalled();
+  }
+
   #reject(job: Job, reason: string): void {
     void job.nack(reason);
-    this.#rejected.add(job);
+    this.#returned.add(job);
   }
 }

@@ -100,6 +100,21 @@ test("rejected events become dead letters, which an administrator redelivers", a
   assert.throws(() => client.durableHandle(".."), { kind: "name" });
 });
 
+test("released events keep their attempts when their consumer closes", async (t) => {
+  const client = (await Broker.start(t)).connect();
+  const handle = client.durableHandle("jobs");
+  await handle.create("n > 0", { maxAttempts: 1 });
+  await client.publishBatch(events(3));
+  const worker = await client.shared("jobs");
+  const batch = [await worker.next(), await worker.next(), await worker.next()];
+  for (const job of batch.slice(1)) job.release();
+  assert.equal(await batch[1].ack(), false);
+  await worker.close();
+  await until(handle, (info) => info.deadLetters > 0);
+  assert.equal((await handle.show()).deadLetters, 1);
+  assert.deepEqual((await take(await client.shared("jobs"), 2)).sort(), [2, 3]);
+});
+
 test("a member that leaves a group returns the events that it has not started", async (t) => {
   const client = (await Broker.start(t)).connect();
   const first = await client.group("resize", "n > 0");

@@ -1,8 +1,11 @@
 //! `enroute durable`, and the ways in which `enroute sub` attaches, resumes and exits.
 
-use crate::support::{Broker, Running, TempDir, lines, run};
+use crate::support::{Broker, Running, TempDir, enroute, lines, run, until};
+use enroute_testkit::ProcessGuard;
 use serde_json::Value;
+use std::io::Read;
 use std::ops::RangeInclusive;
+use std::process::Stdio;
 
 /// Runs a command that must succeed, and returns its output.
 fn ok(broker: &Broker, arguments: &[&str]) -> String {
@@ -146,4 +149,20 @@ fn commands_have_their_usual_long_names() {
     for (long, short) in [("publish", "pub"), ("subscribe", "sub"), ("serve", "run")] {
         assert!(run(&[long, "--help"], "").stdout.contains(&format!("Usage: enroute {short} ")), "{long}");
     }
+}
+
+#[test]
+fn lines_that_were_never_written_use_no_attempts() {
+    let scratch = TempDir::new("unwritten-lines");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    broker.run(&["durable", "create", "jobs", "n > 0", "--max-attempts", "1"], "").succeeds();
+    // One line is longer than a pipe.
+    let job = format!("{{\"n\":1,\"text\":\"{}\"}}\n", "x".repeat(200_000));
+    broker.run(&["pub", "--durable", "--document"], job.repeat(3)).succeeds();
+    let mut command = enroute(&["sub", "--broker", &broker.address, "--durable", "jobs", "--shared", "--document"]);
+    let mut worker = ProcessGuard::spawn(command.stdout(Stdio::piped())).unwrap();
+    worker.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    until("the worker's exit", || worker.try_wait().unwrap(), Option::is_some);
+    let info = broker.run(&["durable", "show", "jobs", "--json"], "").succeeds().json();
+    assert_eq!((info["waiting"].as_u64(), info["dead_letters"].as_u64()), (Some(3), Some(0)));
 }

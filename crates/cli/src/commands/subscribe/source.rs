@@ -31,6 +31,13 @@ pub(super) struct Source {
     ends_when_caught_up: bool,
 }
 
+impl Drop for Source {
+    /// The events of a shared subscription are not at fault if their lines were not written, so they keep their attempts.
+    fn drop(&mut self) {
+        self.held.extract_if(.., |handle| handle.can_nack()).for_each(AckHandle::release);
+    }
+}
+
 impl Source {
     pub(super) fn new(consumer: Consumer) -> Source {
         Source { consumer, held: Vec::new(), newest_by: None, newest: VecDeque::new(), ends_when_caught_up: false }
@@ -79,8 +86,9 @@ impl Source {
         let replay = client.consumer(filter).name("1").resume(start.clone()).ignore_losses();
         let replay = replay.await.context("cannot subscribe")?;
         report_subscribed(client, "1", replay.subscribed());
-        let (newest_by, ends_when_caught_up) = (options.newest_by.clone(), options.exit_when_caught_up);
-        Ok(Source { newest_by, ends_when_caught_up, ..Source::new(replay) })
+        let mut source = Source::new(replay);
+        (source.newest_by, source.ends_when_caught_up) = (options.newest_by.clone(), options.exit_when_caught_up);
+        Ok(source)
     }
 
     /// Returns the next event if it has already arrived.
