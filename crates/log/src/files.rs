@@ -3,7 +3,7 @@
 use crate::disk::{Disk, RealDisk};
 use crate::format::{FIRST_VERSION, VERSION};
 use crate::state::State;
-use crate::{Error, Log, Recovered, Settings, recovery};
+use crate::{Error, Log, Position, Recovered, Settings, recovery};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -88,6 +88,13 @@ impl LogFiles {
             return Err(Error::Damaged { file: self.state.clone(), offset: 0, cure });
         }
         recovery::open_verified(&self.dir, Some(self), strictness, settings, disk)
+    }
+
+    /// Reads what [`LogFiles::open`] would recover, and the last position, without writing or locking anything. Only
+    /// this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn inspect(&self) -> Result<(Recovered, Position), Error> {
+        recovery::inspect(self)
     }
 
     pub(crate) fn read_state(&self) -> Result<Option<State>, Error> {

@@ -193,6 +193,19 @@ impl Log {
         })
     }
 
+    /// Reserves the space of a whole segment for the last one. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn reserve_segment(&mut self) {
+        self.verify_summaries();
+        self.with_summaries(Summaries::begin_write);
+        // The segment works without a reservation too.
+        if self.disk.reserve(&self.file, self.settings.segment_bytes).is_ok() {
+            let mut table = self.reader.table();
+            table.last().bytes = table.last().bytes.max(self.settings.segment_bytes);
+        }
+        self.with_summaries(Summaries::note_write);
+    }
+
     /// Opens the file of the next segment, so that a large checkpoint can be written in steps between commits. Finish
     /// or drop the draft before you begin another segment or close the log. Only this project's driver uses drafts, and
     /// they may change.

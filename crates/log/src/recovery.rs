@@ -9,7 +9,7 @@ use crate::segment::{self, MISSING, NEW_FILE, Segment, TRUNCATED, WriteScanner};
 use crate::segment::{add_to_index, ends_at, looks_truncated, path, read_header, scan_trailer};
 use crate::state::{State, StateFile};
 use crate::write_buffer::WriteBuffer;
-use crate::{Draft, Error, LogFiles, Opening, Strictness};
+use crate::{Draft, Error, LogFiles, Opening, Position, Strictness};
 use crc32c::crc32c;
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -111,6 +111,26 @@ pub(crate) fn open_verified(
     log.update_state();
     let was_torn = tail.torn_end > tail.end;
     Ok((log, recovered, Opening { was_torn, is_state_damaged, downtime: Duration::from_millis(downtime) }))
+}
+
+/// See [`LogFiles::inspect`].
+pub(crate) fn inspect(files: &LogFiles) -> Result<(Recovered, Position), Error> {
+    let (dir, state) = (&files.dir, files.read_state()?);
+    let mut segments = segments(dir)?;
+    verify_segments(dir, &segments, state)?;
+    let missing = || Error::Damaged { file: path(dir, 1), offset: 0, cure: MISSING.into() };
+    let last = segments.back_mut().ok_or_else(missing)?;
+    let path = path(dir, last.number);
+    let mut file = File::open(&path).map_err(Error::io("open", &path))?;
+    let checkpoint = read_checkpoint(&path, &mut file)?;
+    let Tail { stamp, end, precedes_commit, .. } = Tail::read(&path, &file, last)?;
+    if precedes_commit || state.is_some_and(|state| state.stamp.stored > stamp.stored) {
+        return Err(Error::Damaged { file: path, offset: end, cure: TRUNCATED.into() });
+    }
+    let start = After::Position(last.beginning().stored);
+    let after_checkpoint = Reader::new(dir.clone(), SegmentTable { segments, newest: stamp.stored }).entries(start);
+    let running = Duration::from_millis(stamp.running);
+    Ok((Recovered { checkpoint, after_checkpoint, running, clock: stamp.clock }, stamp.stored))
 }
 
 fn byte_at(mut file: &File, offset: u64) -> io::Result<Option<u8>> {

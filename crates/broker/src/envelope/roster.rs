@@ -86,6 +86,11 @@ impl RosterEntry {
         self.hub != self.id
     }
 
+    /// Whether this is a leaf's first entry, which its hub writes before it knows whether the leaf has a log.
+    pub(crate) fn precedes_hello(&self) -> bool {
+        self.revision.number == 1
+    }
+
     /// The goodbye, unless the broker has been connected since.
     pub(crate) fn final_goodbye(&self) -> Option<Goodbye> {
         self.goodbye.filter(|goodbye| goodbye.incarnation == self.incarnation)

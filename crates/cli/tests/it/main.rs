@@ -1,5 +1,7 @@
 //! End-to-end tests of the built program.
 
+#[cfg(target_os = "linux")]
+mod bookkeeping;
 mod closed_network;
 mod compatibility;
 mod config;

@@ -21,6 +21,7 @@ mod retention;
 pub(crate) mod space;
 mod summaries;
 mod time_records;
+mod usage;
 mod writer;
 
 pub use backup::{BackupReport, backup};
@@ -44,6 +45,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use usage::Usage;
 use writer::Writer;
 
 pub(crate) const LOG_DIRECTORY: &str = "log";
@@ -104,6 +106,7 @@ pub(crate) struct Storage {
     data_dir: PathBuf,
     /// `None` until something is stored: a broker that stores nothing takes no space.
     log: Option<Log>,
+    usage: Usage,
     limits: Limits,
     recovered: Recovered,
     gaps: Vec<PendingGap>,
@@ -119,17 +122,24 @@ impl Storage {
         let path = data_dir.path();
         backup::refuse_incomplete(path)?;
         let (files, limits, gaps) = (log_files(path), Limits::new(settings), gaps::read(path)?);
-        let (mut log, recovered) = match files.exist() {
-            true => recover(&files, limits).map_err(|error| start_error(error, path))?,
-            false => (None, Recovered::default()),
+        // An archive has to be written, and so has the report of a loss.
+        let may_be_read_only = !settings.archive && gaps.is_empty();
+        let (usage, (mut log, recovered)) = match files.exist().then(|| recover(&files, limits)) {
+            Some(Ok((log, recovered))) => (Ok(Usage::of(&recovered)), (log, recovered)),
+            Some(Err(error)) if may_be_read_only => (Usage::skip(&files, error), Default::default()),
+            Some(Err(error)) => (Err(error), Default::default()),
+            None if may_be_read_only => (Ok(Usage::without_log(path)), Default::default()),
+            None => (Ok(Usage::Bookkeeping), Default::default()),
         };
+        let usage = usage.map_err(|error| start_error(error, path))?;
         require_known_entries(&recovered, path)?;
         if let Some(log) = &mut log {
             log.keep_summaries(summaries::settings(path));
         }
         let lost = gaps.iter().map(|gap| gap.until.unwrap_or(gap.after));
-        let incarnation = data_dir.begin_incarnation(lost.fold(recovered.stored, Position::max).incarnation);
-        Ok(Storage { data_dir: path.to_owned(), log, limits, recovered, gaps, incarnation })
+        let newest = if let Usage::Skipped { newest, .. } = usage { newest } else { recovered.stored };
+        let incarnation = data_dir.begin_incarnation(lost.fold(newest, Position::max).incarnation);
+        Ok(Storage { data_dir: path.to_owned(), log, usage, limits, recovered, gaps, incarnation })
     }
 
     pub(crate) fn incarnation(&self) -> u64 {
@@ -145,12 +155,12 @@ impl Storage {
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
     pub(crate) fn start(self, context: &StorageContext, started: Instant) -> (UnboundedSender<LogRequest>, Recovered) {
-        let format = InputExt::LogFormat(self.log.as_ref().map_or(LOG_FORMAT, Log::format));
+        let format = InputExt::LogFormat(self.log.as_ref().map_or(self.usage.initial_format(), Log::format));
         // The channel is still empty.
         let _ = context.core.control.try_send(ControlInput::StorageExt(format));
         let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
-        let Storage { data_dir, log, limits, recovered, .. } = self;
-        let writer = Writer::new(context.clone(), data_dir, log, limits, recovered.ran, started);
+        let Storage { data_dir, log, usage, limits, recovered, .. } = self;
+        let writer = Writer::new(context.clone(), data_dir, log, usage, limits, recovered.ran, started);
         let (sender, work) = unbounded_channel();
         let ticks = send_ticks(sender.downgrade(), gaps_handled);
         context.tasks.spawn(async move {

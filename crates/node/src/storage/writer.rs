@@ -6,13 +6,14 @@ use super::reads::Reads;
 use super::retention::{Due, Limits};
 use super::space::{AMPLE_BYTES, Space};
 use super::time_records::TimeRecords;
+use super::usage::Usage;
 use super::{LogRequest, from_log, gaps, log_files, summaries, to_log};
 use crate::channels::event_loop::ControlInput;
 use crate::clock::unix_milliseconds;
 use crate::storage::StorageContext;
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
-use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, Position, Problem};
+use enroute_broker::{Fetched, Input, InputExt, LOG_FORMAT, LogEntry, Position, Problem};
 use enroute_log::{Error, Log};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -37,6 +38,7 @@ pub(super) struct Writer {
     data_dir: PathBuf,
     next_segment: Option<NextSegment>,
     log: Option<Log>,
+    usage: Usage,
     limits: Limits,
     /// Entries that wait for the log to be created.
     unlogged: Vec<(Position, Bytes)>,
@@ -66,6 +68,7 @@ impl Writer {
         context: StorageContext,
         data_dir: PathBuf,
         log: Option<Log>,
+        usage: Usage,
         limits: Limits,
         ran: Duration,
         started: Instant,
@@ -76,6 +79,7 @@ impl Writer {
             context,
             data_dir,
             log,
+            usage,
             limits,
             unlogged: Vec::new(),
             ran,
@@ -171,6 +175,11 @@ impl Writer {
     }
 
     fn append(&mut self, at: Position, entry: Bytes) {
+        match &self.usage {
+            Usage::Skipped { cause, .. } => return self.fail(&cause.to_string()),
+            Usage::Bookkeeping | Usage::ReadOnly if !LogEntry::is_bookkeeping(&entry) => self.begin_data(),
+            Usage::Bookkeeping | Usage::ReadOnly | Usage::Data => {}
+        }
         match &mut self.log {
             _ if self.has_failed => {}
             None => self.unlogged.push((at, entry)),
@@ -181,12 +190,23 @@ impl Writer {
         }
     }
 
+    fn begin_data(&mut self) {
+        self.usage = Usage::Data;
+        if self.reserves_segment()
+            && let Some(log) = &mut self.log
+        {
+            log.reserve_segment();
+        }
+    }
+
     fn create_log(&mut self) {
         let settings = self.limits.log_settings();
-        let first = if self.fits_segment() { settings } else { enroute_log::Settings { segment_bytes: 0 } };
+        let first = if self.reserves_segment() { settings } else { enroute_log::Settings { segment_bytes: 0 } };
         match log_files(&self.data_dir).open(first) {
             Ok((mut log, ..)) => {
                 log.set_settings(settings);
+                // The disk may have been read-only at the start.
+                self.send_control(ControlInput::StorageExt(InputExt::LogFormat(log.format())));
                 self.on_opened();
                 log.keep_summaries(summaries::settings(&self.data_dir));
                 self.log = Some(log);
@@ -203,8 +223,8 @@ impl Writer {
         Space::measure(&self.data_dir, self.log.as_ref(), self.limits)
     }
 
-    fn fits_segment(&self) -> bool {
-        self.space().is_none_or(Space::fits_segment)
+    fn reserves_segment(&self) -> bool {
+        matches!(self.usage, Usage::Data) && self.space().is_none_or(Space::fits_segment)
     }
 
     /// Tells the core how many bytes of events it may accept, unless that is ample as before.
@@ -261,7 +281,7 @@ impl Writer {
         if self.commit() {
             self.confirm();
         }
-        let (is_wanted, fits, prepared) = (self.wants_segment(), self.fits_segment(), self.next_segment.take());
+        let (is_wanted, fits, prepared) = (self.wants_segment(), self.reserves_segment(), self.next_segment.take());
         if let Some(log) = self.log.as_ref().filter(|_| is_wanted && fits && prepared.is_none()) {
             self.next_segment = NextSegment::prepare(checkpoint, log);
         }
@@ -385,7 +405,7 @@ impl Writer {
     }
 
     /// Nothing more is stored in this run.
-    fn fail(&mut self, error: &Error) {
+    fn fail(&mut self, error: &impl std::fmt::Display) {
         if !std::mem::replace(&mut self.has_failed, true) {
             tracing::error!(%error, "cannot write to the log; durable events are refused until the broker is restarted");
             self.send(Input::StorageFailed { reason: error.to_string() });

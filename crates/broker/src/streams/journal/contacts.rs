@@ -65,6 +65,9 @@ impl Journal {
         self.unrecorded_sources.insert(source);
         if self.stored != Position::default() {
             self.record_sources(cx);
+        } else if self.roster_record(source).is_some_and(|record| record.entry.is_leaf()) {
+            // A leaf before release 0.1.3 sends no hello, so only its durable events show that it has a log.
+            self.record_roster(cx);
         }
     }
 

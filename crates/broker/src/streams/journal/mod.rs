@@ -10,6 +10,7 @@
 
 mod acked;
 mod archive;
+mod bookkeeping;
 mod commit;
 mod contacts;
 mod delays;

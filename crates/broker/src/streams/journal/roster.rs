@@ -85,8 +85,9 @@ impl Journal {
             self.unrecorded_roster.remove(&oldest);
         }
         cx.timers.start(Timer::RecordContacts, cx.now + CONTACT_INTERVAL);
-        // An empty log takes no space, and core brokers that come and go are no reason to begin it.
-        let begins_log = entry.is_leaf() || entry.state == RosterState::Retired;
+        // An empty log takes no space, and neither core brokers nor leaves without a log are a reason to begin it.
+        let may_have_log = !entry.is_transient && !entry.precedes_hello();
+        let begins_log = (entry.is_leaf() && may_have_log) || entry.state == RosterState::Retired;
         // Each start writes this broker's own entry again.
         self.unrecorded_roster.extend(Some(entry.id).filter(|id| *id != cx.identity.id));
         self.ledger.apply_roster(&RosterRecord { entry, at: cx.uptime() });

@@ -280,7 +280,8 @@ impl Roster {
             RosterMessage::Hello { name, has_log } => {
                 let entry = revise(leaf, RosterState::Connected, Some(incarnation), journal, &net.cx);
                 let (name, is_transient) = (printable(&name), !has_log);
-                if (&entry.name, entry.is_transient) != (&name, is_transient) {
+                let is_first = journal.roster_record(leaf).is_some_and(|it| it.entry.precedes_hello());
+                if is_first || (&entry.name, entry.is_transient) != (&name, is_transient) {
                     self.put(RosterEntry { hub, name, is_transient, ..entry }, None, journal, net);
                 }
             }

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 /// A small file system, in the mount namespace of a child process.
 pub(crate) struct Volume {
-    _holder: ProcessGuard,
+    holder: ProcessGuard,
     pub(crate) path: String,
 }
 
@@ -17,14 +17,21 @@ impl Volume {
     pub(crate) fn mount(scratch: &TempDir, size: &str) -> Option<Volume> {
         let point = scratch.path("volume");
         fs::create_dir_all(&point).unwrap();
-        let script = format!("mount -t tmpfs -o size={size} tmpfs '{point}' && echo mounted && exec cat");
+        let remount = format!("while read -r _; do mount -o remount,bind,ro '{point}'; echo $?; done");
+        let script = format!("mount -t tmpfs -o size={size} tmpfs '{point}' && echo mounted && {remount}");
         let mut command = Command::new(find_program(&["unshare"])?);
         command.args(["-rm", "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut holder = ProcessGuard::spawn(&mut command).unwrap();
-        let is_mounted = BufReader::new(holder.stdout.take().unwrap()).lines().next().is_some();
+        let is_mounted = BufReader::new(holder.stdout.as_mut().unwrap()).lines().next().is_some();
         if !is_mounted {
             let _ = writeln!(std::io::stderr(), "skipped a test: no permission to mount a file system");
         }
-        Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), _holder: holder }).filter(|_| is_mounted)
+        Some(Volume { path: format!("/proc/{}/root{point}", holder.id()), holder }).filter(|_| is_mounted)
+    }
+
+    /// No file may be open for writing.
+    pub(crate) fn make_read_only(&mut self) {
+        writeln!(self.holder.stdin.as_mut().unwrap()).unwrap();
+        assert_eq!(BufReader::new(self.holder.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap(), "0");
     }
 }
