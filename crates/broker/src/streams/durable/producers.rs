@@ -79,12 +79,14 @@ impl Durables {
         net: &mut Network,
     ) {
         let last = lower.journal.ledger().publishers.get(&name).copied().unwrap_or(0);
-        let foreign_upto = match self.latest_claim(&name, lower.journal.ledger()).map(|claim| claim.claimant) {
-            Some(Claimant::Fenced) => last,
-            Some(Claimant::Unfenced { foreign_upto }) => foreign_upto.min(last),
-            None => 0,
+        let latest = self.latest_claim(&name, lower.journal.ledger());
+        let (token, foreign_upto) = match latest.map(|claim| (claim.token, claim.claimant)) {
+            Some((_, Claimant::Fenced)) => (self.issue_token(&net.cx), last),
+            // No client knows that token, so it can stay, which saves a commit.
+            Some((token, Claimant::Unfenced { foreign_upto })) => (token, foreign_upto.min(last)),
+            None => (self.issue_token(&net.cx), 0),
         };
-        let claim = Claim { token: self.issue_token(&net.cx), claimant: Claimant::Unfenced { foreign_upto } };
+        let claim = Claim { token, claimant: Claimant::Unfenced { foreign_upto } };
         match self.grant_producer(client, &name, claim, lower.journal, &mut net.cx) {
             // The publisher resumes after the last sequence number, so that number must be stored first.
             Ok(_) => self.when_stored(OnCommit::Reply(client, request, Reply::Publisher { last }), lower, net),
