@@ -131,7 +131,7 @@ impl Broker {
             Timer::Purge(broker) => {
                 self.net.router.purge(broker, &mut self.net.cx);
                 self.net.cx.statements.set(broker, Capabilities::NONE);
-                self.streams.note_purge();
+                self.streams.note_purge(broker);
                 self.drop_peer_state(broker);
                 self.net.interest.scopes_changed();
             }

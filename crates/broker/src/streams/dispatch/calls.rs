@@ -50,8 +50,8 @@ impl Streams {
         self.readers.incomplete_sources(&self.sources, &self.journal, net)
     }
 
-    pub(crate) fn note_purge(&mut self) {
-        self.sources.note_purge();
+    pub(crate) fn note_purge(&mut self, broker: BrokerId) {
+        self.sources.note_purge(broker);
     }
 
     pub(crate) fn backlog_problem(&self, net: &Network) -> Option<Problem> {

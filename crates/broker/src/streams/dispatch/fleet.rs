@@ -36,13 +36,14 @@ impl Streams {
 
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
         self.sources.on_stopping(outlets!(self), net);
+        self.readers.acknowledge_reliable(&mut self.pacer, net);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = Goodbye {
             incarnation: net.cx.identity.incarnation,
             heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
             durable_subscriptions: self.journal.ledger().subscriptions.len() as u64,
         };
-        self.roster.say_goodbye(goodbye, &mut self.pacer, &self.journal, net);
+        self.roster.say_goodbye(goodbye, &mut self.pacer, &mut self.journal, net);
     }
 
     pub(crate) fn on_core_link_up(&mut self, neighbour: BrokerId, net: &mut Network) {
@@ -87,7 +88,7 @@ impl Streams {
     pub(super) fn apply_roster_changes(&mut self, local: &Recipients, net: &mut Network) {
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
-            let (state, is_leaf) = (record.entry.state, record.entry.is_leaf());
+            let (state, is_leaf, incarnation) = (record.entry.state, record.entry.is_leaf(), record.entry.incarnation);
             // Only while the leaf is stopped does the age of an entry show whether its run was before this broker's time.
             let has_new_goodbye = match &before {
                 Some(before) => before.reliable_end != record.entry.reliable_end,
@@ -101,9 +102,16 @@ impl Streams {
                 self.report_gap((broker, Stream::Reliable), skipped, local, &mut net.cx);
             }
             self.readers.end_at_goodbye(broker, &self.journal);
+            if state == RosterState::Stopped {
+                self.sources.note_goodbye(broker, &self.journal, &net.cx);
+            }
             self.check_stand_in(broker, net);
             if !is_leaf {
                 self.update_followed(broker, net);
+                if self.readers.has_stored_run_before(broker, incarnation) {
+                    self.end_reliable_stream(broker, incarnation, local, &mut net.cx);
+                }
+                self.release_prompt(broker, local, net);
             }
             match state {
                 RosterState::Connected if is_leaf || before == Some(RosterState::Stopped) => {

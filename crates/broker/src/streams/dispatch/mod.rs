@@ -118,7 +118,8 @@ impl Streams {
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
             Timer::CheckDelays | Timer::CheckIdleDelays => self.check_delays(local, net),
             Timer::EndReliableStream(source, incarnation) => {
-                self.end_reliable_stream(source, incarnation, local, &mut net.cx)
+                self.end_reliable_stream(source, incarnation, local, &mut net.cx);
+                self.release_prompt(source, local, net);
             }
             Timer::StandIn => self.on_stand_in_due(net),
             Timer::ReportRetired(leaf) => self.on_retirement_due(leaf, local, net),

@@ -1,6 +1,7 @@
 //! Passes the events and gaps that the cursors accept to subscriptions, replays and audits.
 
 use super::Streams;
+use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, Verdict, is_same_run};
 use crate::interest::Network;
@@ -30,6 +31,13 @@ impl Streams {
         let present = net.router.topology().incarnation(origin.0);
         // The prompt can arrive before the link state that announces the new incarnation.
         match origin.1 {
+            Stream::Reliable
+                if net.supports(origin.0, Capability::Roster)
+                    && self.readers.awaits_roster(origin.0, prompt.incarnation, &self.journal, &net.cx) =>
+            {
+                self.readers.held_prompts.insert(origin.0, (proxy, prompt));
+                return self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx);
+            }
             Stream::Reliable => self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx),
             Stream::Durable => self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx),
         }
@@ -65,7 +73,7 @@ impl Streams {
     }
 
     /// Handles a sign of a source's new incarnation. If that broker records the scope of its reliable
-    /// events, their gap waits for the prompt that states it.
+    /// events, their gap waits for the prompt that states it. It also waits if the roster may still bring a goodbye.
     pub(crate) fn on_source_restarted(
         &mut self,
         source: BrokerId,
@@ -73,11 +81,19 @@ impl Streams {
         local: &Recipients,
         cx: &mut Context,
     ) {
-        match self.sources.run_scopes.get((source, Stream::Reliable)) {
-            Some(_) => {
-                _ = cx.timers.start(Timer::EndReliableStream(source, incarnation), cx.now + cx.config.subscribe_wait)
-            }
-            None => self.end_reliable_stream(source, incarnation, local, cx),
+        if self.sources.run_scopes.get((source, Stream::Reliable)).is_some()
+            || self.readers.awaits_roster(source, incarnation, &self.journal, cx)
+        {
+            cx.timers.start(Timer::EndReliableStream(source, incarnation), cx.now + cx.config.subscribe_wait);
+        } else {
+            self.end_reliable_stream(source, incarnation, local, cx);
+        }
+    }
+
+    /// Handles the prompt that has waited for a source's roster entry, if there is one.
+    pub(super) fn release_prompt(&mut self, source: BrokerId, local: &Recipients, net: &mut Network) {
+        if let Some((proxy, prompt)) = self.readers.held_prompts.remove(&source) {
+            self.on_prompt((source, Stream::Reliable), proxy, prompt, local, net);
         }
     }
 

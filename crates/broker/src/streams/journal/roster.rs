@@ -97,6 +97,14 @@ impl Journal {
         true
     }
 
+    /// Stores this broker's last entry. Its next run shows the goodbye to the readers that have stopped earlier.
+    pub(crate) fn store_own_goodbye(&mut self, entry: RosterEntry, cx: &mut Context) {
+        if self.records_lineage(cx) {
+            let record = RosterRecord { entry, at: cx.uptime() };
+            self.append(&LogRecord::Roster(Box::new(record)), None, OnCommit::Nothing, cx);
+        }
+    }
+
     /// Appends the entries that the log lacks, if its format allows that.
     pub(crate) fn record_roster(&mut self, cx: &mut Context) {
         while self.records_lineage(cx)

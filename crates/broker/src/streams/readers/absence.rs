@@ -9,6 +9,7 @@
 
 use super::cursor::{Cursor, Ending};
 use super::{Readers, Skipped};
+use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -30,6 +31,20 @@ impl Readers {
             cursor.resync();
             self.by_proxy.remove(&(cursor.proxy.take().unwrap_or(source), origin));
         }
+    }
+
+    /// Whether only the log knows a source's reliable stream, from a run before this incarnation.
+    pub(crate) fn has_stored_run_before(&self, source: BrokerId, incarnation: u64) -> bool {
+        self.cursors.get(&(source, Stream::Reliable)).is_some_and(|it| {
+            it.prompt == Position::default() && it.offset.number > 0 && it.offset.incarnation < incarnation
+        })
+    }
+
+    /// Whether the roster may still show that a core broker has ended such a run cleanly while this broker was down.
+    pub(crate) fn awaits_roster(&self, source: BrokerId, incarnation: u64, journal: &Journal, cx: &Context) -> bool {
+        cx.capabilities().supports(Capability::Roster)
+            && self.has_stored_run_before(source, incarnation)
+            && journal.roster_record(source).is_none_or(|it| !it.entry.is_leaf() && it.entry.incarnation < incarnation)
     }
 
     /// The reliable events before a source's goodbye, if this broker has never been prompted for their run.

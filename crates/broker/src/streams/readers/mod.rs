@@ -47,6 +47,8 @@ pub(crate) struct Readers {
     by_proxy: BTreeSet<(BrokerId, Origin)>,
     /// The number of the last fetch of a replay or an audit.
     last_filtered_fetch: u64,
+    /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster), each after its sender.
+    pub(super) held_prompts: BTreeMap<BrokerId, (BrokerId, Position)>,
 }
 
 impl Readers {
@@ -213,6 +215,14 @@ impl Readers {
         match cursor.map(|cursor| cursor.acked_at + PACED_ACK_DELAY).filter(|later| *later > net.cx.now) {
             Some(later) => net.cx.timers.set(Timer::SendAck(origin.0, origin.1), Some(later)),
             None => self.send_ack(origin, pacer, net),
+        }
+    }
+
+    /// Sends the delayed acknowledgements of reliable events before a stop, so that their sources can clear their markers.
+    pub(super) fn acknowledge_reliable(&mut self, pacer: &mut Pacer, net: &mut Network) {
+        let owing = self.cursors.iter().filter(|((_, stream), it)| *stream == Stream::Reliable && it.bytes > 0);
+        for origin in owing.map(|(origin, _)| *origin).collect::<Vec<_>>() {
+            self.send_ack(origin, pacer, net);
         }
     }
 

@@ -174,11 +174,14 @@ impl Roster {
     }
 
     /// Sends this broker's goodbye.
-    pub(super) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+    pub(super) fn say_goodbye(&self, goodbye: Goodbye, pacer: &mut Pacer, journal: &mut Journal, net: &mut Network) {
         if !is_kept(&net.cx) {
             return send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
         }
         let entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, net) };
+        if goodbye.heads[Stream::Reliable as usize].number > 0 {
+            journal.store_own_goodbye(entry.clone(), &mut net.cx);
+        }
         self.exchange.send_last(entry, pacer, journal, net);
     }
 

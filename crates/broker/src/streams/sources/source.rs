@@ -165,11 +165,6 @@ impl Source {
         }
     }
 
-    /// Whether there are readers, and each has fetched. Such a reader reports the end of the stream by itself.
-    pub(super) fn is_known_to_all_readers(&self) -> bool {
-        !self.readers.is_empty() && self.readers.values().all(|reader| reader.state != ReaderState::Prompted)
-    }
-
     pub(super) fn head(&self) -> Position {
         self.events.back().map(|kept| kept.at).or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
     }

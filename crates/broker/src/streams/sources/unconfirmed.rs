@@ -2,17 +2,21 @@
 //!
 //! A reader that knows a reliable stream reports a gap when the source restarts. One that was cut off since before the
 //! first event cannot, so a source with a log stores a **marker** before it acknowledges that event. A start that finds
-//! the marker begins its reliable stream with a gap. A stop clears the marker if all readers have confirmed the stream.
+//! the marker begins its reliable stream with a gap. A stop clears the marker if all readers have confirmed the stream:
+//! each one either reads it, or has said goodbye after it had all events that it wanted.
 
 use super::Sources;
 use super::response::Response;
-use crate::Position;
+use super::source::ReaderState;
 use crate::capabilities::Capability;
+use crate::context::Context;
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::core_of;
+use crate::{BrokerId, Position};
+use std::collections::BTreeMap;
 
 /// The state of the marker in this process.
 #[derive(Debug, Default)]
@@ -23,6 +27,8 @@ pub(super) struct Unconfirmed {
     pub(super) start: Position,
     /// Whether an unreachable broker has been forgotten, so that a reader may be unknown.
     has_purged: bool,
+    /// The readers that have said goodbye and lacked nothing, each with the head of the stream at that time.
+    departed: BTreeMap<BrokerId, Position>,
 }
 
 impl Sources {
@@ -49,28 +55,48 @@ impl Sources {
         }
     }
 
-    pub(crate) fn note_purge(&mut self) {
-        self.unconfirmed.has_purged = true;
+    /// Handles a core broker's goodbye. A crash would not do, because it can lose events that were acknowledged.
+    pub(crate) fn note_goodbye(&mut self, broker: BrokerId, journal: &Journal, cx: &Context) {
+        let source = &self.streams[cx.own_stream(Stream::Reliable)];
+        let Some((reader, record)) = source.readers.get(&broker).zip(journal.roster_record(broker)) else { return };
+        // The goodbye may have been delayed, and the broker's next run may want the events since then.
+        let last_published = source.events.back().map(|it| it.published).or(source.evicted.map(|(_, time)| time));
+        let is_current = last_published.is_some_and(|time| record.age(cx) <= cx.uptime().since(time));
+        if !reader.is_due() && is_current && self.unconfirmed.departed.len() < cx.config.brokers {
+            self.unconfirmed.departed.insert(broker, source.head());
+        }
+    }
+
+    pub(crate) fn note_purge(&mut self, broker: BrokerId) {
+        self.unconfirmed.has_purged |= !self.unconfirmed.departed.contains_key(&broker);
+    }
+
+    /// Whether every core broker has all reliable events, or has fetched and so reports their end by itself.
+    fn is_known_to_core(&self, journal: &Journal, net: &Network) -> bool {
+        let (source, topology) = (&self.streams[net.cx.own_stream(Stream::Reliable)], net.router.topology());
+        let departed = &self.unconfirmed.departed;
+        let is_informed = |broker: BrokerId| {
+            // A broker becomes a reader only when it has answered the scope.
+            let has_fetched = source.readers.get(&broker).is_some_and(|it| it.state != ReaderState::Prompted);
+            departed.get(&broker) == Some(&source.head())
+                || topology.route(broker).is_some() && (has_fetched || !net.router.supports_streams(broker))
+        };
+        let others = topology.link_states().map(|(it, _)| it.origin).chain(departed.keys().copied());
+        // Without any reader, this broker may have been cut off from its first start on.
+        !(self.unconfirmed.has_purged || source.readers.is_empty() && departed.is_empty())
+            && others
+                .chain(remembered_brokers(journal, &net.cx))
+                .filter(|it| *it != net.cx.identity.id)
+                .all(is_informed)
     }
 
     /// Clears the marker at a stop, unless some broker may not know of the reliable stream.
     pub(super) fn confirm_reliable_stream(&mut self, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
-        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
         let is_drained = match net.interest.uplink {
             // Without an echo, the offer may have gone into a dead link.
             Some(_) if pacer.outbox((core_of(net), Stream::Reliable)).is_some_and(|it| !it.has_echo()) => false,
             Some(_) => net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered(),
-            None => {
-                let are_all_here = !self.unconfirmed.has_purged && net.router.topology().unreachable().next().is_none();
-                // A broker becomes a reader only when it has answered the scope.
-                let is_unprompted = |it| {
-                    it != net.cx.identity.id && net.router.supports_streams(it) && !source.readers.contains_key(&it)
-                };
-                are_all_here
-                    && !net.router.topology().reachable().any(is_unprompted)
-                    && !remembers_absent_broker(journal, net)
-                    && source.is_known_to_all_readers()
-            }
+            None => self.is_known_to_core(journal, net),
         };
         if is_drained {
             journal.confirm_reliable_events(&mut net.cx);
@@ -78,14 +104,11 @@ impl Sources {
     }
 }
 
-/// Whether the log knows of a core broker that is unreachable. A start in a partition never learns its link state.
-fn remembers_absent_broker(journal: &Journal, net: &Network) -> bool {
+/// The core brokers that the log knows. A start in a partition never learns their link states.
+fn remembered_brokers(journal: &Journal, cx: &Context) -> impl Iterator<Item = BrokerId> {
     let ledger = journal.ledger();
     let listed = ledger.roster.keys().chain(ledger.homes.keys()).copied();
-    journal.remembered_sources(&net.cx).chain(listed).any(|broker| {
-        broker != net.cx.identity.id
-            && !journal.is_retired(broker)
-            && net.router.topology().route(broker).is_none()
-            && !journal.roster_record(broker).is_some_and(|it| it.entry.is_leaf())
+    journal.remembered_sources(cx).chain(listed).filter(|&broker| {
+        !journal.is_retired(broker) && !journal.roster_record(broker).is_some_and(|it| it.entry.is_leaf())
     })
 }

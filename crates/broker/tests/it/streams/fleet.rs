@@ -88,10 +88,7 @@ impl Fleet {
     }
 
     fn stop(&mut self, name: &str) {
-        self.world.input_ext(id(name), InputExt::Stopping);
-        self.world.brokers.remove(&id(name));
-        self.world.run();
-        self.world.kill(id(name));
+        self.world.stop(id(name));
         self.world.advance(SECOND);
     }
 

@@ -3,6 +3,7 @@
 mod administration;
 mod archive;
 mod catch_up;
+mod clean_stops;
 mod delays;
 pub(crate) mod durable;
 mod eviction;

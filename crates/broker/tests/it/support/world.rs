@@ -205,6 +205,14 @@ impl World {
         id
     }
 
+    /// Stops a broker cleanly: its last messages arrive, and its last entries are stored.
+    pub(crate) fn stop(&mut self, id: BrokerId) {
+        self.input_ext(id, InputExt::Stopping);
+        self.brokers.remove(&id);
+        self.run();
+        self.kill(id);
+    }
+
     /// Crashes a broker. Its neighbours detect the dead links immediately.
     pub(crate) fn kill(&mut self, id: BrokerId) {
         self.brokers.remove(&id);
