@@ -16,6 +16,7 @@
 //! - Leaf brokers outside a fleet scenario, and steps that inspect brokers or reorder messages, are refused by name.
 //!
 //! [`Network`] and [`Proxy`] can also be used without a scenario. [`replicas`] is a separate run, for a replica set.
+//! `netsim real ordinary` is another, with leaves and every kind of reader.
 
 mod client;
 mod clock;
@@ -23,9 +24,12 @@ mod faults;
 #[doc(hidden)]
 pub mod fleet;
 mod log;
+mod mqtt;
 mod namespace;
 mod network;
 mod oracle;
+#[doc(hidden)]
+pub mod ordinary;
 mod preload;
 mod process;
 mod proxy;

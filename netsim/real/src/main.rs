@@ -3,7 +3,7 @@
 use clap::Parser;
 use enroute_netsim::fleet::Plan;
 use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
-use enroute_real::{RealError, Settings, Trial, beside, fleet, run};
+use enroute_real::{RealError, Settings, Trial, beside, fleet, ordinary, run};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -49,6 +49,27 @@ struct Arguments {
 enum Command {
     /// Kill, freeze, partition, wipe and corrupt three replicas under load, and check the history. Needs root.
     Replicas(ReplicaArguments),
+    /// Restart two hubs and three leaves and break their links, and check that no kind of reader loses an event.
+    Ordinary(OrdinaryArguments),
+}
+
+#[derive(clap::Args)]
+struct OrdinaryArguments {
+    /// The broker executable. Default: `enroute` in this program's directory.
+    #[arg(long, value_name = "PATH")]
+    enroute: Option<PathBuf>,
+    /// The seed of the settings, readers and faults.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The length of the period with faults.
+    #[arg(long, default_value_t = 45, value_parser = clap::value_parser!(u64).range(5..=86_400))]
+    seconds: u64,
+    /// Limit the links to 500 kbit/s and enlarge the events, so that backlogs take time.
+    #[arg(long)]
+    slow: bool,
+    /// Keep the brokers' data directories and logs, and the timeline, in this directory. Use a new one for each run.
+    #[arg(long, value_name = "FOLDER")]
+    keep: Option<PathBuf>,
 }
 
 #[derive(clap::Args)]
@@ -75,6 +96,7 @@ async fn main() -> ExitCode {
             Ok(report) => Ok((report.to_string(), report.is_good())),
             Err(error) => Err(error.to_string()),
         },
+        (Some(Command::Ordinary(arguments)), _) => ordinary(arguments).await.map_err(|error| error.to_string()),
         (None, file) => real(&file, arguments).await.map_err(|error| format!("{}: {error}", file.display())),
     };
     match result {
@@ -124,6 +146,13 @@ async fn replicas(arguments: ReplicaArguments) -> Result<ChaosReport, RealError>
     let (program, duration) = (program(arguments.enroute)?, Duration::from_mins(arguments.minutes.into()));
     in_folder(arguments.keep, async |folder| Ok(Chaos::new(program, folder, arguments.seed, duration).run().await?))
         .await
+}
+
+async fn ordinary(arguments: OrdinaryArguments) -> Result<(String, bool), RealError> {
+    let plan = ordinary::Plan::draw(arguments.seed, Duration::from_secs(arguments.seconds), arguments.slow);
+    let program = program(arguments.enroute)?;
+    let report = in_folder(arguments.keep, async |folder| ordinary::run(&plan, &program, &folder).await).await?;
+    Ok((report.to_string(), report.is_good()))
 }
 
 fn program(path: Option<PathBuf>) -> std::io::Result<PathBuf> {

@@ -4,7 +4,7 @@ use crate::RealError;
 use crate::clock::Clock;
 use crate::log::Reader;
 use crate::namespace::Namespace;
-use crate::process::{Process, ProcessConfig, multiaddress};
+use crate::process::{Gateway, Process, ProcessConfig, multiaddress};
 use crate::proxy::{Proxy, Wire};
 use crate::status::{StatusView, Traffic, counts, reachable_from};
 use enroute_client::{Multiaddr, NodeStatus};
@@ -181,6 +181,29 @@ impl Network {
             process.kill().await?;
         }
         Ok(())
+    }
+
+    /// Stops a broker cleanly, if it is running.
+    pub(crate) async fn stop(&mut self, broker: usize) -> Result<(), RealError> {
+        let Some(process) = self.brokers[broker].process.take() else { return Ok(()) };
+        process.stop().await.map_err(|error| named(self.name(broker), &error))
+    }
+
+    /// Adds settings for a broker's next starts.
+    pub(crate) fn configure(&mut self, broker: usize, settings: toml::Table) {
+        self.brokers[broker].plan.settings.extend(settings);
+    }
+
+    /// Makes a broker a leaf of those that it dials. [`Network::settle`] supports only core brokers.
+    pub(crate) fn make_leaf(&mut self, broker: usize) {
+        let plan = &mut self.brokers[broker].plan;
+        let parents: Vec<String> = plan.peers.drain(..).map(|peer| multiaddress(peer).to_string()).collect();
+        plan.settings.insert("leaf".into(), parents.into());
+    }
+
+    /// The id and the gateway of a running broker.
+    pub(crate) fn gateway(&self, broker: usize) -> Option<(&str, Gateway)> {
+        self.brokers[broker].process.as_ref().map(|process| (process.id.as_str(), process.gateway))
     }
 
     /// Cuts a link, which closes its connections and refuses new ones.

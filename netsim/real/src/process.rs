@@ -59,7 +59,13 @@ pub(crate) struct Process {
     pub(crate) address: SocketAddr,
     /// A session that only requests the broker's status. A broker with a gateway has none, because its cost is measured.
     pub(crate) monitor: Option<Client>,
-    /// The address of its gateway.
+    pub(crate) gateway: Gateway,
+}
+
+/// The addresses of a broker's gateway.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Gateway {
+    pub(crate) http: Option<SocketAddr>,
     pub(crate) mqtt: Option<SocketAddr>,
 }
 
@@ -86,7 +92,7 @@ impl Process {
         let mut stdout = BufReader::new(stdout);
         let has_gateway = plan.settings.contains_key("gateway");
         let greeting = timeout(START_TIMEOUT, greeting(&mut stdout, has_gateway)).await.ok().flatten();
-        let Some((id, address, mqtt)) = greeting else {
+        let Some((id, address, gateway)) = greeting else {
             // The log is complete only after the process has exited.
             let _ = child.kill().await;
             return Err(failed(format!("it printed no listening address. Its log:\n{}", log.end().await)));
@@ -97,7 +103,7 @@ impl Process {
             true => None,
             false => Some(monitor.connect().await.map_err(|error| failed(error.to_string()))?),
         };
-        Ok(Process { child, log, _stdout: stdout, id, address, monitor, mqtt })
+        Ok(Process { child, log, _stdout: stdout, id, address, monitor, gateway })
     }
 
     pub(crate) fn pid(&self) -> Option<u32> {
@@ -187,21 +193,22 @@ fn pid(child: &Child) -> io::Result<Pid> {
 }
 
 /// Reads the broker's id, its address and that of its gateway from the first lines of its output.
-async fn greeting(
-    stdout: &mut BufReader<ChildStdout>,
-    has_gateway: bool,
-) -> Option<(String, SocketAddr, Option<SocketAddr>)> {
+async fn greeting(stdout: &mut BufReader<ChildStdout>, has_gateway: bool) -> Option<(String, SocketAddr, Gateway)> {
     let mut lines = stdout.lines();
-    let (mut id, mut address, mut mqtt) = (None, None, None);
+    let (mut id, mut address, mut gateway) = (None, None, Gateway::default());
     while let Ok(Some(line)) = lines.next_line().await {
         match line.split_once(' ') {
             Some(("id", word)) => id = Some(word.to_owned()),
             Some(("listening", text)) => address = Some(socket_address(text)?),
-            Some(("gateway", url)) => mqtt = url.strip_prefix("mqtt://")?.parse().ok(),
+            Some(("gateway", url)) => match url.split_once("://")? {
+                ("http", text) => gateway.http = text.parse().ok(),
+                ("mqtt", text) => gateway.mqtt = text.parse().ok(),
+                _ => {}
+            },
             _ => {}
         }
-        if let Some(address) = address.filter(|_| mqtt.is_some() == has_gateway) {
-            return Some((id?, address, mqtt));
+        if let Some(address) = address.filter(|_| gateway.mqtt.is_some() == has_gateway) {
+            return Some((id?, address, gateway));
         }
     }
     None

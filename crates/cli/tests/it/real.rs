@@ -248,3 +248,13 @@ async fn a_fleet_of_fifty_delivers_everything_with_the_simulated_traffic() {
     let ratio = real.uplink_bytes() as f64 / report.simulated.uplink_bytes() as f64;
     assert!((0.7..=1.4).contains(&ratio), "{report}");
 }
+
+/// This seed has archives and a nested leaf.
+#[tokio::test(flavor = "multi_thread")]
+#[cfg(feature = "gateway")]
+async fn ordinary_faults_only_delay_the_events_of_every_kind_of_reader() {
+    use enroute_real::ordinary::{Plan, run};
+    let (plan, scratch) = (Plan::draw(3, Duration::from_secs(15), false), TempDir::new("real-ordinary"));
+    let report = run(&plan, &program(), Path::new(&scratch.path("brokers"))).await.expect("it runs");
+    assert!(report.is_good() && report.deliveries() > 100, "{report}");
+}

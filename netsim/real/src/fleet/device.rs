@@ -1,24 +1,15 @@
 //! An MQTT 3.1.1 client with a persistent session, which reports to the ledger.
 
+use crate::mqtt::{CONNACK, DUP, PUBACK, PUBLISH, RETAIN, SUBACK, SUBSCRIBE, connect, packet, read_packet, string};
 use enroute_netsim::fleet::{Ledger, Publication, name, subscription};
 use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncRead, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
-
-/// The first bytes of packets. PUBLISH has QoS 1.
-const CONNECT: u8 = 0x10;
-const CONNACK: u8 = 0x20;
-const PUBLISH: u8 = 0x32;
-const PUBACK: u8 = 0x40;
-const SUBSCRIBE: u8 = 0x82;
-const SUBACK: u8 = 0x90;
-const RETAIN: u8 = 0x01;
-const DUP: u8 = 0x08;
 
 /// A connected client. Dropping it closes the connection.
 pub(super) struct Device {
@@ -64,8 +55,7 @@ impl Connection {
     async fn run(&self, address: SocketAddr, mut packets: UnboundedReceiver<Vec<u8>>) -> io::Result<()> {
         let mut stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // Protocol level 4, no clean session, and no keep-alive.
-        stream.write_all(&packet(CONNECT, &[&string("MQTT"), &[4, 0, 0, 0], &string(&name(self.client))])).await?;
+        stream.write_all(&connect(&name(self.client), false)).await?;
         let (reader, mut writer) = stream.split();
         let writing = async {
             while let Some(packet) = packets.recv().await {
@@ -81,16 +71,7 @@ impl Connection {
 
     async fn read(&self, mut reader: impl AsyncRead + Unpin) -> io::Result<()> {
         loop {
-            let (first, mut length) = (reader.read_u8().await?, 0);
-            for shift in [0, 7, 14, 21] {
-                let byte = reader.read_u8().await?;
-                length |= usize::from(byte & 0x7f) << shift;
-                if byte < 0x80 {
-                    break;
-                }
-            }
-            let mut body = vec![0; length];
-            reader.read_exact(&mut body).await?;
+            let (first, body) = read_packet(&mut reader).await?;
             self.handle(first, &body)
                 .ok_or_else(|| io::Error::other(format!("unexpected packet {first:#x} {body:x?}")))?;
         }
@@ -119,20 +100,4 @@ impl Connection {
         }
         Some(())
     }
-}
-
-fn string(text: &str) -> Vec<u8> {
-    [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
-}
-
-fn packet(first: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let body = parts.concat();
-    let (mut packet, mut length) = (vec![first], body.len());
-    while length >= 0x80 {
-        packet.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    packet.push(length as u8);
-    packet.extend(body);
-    packet
 }

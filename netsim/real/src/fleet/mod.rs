@@ -159,7 +159,7 @@ impl<'a> Fleet<'a> {
                 self.reported_cpu[broker] = 0.0;
             }
             self.ledger.lock().set_running(broker, true);
-            let mqtt = process.mqtt.expect("the configuration has a gateway");
+            let mqtt = process.gateway.mqtt.expect("the configuration has a gateway");
             self.running.insert(broker, (Device::connect(broker, mqtt, self.ledger.clone()), process));
         }
         Ok(())
