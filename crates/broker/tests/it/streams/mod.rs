@@ -10,6 +10,7 @@ mod eviction;
 mod filter_sets;
 mod fleet;
 mod gaps;
+mod handover;
 mod keys;
 mod leaf_outages;
 mod leaves;
