@@ -16,6 +16,10 @@ use crate::streams::shared::{event_id, gap_of};
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use std::time::Duration;
+
+/// The longest wait for a restarted source's roster entry. It is short, because new reliable events wait too.
+const ROSTER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Streams {
     /// Handles a prompt from a source or its proxy. A new prompt means that the sender has lost its state for
@@ -81,10 +85,11 @@ impl Streams {
         local: &Recipients,
         cx: &mut Context,
     ) {
-        if self.sources.run_scopes.get((source, Stream::Reliable)).is_some()
-            || self.readers.awaits_roster(source, incarnation, &self.journal, cx)
-        {
-            cx.timers.start(Timer::EndReliableStream(source, incarnation), cx.now + cx.config.subscribe_wait);
+        let timer = Timer::EndReliableStream(source, incarnation);
+        if self.readers.awaits_roster(source, incarnation, &self.journal, cx) {
+            cx.timers.start(timer, cx.now + ROSTER_TIMEOUT);
+        } else if self.sources.run_scopes.get((source, Stream::Reliable)).is_some() {
+            cx.timers.start(timer, cx.now + cx.config.subscribe_wait);
         } else {
             self.end_reliable_stream(source, incarnation, local, cx);
         }
