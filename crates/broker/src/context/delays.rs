@@ -21,6 +21,8 @@ pub(crate) enum Waiter {
     /// One durable subscription.
     Subscription(Arc<str>),
     Client(ClientId),
+    /// The superseded sessions, which wait for the whole network.
+    Transfers,
     /// A leaf broker that has asked about a feed or relay, or else about this broker's own cursor.
     Leaf(BrokerId, Option<Position>),
 }

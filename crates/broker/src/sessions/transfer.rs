@@ -6,10 +6,12 @@
 //!    failure it starts again, and the winner skips the events that it has.
 //! 3. Events that were published before the winner had the subscriptions may still wait at their sources. The session
 //!    therefore ends only when this broker has read every known source. Later events reach the winner directly.
-//! 4. A leaf is not told which sources are unreachable. Its session stays for [`LATE_EVENT_WAIT`], and recognises the
+//! 4. A leaf is not told which sources are unreachable, and an absent broker may have begun an unknown stream. Such a
+//!    session stays until all brokers have been present, and for [`LATE_EVENT_WAIT`] after that. It recognises the
 //!    earlier events by their age. A converted session that no client has claimed does not wait.
 
 use super::{Layers, SessionTimer, Sessions};
+use crate::context::Waiter;
 use crate::envelope::session::{
     Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
 };
@@ -31,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which all transfers are checked. It doubles up to the second value while nothing happens.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The time for which a leaf waits for the events of sources that were unreachable during the transfer.
+/// The time for the events of returning sources to arrive.
 const LATE_EVENT_WAIT: Duration = Duration::from_secs(600);
 /// A session is not reported as due during its transfer.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -44,6 +46,8 @@ pub(super) struct Transfers {
     /// The transfers that may have something to do, and wait to become active.
     waiting: BTreeSet<Arc<str>>,
     check_interval: Duration,
+    /// The last check at which a source may have been absent.
+    incomplete_at: Time,
 }
 
 #[derive(Debug, Default)]
@@ -56,7 +60,7 @@ struct Transfer {
     /// The events that have been read and not sent.
     batch: Vec<SessionDelivery>,
     progress: Progress,
-    /// The time of the winner's acceptance, while a leaf waits for events that were published before it.
+    /// The time of the winner's acceptance, while the session waits for events that were published before it.
     awaits_events_before: Option<Time>,
     /// Whether this broker has known the winner itself, rather than only been told to give way.
     has_known_winner: bool,
@@ -171,13 +175,18 @@ impl Sessions {
 
     /// Ends pauses, and notes the sources that have been read.
     pub(super) fn check_transfers(&mut self, lower: &mut Layers) {
-        let Transfers { by_name, waiting, check_interval, .. } = &mut self.transfers;
+        let Transfers { by_name, waiting, check_interval, incomplete_at, .. } = &mut self.transfers;
         let (unread, now) = (lower.streams.unread_sources(lower.net), lower.net.cx.now);
+        if lower.net.cx.delays.open.contains_key(&Waiter::Transfers) {
+            *incomplete_at = now;
+        }
         for (name, transfer) in by_name.iter_mut() {
             if let Some((unread, session)) = unread.as_ref().zip(lower.streams.journal.session(name)) {
                 transfer.progress.advance(unread, session.last_sequence(), now);
             }
-            transfer.awaits_events_before.take_if(|accepted| *accepted + LATE_EVENT_WAIT <= now);
+            transfer
+                .awaits_events_before
+                .take_if(|accepted| unread.is_some() && (*accepted).max(*incomplete_at) + LATE_EVENT_WAIT <= now);
             let is_due = matches!(transfer.state, State::Paused(until) if until <= now);
             if is_due {
                 transfer.state = State::Unconnected;
@@ -287,7 +296,7 @@ impl Sessions {
                     transfer.progress = Progress::Accepted(accepted);
                     let is_claimed = lower.streams.journal.session(&name).is_some_and(|it| !it.standing.is_unclaimed());
                     transfer.awaits_events_before =
-                        (is_claimed && lower.net.interest.uplink.is_some()).then_some(accepted);
+                        (is_claimed && lower.streams.await_unlisted_sources(lower.net)).then_some(accepted);
                     self.check_transfers_soon(lower.net);
                 }
             }

@@ -4,14 +4,18 @@
 //! waiting reader's position with its source, soon after any input that may have moved one.
 
 use super::Streams;
+use crate::capabilities::Capability;
 use crate::context::{Delay, Timer, Waiter};
+use crate::envelope::reserved::PARENT;
 use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::journal::DelayChange;
+use crate::streams::journal::RETIREMENT_TIME;
 use crate::streams::readers::Supply;
 use crate::streams::replay::Key;
+use crate::streams::shared::core_of;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, EventId, Position, Refusal, Reply, ReplyExt, RequestId};
 use std::sync::Arc;
@@ -28,6 +32,8 @@ impl Streams {
                 Waiter::Stored => self.supply_of_stored(origin, net),
                 Waiter::Subscription(name) => self.supply_of_subscription(name, origin, net),
                 Waiter::Client(client) => self.supply_of_client(*client, origin, delay, local, net),
+                Waiter::Transfers => self.supply_of_network(delay, net),
+                Waiter::Leaf(..) if origin.0 == PARENT => self.supply_of_network(delay, net),
                 Waiter::Leaf(leaf, feed) => self.supply_of_leaf(*leaf, *feed, origin, net),
             };
             match supply {
@@ -55,7 +61,7 @@ impl Streams {
             Waiter::Subscription(ref name) if is_lost => {
                 self.durables.lose_delayed_events(name, event_id(source, delay.after), &mut self.journal, cx)
             }
-            Waiter::Subscription(_) => {}
+            Waiter::Subscription(_) | Waiter::Transfers => {}
             Waiter::Client(client) if is_lost => _ = cx.delays.lost.entry(client).or_default().insert(source),
             Waiter::Client(client) => {
                 if !cx.delays.has(waiter, source) && !cx.delays.lost.get(&client).is_some_and(|it| it.contains(&source))
@@ -79,6 +85,36 @@ impl Streams {
             Some(_) => self.leaf_streams.inquiries.supply(origin, None, &mut self.pacer, net),
             None => self.readers.supply(origin, &self.sources, &self.journal, net),
         }
+    }
+
+    /// The state of all sources together. After the time for which any of them is expected, none is awaited.
+    fn supply_of_network(&mut self, delay: Delay, net: &mut Network) -> Supply {
+        let is_complete = if net.cx.now.since(delay.reported_at) >= RETIREMENT_TIME {
+            true
+        } else if net.interest.uplink.is_none() {
+            self.readers.absent_sources(&self.journal, net).next().is_none()
+                && self.unread_sources(net).is_some_and(|unread| unread.is_empty())
+        } else {
+            let supply = self.leaf_streams.inquiries.supply((PARENT, Stream::Durable), None, &mut self.pacer, net);
+            supply != Supply::Delayed
+                || self.unread_sources(net).is_some() && !net.supports(core_of(net), Capability::Inquiries)
+        };
+        if is_complete { Supply::Complete } else { Supply::Delayed }
+    }
+
+    /// Begins to wait for the sources that [`Streams::unread_sources`] cannot list, and returns whether there may be any.
+    /// A leaf lists none, and a core broker only those whose streams it knows.
+    pub(crate) fn await_unlisted_sources(&self, net: &mut Network) -> bool {
+        let is_unknown = |source| !self.readers.cursors().contains_key(&(source, Stream::Durable));
+        // The prompt for another hub's leaf can be late, even though that leaf is online.
+        let entries = self.journal.ledger().roster.values().filter(|it| it.is_online(net)).map(|it| &it.entry);
+        let distant = entries.filter(|it| it.is_leaf() && it.hub != net.cx.identity.id).map(|it| it.id);
+        let is_needed = net.interest.uplink.is_some()
+            || self.readers.absent_sources(&self.journal, net).chain(distant).any(is_unknown);
+        if is_needed {
+            net.cx.begin_delay(Waiter::Transfers, (PARENT, Stream::Durable), Position::default());
+        }
+        is_needed
     }
 
     fn supply_of_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> Supply {

@@ -15,9 +15,9 @@ use crate::context::Context;
 use crate::envelope::{Stream, is_bookmark};
 use crate::interest::Network;
 use crate::streams::gaps::Audience;
-use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, is_retired};
+use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, RETIREMENT_TIME};
 use crate::streams::replay::{Key, Reach, Relay, RelayState};
-use crate::streams::shared::{before, event_id};
+use crate::streams::shared::event_id;
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,8 +44,7 @@ fn reach(key: &Key, source: BrokerId, Owed { upto, since }: Owed, lower: &Lower,
     match lower.replays.reach(key, event_id(source, upto), since, lower.readers, lower.sources, net) {
         Reach::Absent(at) if net.cx.config.leaf => {
             // A leaf can remember a source that no core broker knows any more.
-            let owed_at = before(net.cx.uptime(), net.cx.now.since(since));
-            if is_retired(owed_at, &net.cx) { Reach::Retired(at) } else { Reach::Absent(at) }
+            if net.cx.now.since(since) >= RETIREMENT_TIME { Reach::Retired(at) } else { Reach::Absent(at) }
         }
         Reach::Absent(at)
             if lower.journal.is_retired(source) || lower.readers.is_source_retired(source, lower.journal, &net.cx) =>

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A broker counts as retired after this running time without contact, and then causes no further gaps or errors.
-pub(super) const RETIREMENT_TIME: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const RETIREMENT_TIME: Duration = Duration::from_secs(7 * 86_400);
 /// The interval at which the log records that a broker is still in contact.
 pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(86_400);
 

@@ -43,7 +43,7 @@ mod unlogged;
 
 pub(crate) use acked::before;
 pub(crate) use commit::{Deferral, OnCommit};
-pub(crate) use contacts::{CONTACT_INTERVAL, is_retired};
+pub(crate) use contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, is_retired};
 pub(crate) use delays::{DelayChange, is_table};
 pub use entry::LOG_FORMAT;
 pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, read_entry};

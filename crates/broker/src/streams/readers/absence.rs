@@ -73,7 +73,14 @@ impl Readers {
         }
     }
 
-    /// The same for both streams.
+    /// The absent brokers that are expected to return, and may have durable events that this broker has not read.
+    pub(crate) fn absent_sources(&self, journal: &Journal, net: &Network) -> impl Iterator<Item = BrokerId> {
+        let absent = journal.ledger().roster.values().filter(|it| !it.is_online(net) && !it.entry.is_transient);
+        let expected = absent.filter(|it| !it.expected_for(&net.cx).is_zero()).map(|it| it.entry.id);
+        expected.filter(|source| !self.is_drained((*source, Stream::Durable), journal, &net.cx))
+    }
+
+    /// Whether a source has said goodbye, and this broker needs no more of either stream.
     pub(crate) fn has_drained(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
         Stream::ALL.into_iter().all(|stream| self.is_drained((source, stream), journal, cx))
     }

@@ -192,3 +192,25 @@ fn a_converted_session_that_is_resumed_in_a_partition_inherits_from_the_newer_on
     world.attach(site, a);
     assert_eq!((resume_and_drain(&mut world, a), totals(&mut world, &[a, site])), (vec![1, -1], (1, 0)));
 }
+
+#[test]
+fn a_superseded_session_waits_for_an_absent_site_whose_stream_is_unknown() {
+    for is_at_leaf in [false, true] {
+        let mut world = World::new();
+        let [hub] = cores(&mut world);
+        let [site, van] = ["site", "van"].map(|name| leaf(&mut world, name, hub));
+        visit(&mut world, if is_at_leaf { site } else { hub }, OpenMode::Resume, "x > 0").release(&mut world);
+        world.cut(van, hub);
+        publish_all(&mut world, van, [1]);
+        world.advance(600 * SECOND);
+        let other = world.start_with_log("other");
+        world.advance(60 * SECOND);
+        visit(&mut world, other, OpenMode::Resume, "x > 100").release(&mut world);
+        world.link(other, hub);
+        world.advance(3_600 * SECOND);
+        world.attach(van, hub);
+        world.advance(900 * SECOND);
+        assert_eq!(totals(&mut world, &[hub, site, other]), (1, 0));
+        assert_eq!(resume_and_drain(&mut world, other), [1], "at a leaf: {is_at_leaf}");
+    }
+}
