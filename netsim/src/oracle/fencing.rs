@@ -10,7 +10,7 @@ use crate::World;
 use enroute_broker::output::Output;
 use enroute_broker::{
     Attachment, ClientId, Command, CommandExt, DurableCommand, EventId, Input, InputExt, Mode, Purpose, Refusal, Reply,
-    RequestId, Time,
+    ReplyExt, RequestId, Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -46,6 +46,12 @@ impl Interview {
         match output {
             Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } => false,
             Output::Reply { client, request, .. } => *client == self.client && request.0 > 0,
+            // A replay reads other sources without the ledger.
+            Output::ReplyExt { reply: ReplyExt::SourceComplete(source), .. }
+                if *source != self.resumes_after.origin =>
+            {
+                false
+            }
             Output::ReplyExt { client, .. } => *client == self.client,
             Output::DeliverDurably { client, delivery, .. } => {
                 *client == self.client && delivery.subscriptions[..] != [REPLAY.into()]
