@@ -102,8 +102,8 @@ impl Streams {
             StreamMessage::FeedEvent { feed, number, age, event } => {
                 self.durables.on_feed_event(frame.id, (feed, number), age, event, lower!(self), net);
             }
-            StreamMessage::FeedGap { feed, number, after, lost, .. } => {
-                self.durables.on_feed_gap((feed, number), after, frame.id, lost, lower!(self), net)
+            StreamMessage::FeedGap { feed, number, after, age, lost } => {
+                self.durables.on_feed_gap((feed, number), (after, frame.id), age, lost, lower!(self), net)
             }
             StreamMessage::ProxyEnded { prompt }
                 if prompt == Position::default() && net.interest.has_path_to_core() =>

@@ -38,6 +38,8 @@ pub(super) struct Backfill {
     /// The sources that the replay has reported as unreachable.
     pub(super) unreachable: BTreeSet<BrokerId>,
     pub(super) stage: Stage,
+    /// The earliest time at which it stores its positions again.
+    pub(super) next_store: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -178,6 +180,7 @@ impl Durables {
             requested,
             unreachable: BTreeSet::new(),
             stage: Stage::Fetching,
+            next_store: net.cx.now,
         };
         self.backfills.insert(client, backfill);
         self.schedule_review(&mut net.cx);

@@ -7,6 +7,7 @@ use crate::envelope::is_bookmark;
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{LostRange, Stream};
 use crate::interest::Network;
+use crate::streams::gaps::{Cause, report};
 use crate::streams::journal::Journal;
 use crate::streams::leaf::{FeedOrder, Wanted};
 use crate::streams::shared::{event_id, gap_of};
@@ -121,8 +122,8 @@ impl Durables {
     pub(crate) fn on_feed_gap(
         &mut self,
         (feed, number): (Position, u64),
-        after: Position,
-        until: EventId,
+        (after, until): (Position, EventId),
+        age: Duration,
         lost: Option<LostRange>,
         lower: &mut Lower,
         net: &mut Network,
@@ -150,7 +151,11 @@ impl Durables {
             is_new.then(|| gap_of(origin.0, [after, resume], lost))
         };
         if let Some(gap) = gap.filter(|_| self.has_durable_subscriptions()) {
-            self.record_gap_for_all(gap, lower.journal, &mut net.cx);
+            if after == Position::default() && lower.journal.is_only_history(net.cx.latest_publish_time(age), &net.cx) {
+                report(gap, Cause::Loss, self.audience_of_history(lost.is_none(), lower.journal), &mut net.cx);
+            } else {
+                self.record_gap_for_all(gap, lower.journal, &mut net.cx);
+            }
             lower.readers.store_cursors(lower.journal, &mut net.cx);
         }
         lower.leaf_streams.acknowledge_feed(lower.journal, net);

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 impl Durables {
     /// The subscriptions and sessions that `wants` selects by their filters and times of creation. Those of earlier runs
-    /// and those with a history have no such time. The operator is warned on behalf of the sessions.
+    /// have no such time. The operator is warned on behalf of the sessions.
     pub(crate) fn audience<'a>(
         &mut self,
         gap: Gap,

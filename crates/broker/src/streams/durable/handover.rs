@@ -11,20 +11,23 @@
 use super::backfill::Stage;
 use super::redelivery::ScheduledTask;
 use super::{Durables, Lower};
-use crate::context::Context;
+use crate::capabilities::Capability;
+use crate::context::{Context, Waiter};
 use crate::envelope::{Stream, is_bookmark};
 use crate::interest::Network;
 use crate::streams::gaps::Audience;
-use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, RETIREMENT_TIME};
+use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, RETIREMENT_TIME, is_table};
 use crate::streams::replay::{Key, Reach, Relay, RelayState};
-use crate::streams::shared::event_id;
+use crate::streams::shared::{core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which an open backfill reviews all its sources, and stores its positions.
+/// The interval at which an open backfill reviews all its sources.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval at which it stores its positions, each of which takes an entry.
+const STORE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// A position that a backfill has to reach.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +107,9 @@ impl Durables {
         match (&mut backfill.stage, lower.replays.relay_of(key).map(Relay::state)) {
             (Stage::Fetching, _) => return false,
             // Only the feed can bring any events, and the sources have been reported as unreachable.
-            (_, Some(RelayState::Unsupported)) if lower.leaf_streams.has_feed_begun() => {
+            (_, Some(RelayState::Unsupported))
+                if lower.leaf_streams.has_feed_begun() && !net.supports(core_of(net), Capability::ReplayRelay) =>
+            {
                 self.end_backfill(key, lower, net)
             }
             (Stage::CaughtUp, None) => self.begin_handover(key, lower, net),
@@ -116,6 +121,7 @@ impl Durables {
             // One open debt is enough to keep waiting, so an input costs the same however many there are.
             (Stage::HandingOver(debts), _) => match debts.first_key_value() {
                 Some((&source, &owed)) => return self.settle(key, source, owed, lower, net),
+                None if is_delayed_table(&key.1, net) => return false,
                 None => self.end_backfill(key, lower, net),
             },
         }
@@ -154,7 +160,8 @@ impl Durables {
         debts.remove(&source);
         // A subscription expects nothing of a source that was retired before it asked, or had left before its start.
         if let Reach::Retired(at) = reach
-            && backfill.unreachable.contains(&source)
+            && (backfill.unreachable.contains(&source)
+                || is_retired_since_request(&key.1, source, lower.journal, &net.cx))
             && !has_left_before_start(&key.1, source, lower.journal, &net.cx)
         {
             let gap = Gap { after: event_id(source, at), until: event_id(source, owed.upto) };
@@ -187,7 +194,10 @@ impl Durables {
                 for (source, owed) in debts {
                     self.settle(&key, source, owed, lower, net);
                 }
-                store_positions(&key, lower, &mut net.cx);
+                if let Some(backfill) = self.backfills.get_mut(&key.0).filter(|it| it.next_store <= net.cx.now) {
+                    backfill.next_store = net.cx.now + STORE_INTERVAL;
+                    store_positions(&key, lower, &mut net.cx);
+                }
             }
             self.schedule_review(&mut net.cx);
         }
@@ -196,6 +206,17 @@ impl Durables {
 
 fn range_of(name: &str, journal: &Journal) -> Option<BackfillRange> {
     journal.ledger().subscriptions.get(name)?.details.backfill.clone()
+}
+
+/// Whether a table waits for a source. Only an open backfill reports that again after a restart.
+fn is_delayed_table(name: &Arc<str>, net: &Network) -> bool {
+    let can_recover = !net.cx.config.leaf || net.supports(core_of(net), Capability::Inquiries);
+    is_table(name) && can_recover && net.cx.delays.open.contains_key(&Waiter::Subscription(name.clone()))
+}
+
+fn is_retired_since_request(name: &str, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+    let Some((range, record)) = range_of(name, journal).zip(journal.roster_record(source)) else { return false };
+    journal.is_retired(source) && record.known_for(cx) < journal.lifetime(cx).saturating_sub(range.measured_at)
 }
 
 fn has_left_before_start(name: &str, source: BrokerId, journal: &Journal, cx: &Context) -> bool {

@@ -22,7 +22,12 @@ pub(crate) struct RosterRecord {
 impl RosterRecord {
     /// The time since the last recorded contact.
     pub(crate) fn age(&self, cx: &Context) -> Duration {
-        self.entry.age.saturating_add(cx.uptime().since(self.at))
+        self.entry.age.saturating_add(self.known_for(cx))
+    }
+
+    /// The running time since this broker recorded the entry.
+    pub(crate) fn known_for(&self, cx: &Context) -> Duration {
+        cx.uptime().since(self.at)
     }
 
     pub(crate) fn is_online(&self, net: &Network) -> bool {

@@ -422,7 +422,9 @@ impl Replays {
         } else if let Target::Feed(leaf, _) = replay.target {
             self.read_ahead.forget(leaf, &mut net.cx);
             // A feed may go to a leaf of release 0.1.1, whose gaps have no age.
-            age = Duration::ZERO;
+            if !net.supports(leaf, Capability::Inquiries) {
+                age = Duration::ZERO;
+            }
         }
         if let Some((leaf, _)) = replay.target.leaf() {
             let lost = lost.filter(|_| net.supports(leaf, Capability::Lineage));

@@ -157,7 +157,7 @@ impl Relay {
     }
 
     /// See [`Replays::reach`].
-    pub(super) fn reach(&self, id: EventId, since: Time, has_path: bool) -> Reach {
+    pub(super) fn reach(&self, id: EventId, since: Time, net: &Network) -> Reach {
         let (source, at) = (id.origin, self.position(id.origin));
         let is_answered = self.state == RelayState::CaughtUp && since <= self.requested_at;
         if at >= id.into() {
@@ -166,8 +166,10 @@ impl Relay {
             let is_obsolete = is_answered && !self.reads_archive() && self.reported.is_empty();
             if is_obsolete { Reach::Reached } else { Reach::Absent(at) }
         } else if is_answered && !self.has_reported(source) {
-            if self.has_omitted(source) { Reach::Retired(at) } else { Reach::Reached }
-        } else if !has_path || !(self.is_behind() || self.state == RelayState::CaughtUp) {
+            // A core broker that answers inquiries also marks each named source that it has read.
+            let is_short = self.offset.contains_key(&source) && net.supports(core_of(net), Capability::Inquiries);
+            if is_short || self.has_omitted(source) { Reach::Retired(at) } else { Reach::Reached }
+        } else if !net.interest.has_path_to_core() || !(self.is_behind() || self.state == RelayState::CaughtUp) {
             Reach::Unknown
         } else if self.is_absent(source) {
             Reach::Absent(at)

@@ -54,7 +54,7 @@ impl Replays {
         net: &Network,
     ) -> Reach {
         if let Some(relay) = self.relay_of(key) {
-            return relay.reach(id, since, net.interest.has_path_to_core());
+            return relay.reach(id, since, net);
         }
         let progress = self.replays.get(key).and_then(|it| it.sources.get(&id.origin)).copied().unwrap_or_default();
         if progress.is_live || progress.offset >= id.into() {

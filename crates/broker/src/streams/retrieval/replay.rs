@@ -64,6 +64,7 @@ impl Retrieval {
             {
                 self.request(false, clients, replays, base, net)
             }
+            (Phase::Due, _) if net.interest.has_old_parent() => self.end(clients, replays, base, net),
             (Phase::Idle | Phase::Due, _) => return false,
             (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
             (Phase::Fetching, Some(RelayState::CaughtUp)) => {
@@ -200,6 +201,7 @@ impl Retrieval {
                 && !(asks_leaves && since <= sent_at)
                 && now.since(since.max(active_at)) >= net.retry_delay(core_of(net), STALL_TIME);
         }
+        self.holes.retain(|source, until| relay.position(*source) < *until);
         if self.settle_findings(relay, &mut net.cx) || has_stalled {
             return self.request(has_stalled, clients, replays, base, net);
         }
@@ -228,7 +230,8 @@ impl Retrieval {
                 needs_replay = true;
                 true
             } else {
-                has_loss |= relay.has_omitted(source);
+                // A source that has been read up to its goodbye is omitted too.
+                has_loss |= relay.has_omitted(source) && !has_first;
                 false
             }
         });
