@@ -62,7 +62,7 @@ impl World {
         // A broker that has lost the tail of its log cannot know whether it had durable events.
         sources.extend((0..self.hosts.len()).filter(|&host| self.hosts[host].disk.log.has_lost_tail()));
         // Neither can one that has learnt of an abandoned branch.
-        sources.extend((0..self.hosts.len()).filter(|&host| self.log(host).records_branch_after(Default::default())));
+        sources.extend((0..self.hosts.len()).filter(|&host| self.log(host).records_branch()));
         for &host in &sources {
             let Some(scope) = self.hosts[host].core.as_mut().map(|core| core.brief_status().scope) else { continue };
             let client = fresh.add_client("scope", host);

@@ -153,6 +153,12 @@ pub(crate) fn covers(gap: &Gap, broker: BrokerId, at: Position) -> bool {
 }
 
 impl Log<'_> {
+    /// Whether the log has the record of an abandoned branch.
+    pub(crate) fn records_branch(&self) -> bool {
+        const ABANDONED_TAG: u8 = 28;
+        self.segments.entries().any(|entry| entry.bytes.starts_with(&[ABANDONED_TAG]))
+    }
+
     /// The reason why this log has lost a durable event that was published at its broker.
     pub(crate) fn lost(&self, event: &ReliableEvent) -> Option<Cause> {
         self.losses.cause(event.id.filter(|_| event.is_durable)?.into())

@@ -76,10 +76,12 @@ fn the_schedules_of_past_faults_pass() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/schedules");
     let files: Vec<_> = folder.read_dir().unwrap().map(|file| file.unwrap().path()).collect();
     assert!(!files.is_empty());
+    let mut failures = Vec::new();
     for file in files {
         let scenario = enroute_netsim::Scenario::read(&file).unwrap();
         let seed = scenario.seed;
         let report = enroute_netsim::Run::new(scenario, seed).unwrap().run().unwrap();
-        assert!(report.is_good(), "{}: {report}", file.display());
+        failures.extend((!report.is_good()).then(|| format!("{}: {report}", file.display())));
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
