@@ -36,6 +36,19 @@ pub(crate) struct GapListeners {
     awaited: BTreeMap<BrokerId, EventId>,
 }
 
+impl Drop for GapListeners {
+    /// The parent keeps the delays of a closed consumer, until the notice for another consumer ends them.
+    fn drop(&mut self) {
+        let parent = self.parent.as_ref().filter(|_| !self.awaited.is_empty()).and_then(Weak::upgrade);
+        let Some(parent) = parent else { return };
+        parent.change_statuses(&|status| {
+            for source in self.awaited.keys() {
+                status.delays.entry(*source).and_modify(|delay| delay.sessions = delay.sessions.saturating_sub(1));
+            }
+        });
+    }
+}
+
 impl Gaps {
     pub(crate) fn new(status: &Arc<watch::Sender<ConnectionStatus>>) -> Gaps {
         let gaps = Gaps::default();
