@@ -8,6 +8,7 @@ import {
   type DurableOptions,
   type GroupMessage,
   type GroupOptions,
+  type Releasable,
   type RequestMessage,
   type SharedMessage,
   type SharedOptions,
@@ -157,7 +158,7 @@ export class Client {
     name: string,
     filter?: string | Filter,
     options: SharedOptions = {},
-  ): Promise<Receiver<SharedMessage<T>>> {
+  ): Promise<Receiver<SharedMessage<T> & Releasable>> {
     checkOptions(options, [...CONSUMER_OPTIONS, "maxInFlight", "force", "key", "jobTimeout"]);
     return this.#consume<T>({ durable: name, shared: true, filter }, options);
   }

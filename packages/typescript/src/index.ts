@@ -8,6 +8,7 @@ export type {
   DurableOptions,
   GroupMessage,
   GroupOptions,
+  Releasable,
   RequestMessage,
   SharedMessage,
   SharedOptions,

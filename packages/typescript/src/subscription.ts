@@ -80,7 +80,7 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
       signal?.throwIfAborted();
       const event = this.#queue.shift();
       if (event) {
-        this.resumeToken = event.position;
+        this.resumeToken = tokenOf(event.position);
         if (this.#queue.length === MAX_QUEUED_EVENTS / 2) this.#changed.notifyAll();
         return deliveryOf<T>(event);
       }
@@ -112,7 +112,7 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
 
   activate(position: string, unconfirmedBrokers: string[]): void {
     if (this.isActive) return;
-    [this.isActive, this.resumeToken, this.unconfirmedBrokers] = [true, position, unconfirmedBrokers];
+    [this.isActive, this.resumeToken, this.unconfirmedBrokers] = [true, tokenOf(position), unconfirmedBrokers];
     this.#changed.notifyAll();
   }
 
@@ -169,4 +169,9 @@ export class QueuedSubscription<T = unknown> implements Subscription<T> {
     this.#changed.notifyAll();
     this.#onEnd();
   }
+}
+
+/** A stream's position can end with the sources that it waits for, which other clients would not understand. */
+function tokenOf(position: string): string {
+  return position.replace(/!.*/, "");
 }
