@@ -44,7 +44,7 @@ pub(crate) enum Capability {
     Bookmarks = 17,
     /// The signal with which a leaf broker tells its leaves of a hole in the events that it passes on.
     Holes = 18,
-    /// A leaf's questions about the sources that were unreachable.
+    /// A leaf's questions about the sources that were unreachable, and its narrower audits.
     Inquiries = 19,
 }
 

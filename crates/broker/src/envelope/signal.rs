@@ -92,6 +92,8 @@ pub(crate) enum Signal {
     Hold(bool),
     /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
     Audit(FeedRequest),
+    /// Continues an audit after the position of one source, with a narrower filter.
+    NarrowAudit(FeedRequest),
     Missed(Missed, Option<Arc<RunScope>>),
     Inquiry(Inquiry),
     /// The events have been sent, by the message with this number, or are no longer expected.
@@ -160,6 +162,7 @@ impl Signal {
             Signal::Credit(request, size) => (CREDIT, request.numbers().into_iter().chain([*size]).collect()),
             Signal::Hold(holds) => (HOLD, smallvec![u64::from(*holds)]),
             Signal::Audit(request) => (AUDIT, request.numbers().collect()),
+            Signal::NarrowAudit(request) => (NARROW_AUDIT, request.numbers().collect()),
             Signal::Inquiry(inquiry) => (INQUIRY, inquiry.numbers().collect()),
             Signal::Outcome { inquiry, number, is_lost } => {
                 (OUTCOME, inquiry.numbers().chain([*number, u64::from(*is_lost)]).collect())
@@ -196,6 +199,7 @@ impl Signal {
             CREDIT => Signal::Credit(Request::read(&mut numbers)?, numbers.number()?),
             HOLD => Signal::Hold(numbers.number()? != 0),
             AUDIT => Signal::Audit(FeedRequest::read(numbers)?),
+            NARROW_AUDIT => Signal::NarrowAudit(FeedRequest::read(numbers)?),
             MISSED => Signal::Missed(
                 Missed {
                     source: BrokerId(numbers.number()?),

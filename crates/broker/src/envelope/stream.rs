@@ -453,7 +453,9 @@ impl StreamMessage {
                     Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
                     Signal::Roster(message) => content::encode(message),
                     Signal::Archive(message) => content::encode(message),
-                    Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
+                    Signal::Audit(request) | Signal::NarrowAudit(request) => {
+                        for_request(&request.filter).to_bytes().to_vec()
+                    }
                     _ => Vec::new(),
                 };
                 head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &rest)

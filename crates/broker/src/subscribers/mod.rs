@@ -100,6 +100,12 @@ impl Clients {
         (subscriptions, advertisements)
     }
 
+    /// The filters of the plain subscriptions of some clients.
+    pub(crate) fn filters_of(&self, selects: impl Fn(ClientId) -> bool) -> impl Iterator<Item = &Filter> {
+        let selected = self.clients.iter().filter(move |(id, _)| selects(**id));
+        selected.flat_map(|(_, client)| client.subscriptions.slots()).map(|slot| &self.index[slot].filter)
+    }
+
     /// The plain subscriptions of all clients.
     pub(crate) fn subscriptions(&self) -> impl Iterator<Item = &index::Subscription> {
         self.clients.values().flat_map(|client| client.subscriptions.slots()).map(|slot| &self.index[slot])

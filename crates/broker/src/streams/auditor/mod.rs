@@ -84,7 +84,7 @@ struct Progress {
 #[derive(Debug)]
 struct Audit {
     leaf: BrokerId,
-    filter: PeerFilter,
+    filter: Arc<PeerFilter>,
     positions: BTreeMap<BrokerId, Position>,
     /// The sources that were asked before this broker had read them to their ends.
     asked_early: Vec<Origin>,
@@ -108,6 +108,8 @@ impl Audit {
 #[derive(Clone, Debug)]
 struct AuditFetch {
     audit: Arc<Audit>,
+    /// The audit's filter, unless the leaf has narrowed it.
+    filter: Arc<PeerFilter>,
     origin: Origin,
     /// The leaf has the events up to here.
     after: Position,
@@ -139,6 +141,7 @@ impl AuditFetch {
             lead,
             audit: audit.clone(),
             origin,
+            filter: audit.filter.clone(),
             after,
             scanned: after,
             lost_until: Position::default(),
@@ -195,7 +198,7 @@ impl Auditor {
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
         let audit = Arc::new(Audit {
             leaf,
-            filter: PeerFilter::new(Arc::new(request.filter.clone())),
+            filter: Arc::new(PeerFilter::new(Arc::new(request.filter.clone()))),
             positions: request.after.iter().copied().collect(),
             asked_early: origins
                 .iter()
@@ -270,22 +273,47 @@ impl Auditor {
         base: &mut Base,
         net: &mut Network,
     ) {
-        let is_known = origin.0 == net.cx.identity.id || base.readers.cursors().contains_key(&origin);
+        if let Some(fetch) = self.continuation(leaf, origin, [id, after], base.readers, &net.cx) {
+            let number = self.register_audit_fetch(fetch, base.readers);
+            self.send_audit_fetch(number, base, net);
+        }
+    }
+
+    /// Looks for the next event of one source that matches a part of the audit's filter.
+    pub(super) fn narrow_audit(
+        &mut self,
+        leaf: BrokerId,
+        stream: Stream,
+        request: FeedRequest,
+        base: &mut Base,
+        net: &mut Network,
+    ) {
+        if let [(source, after)] = request.after[..]
+            && !request.filter.conjunctions().iter().any(has_reserved_constraint)
+            && let Some(mut fetch) =
+                self.continuation(leaf, (source, stream), [request.feed, after], base.readers, &net.cx)
+        {
+            fetch.filter = Arc::new(PeerFilter::new(Arc::new(request.filter)));
+            let number = self.register_audit_fetch(fetch, base.readers);
+            self.send_audit_fetch(number, base, net);
+        }
+    }
+
+    /// Gives a leaf's audit a new id, and returns a further fetch for it if there is room.
+    fn continuation(
+        &mut self,
+        leaf: BrokerId,
+        origin: Origin,
+        [id, after]: [Position; 2],
+        readers: &Readers,
+        cx: &Context,
+    ) -> Option<AuditFetch> {
+        let is_known = origin.0 == cx.identity.id || readers.cursors().contains_key(&origin);
         // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
-        let max_pending = 2 * base.readers.cursors().len() + 3;
-        let progress = self.latest.get_mut(&(leaf, origin.1));
-        let Some(progress) = progress.filter(|it| is_known && it.pending <= max_pending) else {
-            return;
-        };
+        let max_pending = 2 * readers.cursors().len() + 3;
+        let progress = self.latest.get_mut(&(leaf, origin.1)).filter(|it| is_known && it.pending <= max_pending)?;
         progress.id = id;
-        let fetch = AuditFetch {
-            after,
-            scanned: after,
-            lead: None,
-            ..AuditFetch::new(&progress.audit, origin, base.readers, &net.cx)
-        };
-        let number = self.register_audit_fetch(fetch, base.readers);
-        self.send_audit_fetch(number, base, net);
+        Some(AuditFetch { after, scanned: after, lead: None, ..AuditFetch::new(&progress.audit, origin, readers, cx) })
     }
 
     /// Extends the audits to a stream that this run has read to its end for the first time.
@@ -363,14 +391,15 @@ impl Auditor {
     }
 
     fn send_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
-        let Some(AuditFetch { origin, audit, scanned: after, lead, .. }) = self.check_audit_fetch(number, base, net)
+        let Some(AuditFetch { origin, audit, filter, scanned: after, lead, .. }) =
+            self.check_audit_fetch(number, base, net)
         else {
             return;
         };
         let (proxy, fetch_id) = (base.readers.proxy_or_source(origin), net.cx.own_position(number));
         // The source measures from the arrival of the fetch. The events that the margin adds are skipped by their age.
         let margin = net.retry_delay(origin.0, MIN_TRANSIT_MARGIN);
-        let (since, filter) = (audit.age(&net.cx) + lead.unwrap_or_default() + margin, audit.filter.requested.clone());
+        let (since, filter) = (audit.age(&net.cx) + lead.unwrap_or_default() + margin, filter.requested.clone());
         if proxy == net.cx.identity.id {
             base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net);
         } else {
@@ -389,7 +418,7 @@ impl Auditor {
         }
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
-        let is_match = event.is_some_and(|event| fetch.audit.filter.may_match(&event));
+        let is_match = event.is_some_and(|event| fetch.filter.may_match(&event));
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
         match part.status {
             FetchStatus::Gap if is_recent => {

@@ -3,6 +3,7 @@
 use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Waiter;
+use crate::envelope::reserved::is_internal_client;
 use crate::envelope::{Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -147,8 +148,11 @@ impl Streams {
         self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
         let is_retrievable = missed.first != Position::default() || gap.is_unreachable();
         let clients = local.clients.subscribed_by(latest, |_| true).into_iter();
-        let (retrieving, others): (Vec<_>, Vec<_>) =
+        let (retrieving, mut others): (Vec<_>, Vec<_>) =
             clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
+        if missed.first != Position::default() && self.leaf_streams.narrow_audit(gap.after, &mut self.pacer, net) {
+            others.retain(|client| is_internal_client(*client));
+        }
         report(gap, Cause::Loss, Audience::of(others), &mut net.cx);
         if gap.is_unreachable() {
             report(gap, Cause::Outage(stream), Audience::of(retrieving), &mut net.cx);

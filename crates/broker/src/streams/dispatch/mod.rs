@@ -270,6 +270,9 @@ impl Streams {
             Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
             Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
             Signal::Audit(request) if is_from_leaf => self.on_audit_request(from, stream, &request, net),
+            Signal::NarrowAudit(request) if is_from_leaf => {
+                self.auditor.narrow_audit(from, stream, request, base!(self), net)
+            }
             Signal::ContinueAudit { id, source, after } if is_from_leaf => {
                 self.auditor.continue_audit(from, (source, stream), id, after, base!(self), net)
             }
@@ -317,6 +320,7 @@ impl Streams {
             | Signal::Hold(_)
             | Signal::Standby(_)
             | Signal::Audit(_)
+            | Signal::NarrowAudit(_)
             | Signal::ContinueAudit { .. }
             | Signal::Missed(..)
             | Signal::Inquiry(_)

@@ -5,6 +5,9 @@
 //! after the last one that the leaf received. The leaf reports a gap unless it has received that event meanwhile.
 //! If that was before the sources had its interest, it may still lack the next one, so it lets the audit continue.
 //!
+//! One audit serves all clients. If some of them retrieve missed events, a finding may concern only those, so the audit
+//! of that source continues with the filter of the others before they get a gap.
+//!
 //! The gaps that a core broker reports to its own subscribers go down to its leaves too. An audit repeats those that
 //! fell into the outage.
 
@@ -12,6 +15,7 @@ use super::LeafStreams;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
+use crate::envelope::reserved::is_internal_client;
 use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage, is_same_run};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -20,7 +24,7 @@ use crate::streams::shared::{FOREVER, before, core_of, event_id};
 use crate::streams::sources::Sources;
 use crate::{BrokerId, EventFrame, EventId, Gap, Position, Time};
 use enroute_filter::Filter;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
@@ -44,6 +48,12 @@ pub(super) struct Audits {
     outages: [Option<Outage>; 2],
     last_request: u64,
     continuations: u64,
+    /// The filter of the clients that need gaps for durable events, if the last request has also included others.
+    plain_filter: Option<Filter>,
+    /// The streams whose audit continues with that filter.
+    narrowed: BTreeSet<Origin>,
+    /// The highest event of each source that has arrived before a lower one of its run.
+    overtaking: BTreeMap<Origin, Position>,
     /// The incarnation of the core broker that this leaf has last heard from.
     core_run: u64,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
@@ -74,6 +84,14 @@ struct Outage {
     request: u64,
 }
 
+/// The filter of the clients that get gaps, because they do not retrieve what they have missed.
+fn plain_filter(local: &Recipients) -> Option<Filter> {
+    let filters =
+        local.clients.filters_of(|client| !is_internal_client(client) && !local.clients.retrieves_all(client));
+    let wanted: Vec<_> = filters.flat_map(Filter::conjunctions).collect();
+    (!wanted.is_empty()).then(|| cover(wanted, MAX_COVER_BYTES))
+}
+
 impl Outage {
     fn audited_from(&self, stream: Stream, net: &Network) -> Time {
         // The former core broker may have been cut off from a source for this long without reporting it.
@@ -82,6 +100,27 @@ impl Outage {
             self.start
         } else {
             before(self.start, lag)
+        }
+    }
+}
+
+impl Audits {
+    /// Numbers the request that lets an audit continue after a position. The outage stays open until its answer.
+    fn continuation(&mut self, (source, stream): Origin, after: Position, cx: &Context) -> Signal {
+        self.last_request += 1;
+        if let Some(outage) = self.outages[stream as usize].as_mut().filter(|outage| outage.request != 0) {
+            outage.request = self.last_request;
+        }
+        let id = cx.own_position(self.last_request);
+        match self.plain_filter.clone().filter(|_| self.narrowed.contains(&(source, stream))) {
+            Some(filter) => Signal::NarrowAudit(FeedRequest {
+                feed: id,
+                since: Duration::ZERO,
+                after: vec![(source, after)],
+                filter,
+                starts: Vec::new(),
+            }),
+            None => Signal::ContinueAudit { id, source, after },
         }
     }
 }
@@ -104,7 +143,13 @@ impl LeafStreams {
 
     /// Records an event of a stream that has come from the parent or from a lower leaf.
     pub(super) fn note_arrival(&mut self, id: EventId, stream: Stream, cx: &Context) {
-        let Audits { received, holes, resumed, .. } = &mut self.audits;
+        let Audits { received, holes, resumed, overtaking, .. } = &mut self.audits;
+        if let Some(&(last, _)) = received.get(&(id.origin, stream))
+            && is_same_run(last, id.into())
+            && last > id.into()
+        {
+            overtaking.insert((id.origin, stream), last);
+        }
         if let Some((last, _)) = received.insert((id.origin, stream), (id.into(), cx.now))
             && stream == Stream::Reliable
             && last.incarnation < id.incarnation
@@ -117,6 +162,7 @@ impl LeafStreams {
         {
             resumed.remove(&origin);
             holes.remove(&origin);
+            overtaking.remove(&origin);
         }
     }
 
@@ -226,6 +272,10 @@ impl LeafStreams {
             let filter = cover(wanted, MAX_COVER_BYTES);
             self.audits.resumed.retain(|origin, _| origin.1 != stream);
             self.audits.continuations = 0;
+            if stream == Stream::Durable {
+                self.audits.narrowed.clear();
+                self.audits.plain_filter = plain_filter(local).filter(|plain| *plain != filter);
+            }
             self.audits.last_request += 1;
             outage.request = self.audits.last_request;
             let start = outage.audited_from(stream, net);
@@ -276,6 +326,22 @@ impl LeafStreams {
         Some((Gap { after: event_id(source, after), until: event_id(source, until) }, net.cx.latest_publish_time(age)))
     }
 
+    /// Asks whether the clients that need gaps have missed anything after a position, if only other clients may have
+    /// caused a finding there. Returns whether it has asked.
+    pub(crate) fn narrow_audit(&mut self, after: EventId, pacer: &mut Pacer, net: &mut Network) -> bool {
+        let (audits, origin) = (&mut self.audits, (after.origin, Stream::Durable));
+        // Only an open audit is repeated if the path fails.
+        let asks = audits.outages[Stream::Durable as usize].as_ref().is_some_and(|outage| outage.request != 0)
+            && audits.plain_filter.is_some()
+            && net.supports(core_of(net), Capability::Inquiries)
+            && audits.narrowed.insert(origin);
+        if asks {
+            let message = StreamMessage::Signal(audits.continuation(origin, after.into(), &net.cx));
+            pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &message, net);
+        }
+        asks
+    }
+
     /// Lets the audit continue after a received event, if later ones may be missing. Returns false if it cannot.
     fn check_after(
         &mut self,
@@ -288,22 +354,22 @@ impl LeafStreams {
         let has_rest = audits.resumed.get(&(source, stream)).is_some_and(|resumed| *resumed <= after);
         // The core sends down the rest of a run that it has fetched, but not what a leaf of this site has pushed since.
         let has_later_run = after.incarnation < until.incarnation && until.number > 0;
-        if let Some((last, _)) =
-            audits.received.get(&(source, stream)).filter(|(last, _)| has_rest && is_same_run(*last, after))
+        if let Some((last, _)) = audits
+            .received
+            .get(&(source, stream))
+            .filter(|(last, _)| has_rest && has_later_run && is_same_run(*last, after))
         {
             after = after.max(*last);
         }
-        if has_rest && !has_later_run || !net.supports(core_of(net), Capability::Lineage) {
+        let is_overtaken =
+            audits.overtaking.get(&(source, stream)).is_some_and(|it| is_same_run(*it, after) && after < *it);
+        if has_rest && !has_later_run && !is_overtaken || !net.supports(core_of(net), Capability::Lineage) {
             return true;
         } else if audits.continuations >= MAX_CONTINUATIONS {
             return false;
         }
         audits.continuations += 1;
-        audits.last_request += 1;
-        if let Some(outage) = audits.outages[stream as usize].as_mut().filter(|outage| outage.request != 0) {
-            outage.request = audits.last_request;
-        }
-        let signal = Signal::ContinueAudit { id: net.cx.own_position(audits.last_request), source, after };
+        let signal = audits.continuation((source, stream), after, &net.cx);
         pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
         true
     }

@@ -5,7 +5,7 @@
 //! A leaf gets a **copy** of each new message. A source's copies are complete and in order only within one path.
 //!
 //! 1. One [replay] serves all those subscriptions. It starts when the [audit](super::leaf) finds a missed event, or
-//!    when a copy arrives that may overtake one. Changes of subscriptions never restart it.
+//!    when a copy arrives that may overtake one. Changes of subscriptions alone never restart it.
 //! 2. Such a copy is held back from those clients until the replay has reached it. Its source is then **joined**, and
 //!    the further copies pass. Other events and other clients do not wait.
 //! 3. A lower leaf can push a message before the core has fetched its earlier ones. Such a **hole** is treated like a
@@ -204,11 +204,12 @@ impl Retrieval {
         }
         let (source, at) = (id.origin, Position::from(id));
         let (last, is_late) = (self.inbox.last(source), self.inbox.is_overtaken(id));
-        if self.is_replaying() && Some(at) < last && !is_late && !self.inbox.has_passed(id) {
+        let is_of_lower_run = self.is_replaying() && Some(at) < last && !is_late && !self.inbox.has_passed(id);
+        if is_of_lower_run {
             // Only the replay can tell a late copy of an earlier run from the new events of a restored source.
             self.path.joined.remove(&source);
         }
-        let may_overtake = self.may_overtake(source, awaits_audit, net);
+        let may_overtake = is_of_lower_run || self.may_overtake(source, awaits_audit, net);
         // The replay has not brought the messages that only a newer subscription matches.
         let is_requested = self.path.request.as_ref().is_none_or(|it| it.filter.matches(event));
         let is_behind_replay = may_overtake && self.is_replaying() && Some(at) < last && !is_late;
@@ -217,6 +218,10 @@ impl Retrieval {
                 self.try_join(id, net.cx.now, clients, &mut net.cx);
             }
             return waiting;
+        }
+        if !is_requested && self.is_replaying() && self.holes.contains_key(&source) {
+            // The hole may have messages for that subscription too.
+            self.phase = Phase::Due;
         }
         if may_overtake && !is_late && (is_requested || !self.is_replaying() || self.inbox.is_holding(source)) {
             self.hold(id, event, awaits_audit, &mut net.cx);
