@@ -144,6 +144,9 @@ impl Streams {
     }
 
     pub(crate) fn on_path_lost(&mut self, net: &mut Network) {
+        if self.leaf_streams.unaudited_since(net).is_none() {
+            self.retrieval.join_path(net);
+        }
         self.leaf_streams.on_path_lost(net);
         self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
     }

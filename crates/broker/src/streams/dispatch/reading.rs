@@ -19,7 +19,7 @@ use enroute_filter::{Event, Filter};
 use std::time::Duration;
 
 /// The longest wait for a restarted source's roster entry. It is short, because new reliable events wait too.
-const ROSTER_TIMEOUT: Duration = Duration::from_millis(500);
+const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Streams {
     /// Handles a prompt from a source or its proxy. A new prompt means that the sender has lost its state for

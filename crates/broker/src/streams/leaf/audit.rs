@@ -54,6 +54,8 @@ pub(super) struct Audits {
     narrowed: BTreeSet<Origin>,
     /// The highest event of each source that has arrived before a lower one of its run.
     overtaking: BTreeMap<Origin, Position>,
+    /// The last range that each reliable stream has had reported on this path. A repeated audit can find it again.
+    reported: BTreeMap<BrokerId, [Position; 2]>,
     /// The incarnation of the core broker that this leaf has last heard from.
     core_run: u64,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
@@ -206,6 +208,7 @@ impl LeafStreams {
     pub(crate) fn schedule_audits(&mut self, net: &Network) {
         // Lower leaves learn of the new path too, and repeat their requests.
         self.audits.held.clear();
+        self.audits.reported.clear();
         for outage in self.audits.outages.iter_mut().flatten() {
             outage.interest_version = Some(net.interest.version());
         }
@@ -323,6 +326,12 @@ impl LeafStreams {
             return None;
         }
         let after = if has_first { first } else { after };
+        if stream == Stream::Reliable
+            && self.audits.outages[stream as usize].as_ref().is_some_and(|outage| outage.has_core_restarted)
+            && self.audits.reported.insert(source, [after, until]) == Some([after, until])
+        {
+            return None;
+        }
         Some((Gap { after: event_id(source, after), until: event_id(source, until) }, net.cx.latest_publish_time(age)))
     }
 

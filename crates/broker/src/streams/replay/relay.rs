@@ -386,7 +386,10 @@ impl Replays {
         let Some(relay) = self.relay(key) else { return };
         relay.active_at = net.cx.now;
         let request = Request::Relay(net.cx.own_position(relay.number));
-        pacer.send_signal(core_of(net), net.cx.own_stream(Stream::Durable), Signal::Query(request), net);
+        if net.parent_supports(Capability::Signals) {
+            let query = StreamMessage::Signal(Signal::Query(request));
+            pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &query, net);
+        }
         self.check_replay_soon(key, &mut net.cx);
     }
 

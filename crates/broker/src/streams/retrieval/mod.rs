@@ -127,12 +127,23 @@ impl Retrieval {
         self.inbox.stalled().next().is_some() || !self.findings.is_empty()
     }
 
+    /// Joins the brokers on the path after a complete audit, which has waited for their unsent events. Their copies
+    /// then pass while the core is unreachable.
+    pub(super) fn join_path(&mut self, net: &Network) {
+        if self.is_complete() {
+            self.path.joined.extend(net.interest.uplink.iter().flat_map(|uplink| uplink.last_path()));
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        matches!(self.phase, Phase::Idle | Phase::Following) && !self.is_waiting()
+    }
+
     /// Ends the replay. The next path repeats it if it was incomplete.
     pub(super) fn on_path_lost(&mut self, replays: &mut Replays, base: &mut Base, net: &mut Network) {
         replays.end_replay(&key(), base, net);
         net.cx.timers.set(Timer::CheckRetrieval, None);
-        let is_complete = matches!(self.phase, Phase::Idle | Phase::Following) && !self.is_waiting();
-        self.phase = if is_complete { Phase::Idle } else { Phase::Due };
+        self.phase = if self.is_complete() { Phase::Idle } else { Phase::Due };
     }
 
     /// Handles a new path. `unaudited` is the start of the outage, if it awaits an audit.

@@ -197,6 +197,8 @@ fn a_converted_session_that_is_resumed_in_a_partition_inherits_from_the_newer_on
 fn a_superseded_session_waits_for_an_absent_site_whose_stream_is_unknown() {
     for is_at_leaf in [false, true] {
         let mut world = World::new();
+        // A session counts as claimed only with a realistic clock.
+        world.advance(100 * 86_400 * SECOND);
         let [hub] = cores(&mut world);
         let [site, van] = ["site", "van"].map(|name| leaf(&mut world, name, hub));
         visit(&mut world, if is_at_leaf { site } else { hub }, OpenMode::Resume, "x > 0").release(&mut world);
