@@ -296,7 +296,7 @@ impl Sessions {
                     transfer.progress = Progress::Accepted(accepted);
                     let is_claimed = lower.streams.journal.session(&name).is_some_and(|it| !it.standing.is_unclaimed());
                     transfer.awaits_events_before =
-                        (is_claimed && lower.streams.await_unlisted_sources(lower.net)).then_some(accepted);
+                        (is_claimed && lower.streams.await_unlisted_sources(&name, lower.net)).then_some(accepted);
                     self.check_transfers_soon(lower.net);
                 }
             }

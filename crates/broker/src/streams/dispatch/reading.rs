@@ -281,7 +281,9 @@ impl Streams {
         net: &mut Network,
     ) {
         let latest = age.map_or(Time(u64::MAX), |age| net.cx.latest_publish_time(age.running));
-        let age = age.unwrap_or_default();
+        // Only its proxy knows how long a live event has waited at a leaf.
+        let waited = || self.sources.delay_of((id.origin, stream), id.into());
+        let age = age.unwrap_or_else(|| Age { downtime: waited(), ..Age::default() });
         let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         let origin = (id.origin, stream);
         let proxy = self.readers.proxy_or_source(origin);

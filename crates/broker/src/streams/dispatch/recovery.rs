@@ -104,12 +104,21 @@ impl Streams {
 
     /// Begins to wait for the sources that [`Streams::unread_sources`] cannot list, and returns whether there may be any.
     /// A leaf lists none, and a core broker only those whose streams it knows.
-    pub(crate) fn await_unlisted_sources(&self, net: &mut Network) -> bool {
+    pub(crate) fn await_unlisted_sources(&self, session: &Arc<str>, net: &mut Network) -> bool {
         let is_unknown = |source| !self.readers.cursors().contains_key(&(source, Stream::Durable));
         // The prompt for another hub's leaf can be late, even though that leaf is online.
         let entries = self.journal.ledger().roster.values().filter(|it| it.is_online(net)).map(|it| &it.entry);
         let distant = entries.filter(|it| it.is_leaf() && it.hub != net.cx.identity.id).map(|it| it.id);
-        let is_needed = net.interest.uplink.is_some()
+        // The news of a session at such a leaf can even precede that leaf's entry in the roster.
+        let is_unlisted = |home: BrokerId| {
+            home != net.cx.identity.id
+                && self.journal.roster_record(home).is_none()
+                && net.router.topology().route(home).is_none()
+                && net.interest.leaves.link_to_source(home).is_none()
+        };
+        let has_unlisted_home = self.journal.directory().places(session).iter().any(|place| is_unlisted(place.home));
+        let is_needed = has_unlisted_home
+            || net.interest.uplink.is_some()
             || self.readers.absent_sources(&self.journal, net).chain(distant).any(is_unknown);
         if is_needed {
             net.cx.begin_delay(Waiter::Transfers, (PARENT, Stream::Durable), Position::default());
