@@ -68,6 +68,13 @@ impl Delays {
         self.open.get(waiter).is_some_and(|open| streams.iter().any(|stream| open.contains_key(&(source, *stream))))
     }
 
+    /// Whether a backfill, or the feed or relay of a leaf, waits for a source. This broker's cursor does not show that.
+    pub(crate) fn needs_history_of(&self, source: BrokerId) -> bool {
+        let mut readers =
+            self.open.keys().filter(|it| matches!(it, Waiter::Subscription(_) | Waiter::Leaf(_, Some(_))));
+        readers.any(|waiter| self.has(waiter, source))
+    }
+
     pub(crate) fn remove(&mut self, waiter: &Waiter, origin: Origin) {
         if self.open.get_mut(waiter).is_some_and(|open| open.remove(&origin).is_some() && open.is_empty()) {
             self.open.remove(waiter);

@@ -191,7 +191,9 @@ impl Streams {
     ) -> Supply {
         if net.cx.delays.has(&Waiter::Stored, origin.0) {
             return Supply::Delayed;
-        } else if self.journal.log_history().was_unreachable(event_id(origin.0, delay.after)) {
+        } else if self.journal.log_history().was_unreachable(event_id(origin.0, delay.after))
+            || self.journal.is_retired(origin.0) && !self.replays.archive.covers(origin.0)
+        {
             return Supply::Lost;
         }
         let stored = names.iter().map(|name| self.supply_of_subscription(name, origin, net)).max();

@@ -161,6 +161,7 @@ impl Durables {
         // A subscription expects nothing of a source that was retired before it asked, or had left before its start.
         if let Reach::Retired(at) = reach
             && (backfill.unreachable.contains(&source)
+                || has_pending_gap(&key.1, source, lower.journal)
                 || is_retired_since_request(&key.1, source, lower.journal, &net.cx))
             && !has_left_before_start(&key.1, source, lower.journal, &net.cx)
         {
@@ -212,6 +213,12 @@ fn range_of(name: &str, journal: &Journal) -> Option<BackfillRange> {
 fn is_delayed_table(name: &Arc<str>, net: &Network) -> bool {
     let can_recover = !net.cx.config.leaf || net.supports(core_of(net), Capability::Inquiries);
     is_table(name) && can_recover && net.cx.delays.open.contains_key(&Waiter::Subscription(name.clone()))
+}
+
+/// Whether the log shows that a subscription has waited for a source, perhaps before a restart.
+fn has_pending_gap(name: &str, source: BrokerId, journal: &Journal) -> bool {
+    let mut gaps = journal.ledger().subscriptions.get(name).into_iter().flat_map(|it| &it.details.pending_gaps);
+    gaps.rfind(|gap| gap.until.origin == source).is_some_and(|gap| gap.is_unreachable())
 }
 
 fn is_retired_since_request(name: &str, source: BrokerId, journal: &Journal, cx: &Context) -> bool {

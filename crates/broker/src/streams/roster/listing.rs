@@ -71,7 +71,8 @@ impl Listing<'_> {
         if broker.state != Presence::Online {
             broker.absent_seconds = self.absence(id).map(|it| it.as_secs());
             broker.durable_subscriptions = self.journal.goodbye_of(id).map(|it| it.durable_subscriptions);
-            broker.is_drained = self.readers.has_drained(id, self.journal, &self.net.cx);
+            broker.is_drained =
+                self.readers.has_drained(id, self.journal, &self.net.cx) && !self.net.cx.delays.needs_history_of(id);
         }
         broker
     }

@@ -42,6 +42,14 @@ fn losses(world: &World, home: BrokerId) -> Vec<BrokerId> {
     world.gaps(home, READER).iter().filter(|gap| !gap.is_unreachable()).map(|gap| gap.until.origin).collect()
 }
 
+/// Retires a broker, and returns whether it was drained.
+fn retire(world: &mut World, hub: BrokerId, broker: BrokerId) -> bool {
+    match world.call(hub, ADMIN, CommandExt::RetireBroker { broker: broker.to_string().into() }) {
+        Ok(ReplyExt::Fleet(retired)) => retired[0].is_drained,
+        other => panic!("{other:?}"),
+    }
+}
+
 /// A van that has published event 1 and has left. The home has read past that event for another subscription.
 fn absent_van(world: &mut World, hub: BrokerId, home: BrokerId) -> BrokerId {
     world.await_command(home, ADMIN, durable_subscription("other", "x > 0"));
@@ -127,10 +135,23 @@ fn an_owed_source_that_is_retired_is_a_loss_unless_the_archive_has_its_events() 
         create(&mut world, home, StartPosition::Start);
         world.advance(SETTLE_TIME);
         assert_eq!(losses(&world, home), []);
-        world.call(hub, ADMIN, CommandExt::RetireBroker { broker: van.to_string().into() }).unwrap();
+        retire(&mut world, hub, van);
         world.advance(SETTLE_TIME);
         let expected = if world.config_ext.archive.is_some() { (vec![1], vec![]) } else { (vec![], vec![van]) };
         assert_eq!((world.consumed(home, READER), losses(&world, home)), expected);
+    });
+}
+
+#[test]
+fn a_stopped_source_is_not_drained_while_a_backfill_waits_for_it() {
+    at_each_home(|mut world, hub, home| {
+        let van = absent_van(&mut world, hub, home);
+        world.attach(van, hub);
+        world.advance(SETTLE_TIME);
+        world.stop(van);
+        create(&mut world, home, StartPosition::Start);
+        world.advance(SETTLE_TIME);
+        assert_eq!(retire(&mut world, hub, van), world.config_ext.archive.is_some());
     });
 }
 

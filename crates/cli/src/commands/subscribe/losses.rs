@@ -35,7 +35,7 @@ impl Losses {
                 Some(gap) = client.next_gap() => self.report(gap),
                 Some(source) = client.source_complete(&self.delayed), if !self.delayed.is_empty() => {
                     self.delayed.retain(|delayed| *delayed != source);
-                    tell(format_args!("broker {source} is complete again: its delayed events have arrived"));
+                    tell(format_args!("broker {source} is complete again: none of its events is delayed any more"));
                 }
                 true = async { dropped.wait_for(|&count| count > threshold).await.is_ok() } => self.report_dropped(),
                 true = interrupted, if watches_connection => {
@@ -79,5 +79,5 @@ impl Losses {
 }
 
 fn incomplete() -> Failure {
-    Failure::new("the output is incomplete: see the gaps above")
+    Failure::new("the output may be incomplete: see the gaps above")
 }
