@@ -27,8 +27,10 @@ fn ordinary_faults_only_delay_events() {
 fn nothing_excuses_an_event_that_a_reader_lacks() {
     let history =
         "{ do = 'keep-publishing', client = 'sensor', topic = 't', mode = 'durable', count = 90, interval_ms = 50 }";
+    // The source also keeps its recent events in memory.
+    let eviction = "{ do = 'wait', ms = 900000 }, { do = 'settle' }";
     for kind in ["durable", "table", "replay", "browser"] {
-        let steps = format!("{history}, {{ do = 'settle' }}, {}, {{ do = 'check-readers' }}", start(kind));
+        let steps = format!("{history}, {eviction}, {}, {{ do = 'check-readers' }}", start(kind));
         assert_eq!(run("", &steps), Ok(Vec::new()), "{kind}");
         let violations = run("log_parts = 2", &steps).expect("a good scenario");
         assert!(violations.iter().any(|it| it.contains("missed durable publication 0")), "{kind}: {violations:?}");

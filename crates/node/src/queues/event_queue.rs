@@ -346,6 +346,7 @@ mod tests {
         for sequence in 7..=9 {
             push_durable(&queue, sequence);
         }
+        assert!(!push(&queue, 10, 100));
         assert_eq!((queue.waiting(), queue.dropped()), (6, 1));
         assert_eq!(take_two(&queue, false), [3, 4], "the link has become fast");
         assert_eq!(sequences(&queue.take_unsent()), [5, 6, 7, 8]);
