@@ -141,10 +141,13 @@ impl World {
         // A leaf with an uplink relies on its core broker, which may be any.
         let is_asked = |other: &usize| *other == host || self.net.is_leaf(host) && !self.net.is_leaf(*other);
         let has_heard = (0..self.hosts.len()).filter(is_asked).all(|it| session.known_at.contains(&it));
+        // A leaf reaches other homes only through the core, even its own parent.
+        let can_ask =
+            |home| (home == host || self.net.reaches_core(host)) && self.net.paths.joined(host, home, began, self.now);
         let opening = Opening {
             home,
             is_present: state.is_present,
-            must_resume: has_heard || session.home.is_some_and(|it| self.net.paths.joined(host, it, began, self.now)),
+            must_resume: has_heard || session.home.is_some_and(can_ask),
             topics: topics_of(&state.entries),
             last_recorded: stored_number(&state.entries, LAST_KEY),
             last_logged: self.last_logged(name, home),

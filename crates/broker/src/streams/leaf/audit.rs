@@ -292,6 +292,9 @@ impl LeafStreams {
             // The source measures from the arrival of its fetch.
             let oldest = before(oldest, net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
             let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));
+            // An outage since the start has no margin yet. The longer it was, the more events are queued before the request.
+            let lacks_margin = outage.core.is_none() && oldest <= start;
+            let since = if lacks_margin { since + (since / 3).min(QUEUEING_MARGIN) } else { since };
             let request = FeedRequest { feed, since, after, filter, starts: Vec::new() };
             // A core broker of release 0.1.1 above that parent ignores the request.
             let message = StreamMessage::Signal(Signal::Audit(request));
