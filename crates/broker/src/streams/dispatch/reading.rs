@@ -176,6 +176,8 @@ impl Streams {
             }
             if part.status == FetchStatus::Gap && stream == Stream::Durable {
                 self.replays.resume_live_replays(source, from, base!(self), net);
+            } else if from == Position::default() && stream == Stream::Durable {
+                self.replays.refetch_before(event_id(source, part.at), base!(self), net);
             }
             if has_left_run {
                 self.readers.store_cursor_trail(origin, &mut self.journal, &mut net.cx);

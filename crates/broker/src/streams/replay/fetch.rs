@@ -14,7 +14,7 @@ use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
 use crate::streams::signals::Incoming;
 use crate::streams::sources::{Response, barrier};
-use crate::{BrokerId, Position};
+use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
 
@@ -353,6 +353,18 @@ impl Replays {
         }
         self.suspend_live_replays(source, read);
         self.fetch_for_replays(source, base, net);
+    }
+
+    /// Makes the live replays fetch again if they are before a cursor's first position. The cursor has started by time,
+    /// so it may have skipped old events that a leaf uploaded after their last response.
+    pub(crate) fn refetch_before(&mut self, first: EventId, base: &mut Base, net: &mut Network) {
+        for key in self.askers_of(first.origin) {
+            let progress = self.replays.get_mut(&key).and_then(|replay| replay.sources.get_mut(&first.origin));
+            if let Some(progress) = progress.filter(|it| it.is_live && it.offset < first.into()) {
+                progress.is_live = false;
+                self.fetch_for_replay(&key, first.origin, base, net);
+            }
+        }
     }
 
     /// Makes the replays read this broker's own log again after `head`, where it has recorded a loss.

@@ -109,8 +109,13 @@ impl LeafFetch {
         (index < self.items.len() || !self.has_ended()).then_some(index)
     }
 
+    /// The position that the leaf's response has reached.
+    fn position(&self) -> Position {
+        self.items.back().map_or(self.after, |last| last.at)
+    }
+
     fn keep(&mut self, item: Item) {
-        if item.at <= self.items.back().map_or(self.after, |last| last.at) {
+        if item.at <= self.position() {
             return;
         }
         self.bytes += item.bytes();
@@ -328,6 +333,10 @@ impl Sources {
                 self.confirm_start(&response, outlets, net);
             }
             return;
+        }
+        if part.previous > fetch.position() {
+            // A message was lost on the way. The requesters learn from their next query that they must fetch again.
+            return self.end_leaf_fetch(key, outlets.pacer, net);
         }
         let (status, age) = (part.status, Age { running: part.age, downtime: fetch.downtime });
         let event = Event::from_bytes(part.event, &net.cx.config.limits).ok().map(|event| (event, age));
