@@ -106,6 +106,7 @@ impl Readers {
             !self.is_source_reachable(origin, sources, net)
                 || self.cursors.get(&origin).is_some_and(|cursor| cursor.needs_catch_up)
                 || sources.expects_delayed_events(origin, net.cx.now)
+                || sources.is_reader_behind(origin, net.cx.identity.id)
         };
         let others = self.durable_sources(sources, journal, &net.cx).filter(|source| *source != net.cx.identity.id);
         let others = others.filter(|source| !self.is_drained((*source, Stream::Durable), journal, &net.cx));

@@ -15,14 +15,14 @@
 
 use super::Sources;
 use super::outlets::Outlets;
-use super::source::Source;
+use super::source::{ReaderState, Source};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
 use crate::envelope::reserved::BARRIER_INCARNATION;
 use crate::envelope::{Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
-use crate::{EventId, Position, Time};
+use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
@@ -158,6 +158,11 @@ impl Sources {
 
     pub(crate) fn expects_delayed_events(&self, origin: Origin, now: Time) -> bool {
         self.streams[origin].expects_delayed_events(now)
+    }
+
+    /// Whether a reader has to fetch again. Its cursor learns that only from the next reminder.
+    pub(crate) fn is_reader_behind(&self, origin: Origin, reader: BrokerId) -> bool {
+        self.streams[origin].readers.get(&reader).is_some_and(|it| it.state == ReaderState::Behind)
     }
 
     /// Whether a leaf has pushed an event, so that the leaves in between have delivered it.
