@@ -8,7 +8,6 @@ import {
   type DurableOptions,
   type GroupMessage,
   type GroupOptions,
-  type Releasable,
   type RequestMessage,
   type SharedMessage,
   type SharedOptions,
@@ -158,7 +157,7 @@ export class Client {
     name: string,
     filter?: string | Filter,
     options: SharedOptions = {},
-  ): Promise<Receiver<SharedMessage<T> & Releasable>> {
+  ): Promise<Receiver<SharedMessage<T>>> {
     checkOptions(options, [...CONSUMER_OPTIONS, "maxInFlight", "force", "key", "jobTimeout"]);
     return this.#consume<T>({ durable: name, shared: true, filter }, options);
   }

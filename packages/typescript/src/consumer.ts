@@ -56,10 +56,6 @@ export interface SharedMessage<T = JsonObject> extends DurableMessage<T> {
   redeliveries: number;
   /** Rejects the event, which is redelivered after a delay or becomes a dead letter. Resolves like `ack`. */
   nack(reason?: string, options?: Abortable): Promise<boolean>;
-}
-
-/** A message of a shared consumer that can be returned unprocessed. */
-export interface Releasable {
   /**
    * Leaves the event unprocessed without using up a delivery attempt. Call it before you close the consumer or leave
    * its loop. The event stays in flight until then, and goes to another consumer.
@@ -78,7 +74,7 @@ export interface GroupMessage<T = JsonObject> extends DurableMessage<T>, Request
   isRequest: boolean;
 }
 
-type Message<T> = SharedMessage<T> & Releasable & GroupMessage<T>;
+type Message<T> = SharedMessage<T> & GroupMessage<T>;
 
 /** The source of a consumer's events. Without `durable` or `group`, the consumer receives only requests. */
 export interface Target {

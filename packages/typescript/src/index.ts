@@ -8,7 +8,6 @@ export type {
   DurableOptions,
   GroupMessage,
   GroupOptions,
-  Releasable,
   RequestMessage,
   SharedMessage,
   SharedOptions,

@@ -1,7 +1,7 @@
 /** Filter sets. */
 
 import type { Abortable } from "./async.js";
-import type { Releasable, SharedMessage, SharedOptions } from "./consumer.js";
+import type { SharedMessage, SharedOptions } from "./consumer.js";
 import { DurableHandle, type DurableInfo, type DurableSettings, SETTINGS, infoOf, settingsOf } from "./durable.js";
 import { EnrouteError, InvalidInputError, type Problem, checkOptions, errorOf } from "./errors.js";
 import type { Receiver } from "./event.js";
@@ -36,7 +36,7 @@ export interface MatchedMessage<T = JsonObject> extends SharedMessage<T> {
 
 export type SetConsumerOptions = Omit<SharedOptions, "params" | "force">;
 
-type Consume = <T>(options: SetConsumerOptions) => Promise<Receiver<SharedMessage<T> & Releasable>>;
+type Consume = <T>(options: SetConsumerOptions) => Promise<Receiver<SharedMessage<T>>>;
 
 interface WireReport extends Pick<PutReport, "stored" | "warnings"> {
   refused: (Problem & { name: string })[];
@@ -140,10 +140,10 @@ export class FilterSet {
   }
 
   /** Joins the workers that share the set's events, as `Client.shared` does. */
-  async consume<T = JsonObject>(options: SetConsumerOptions = {}): Promise<Receiver<MatchedMessage<T> & Releasable>> {
+  async consume<T = JsonObject>(options: SetConsumerOptions = {}): Promise<Receiver<MatchedMessage<T>>> {
     checkOptions(options, ["signal", "onGap", "ackWait", "maxInFlight", "key", "jobTimeout"]);
     await this.create({ signal: options.signal });
-    return (await this.#consume<T>(options)) as Receiver<MatchedMessage<T> & Releasable>;
+    return (await this.#consume<T>(options)) as Receiver<MatchedMessage<T>>;
   }
 
   async #putBatch(batch: string[], report: PutReport, { signal }: Abortable): Promise<void> {
