@@ -35,6 +35,16 @@ impl Streams {
         let present = net.router.topology().incarnation(origin.0);
         // The prompt can arrive before the link state that announces the new incarnation.
         match origin.1 {
+            // A held prompt may be the only sign of its run, so that of another run must not replace it.
+            Stream::Reliable
+                if let Some(&(_, held)) = self.readers.held_prompts.get(&origin.0)
+                    && held.incarnation != prompt.incarnation =>
+            {
+                self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx);
+                if held < prompt {
+                    self.release_prompt(origin.0, local, net);
+                }
+            }
             Stream::Reliable
                 if net.supports(origin.0, Capability::Roster)
                     && self.readers.awaits_roster(origin.0, prompt.incarnation, &self.journal, &net.cx) =>

@@ -1,7 +1,7 @@
 //! The messages of each source that a retrieval has delivered, and those that it holds back.
 
 use crate::context::Context;
-use crate::envelope::{Trail, is_same_run};
+use crate::envelope::Trail;
 use crate::streams::journal::{retained_topic, stated_time};
 use crate::streams::shared::event_id;
 use crate::subscribers::Clients;
@@ -133,10 +133,7 @@ impl Inbox {
 
     /// Delivers the next message of a source to the subscriptions that retrieved at the time `latest`.
     pub(super) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, to: &mut Clients, cx: &mut Context) {
-        let bypass = self
-            .bypassed
-            .get(&id.origin)
-            .filter(|(at, _, filter)| is_same_run(*at, id.into()) && *at > id.into() && !filter.matches(event));
+        let bypass = self.bypassed.get(&id.origin).filter(|(at, _, filter)| *at > id.into() && !filter.matches(event));
         let latest = bypass.map_or(latest, |(_, requested_at, _)| latest.min(*requested_at));
         to.deliver_retrieved(id, event, latest, cx);
         self.advance(id, cx);
