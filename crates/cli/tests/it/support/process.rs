@@ -159,7 +159,7 @@ impl Running {
         }
     }
 
-    #[cfg(feature = "websocket")]
+    #[cfg(any(target_os = "linux", feature = "websocket"))]
     pub(crate) fn has_exited(&mut self) -> bool {
         self.child.try_wait().unwrap().is_some()
     }
