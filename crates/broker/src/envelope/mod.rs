@@ -118,6 +118,14 @@ pub fn without_event(body: &Bytes) -> Option<Bytes> {
     split_event(body).map(|(_, rest)| rest)
 }
 
+/// The same for a leaf's response to a fetch, and `None` for any other message. Its proxy would take a dropped response
+/// for a lost one, and fetch again.
+#[doc(hidden)]
+pub fn response_without_event(body: &Bytes) -> Option<Bytes> {
+    let is_response = matches!(StreamMessage::read(body)?.message, StreamMessage::ReplayResponse(_));
+    without_event(body).filter(|_| is_response)
+}
+
 fn split_event(body: &Bytes) -> Option<(Bytes, Bytes)> {
     retained::split_entry(body).or_else(|| stream::split_event(body))
 }

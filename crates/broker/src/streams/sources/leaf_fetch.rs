@@ -334,7 +334,8 @@ impl Sources {
             }
             return;
         }
-        if part.previous > fetch.position() {
+        // A leaf before 0.1.4 drops the events that a lower one may not publish, so a hole at the start would recur.
+        if part.previous > fetch.position() && !fetch.items.is_empty() {
             // A message was lost on the way. The requesters learn from their next query that they must fetch again.
             return self.end_leaf_fetch(key, outlets.pacer, net);
         }

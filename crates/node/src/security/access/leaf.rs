@@ -3,8 +3,8 @@
 use super::rules::INVITATION_RULE;
 use super::{Access, AccessRules, Permit, Principal};
 use enroute_broker::{
-    Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, without_event,
-    without_retained,
+    Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation,
+    response_without_event, without_event, without_retained,
 };
 use enroute_filter::{Event, Filter, Limits};
 use parking_lot::{Mutex, MutexGuard};
@@ -91,7 +91,9 @@ impl LeafAuthorizer {
             return true;
         }
         self.access.audit.denied(&denial, link, Some(&event), None);
-        false
+        let Some(rest) = response_without_event(&frame.event) else { return false };
+        frame.event = rest;
+        true
     }
 
     /// Returns the frame to send to the leaf: unchanged, stripped of an event that the leaf may not receive, or `None`
