@@ -6,7 +6,7 @@
 //! 3. A delay ends: in a repaired network, every reader catches up.
 //! 4. A loss needs a [cause](super::gaps).
 //! 5. A plain subscription gets each reliable and durable event or a gap, while it stays connected.
-//! 6. A broker counts a loss only if somebody may lack an event.
+//! 6. A broker counts a loss only if a reader may lack an event.
 //!
 //! A replay at a leaf without a relay gets the events of other leaves on its path **early**: marked as not durable,
 //! ahead of their order, and without a change of its token.

@@ -35,7 +35,7 @@ fn parked_size(frame: &EventFrame) -> usize {
     frame.event.len() + frame.destinations.len() * size_of::<BrokerId>() + PARKED_OVERHEAD
 }
 
-/// Counts a dropped frame once for each destination: with `lost` if it has an event that nobody will send again.
+/// Counts a dropped frame once for each destination: with `lost` if it has an event that is not sent again.
 pub(crate) fn count_drop(frame: &EventFrame, lost: fn(&mut Counters) -> &mut u64, cx: &mut Context) {
     let counter = if is_recoverable(frame) { &mut cx.counters_ext.unrouted_messages } else { lost(&mut cx.counters) };
     *counter += frame.destinations.len() as u64;

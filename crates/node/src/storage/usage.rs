@@ -1,4 +1,4 @@
-//! What a broker uses its log for. Bookkeeping alone reserves no space, and needs no writable disk.
+//! The use of a broker's log. Bookkeeping alone reserves no space, and needs no writable disk.
 
 use super::{entry_of, from_log};
 use enroute_broker::{LOG_FORMAT, Position, Recovered};
@@ -44,7 +44,7 @@ impl Usage {
         Ok(Usage::Skipped { newest: from_log(newest), cause })
     }
 
-    /// The format that the core is told while no log is open.
+    /// The format that is reported to the core while no log is open.
     pub(super) fn initial_format(&self) -> u32 {
         match self {
             Usage::Data | Usage::Bookkeeping => LOG_FORMAT,

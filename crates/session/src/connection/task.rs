@@ -92,7 +92,7 @@ impl SessionState {
 
     /// Reports a gap to the consumers and to the application.
     pub(crate) fn on_gap(&self, gap: Gap) {
-        // Whoever takes the gap must find its source delayed.
+        // The receiver of the gap must find its source delayed.
         if gap.is_unreachable() {
             self.gaps.begin_delay(gap.after);
         }

@@ -1,4 +1,4 @@
-//! What the brokers and their tables report about themselves.
+//! The health that the brokers and their tables report.
 
 use super::context::{CALL_TIMEOUT, Context, items};
 use super::plan::{BROKERS, Kind, Plan};

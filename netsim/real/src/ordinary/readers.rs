@@ -25,7 +25,7 @@ pub(super) struct Reader {
     index: usize,
 }
 
-/// What a client keeps between its connections.
+/// The state that a client keeps between its connections.
 enum Client {
     Consumer,
     Table,

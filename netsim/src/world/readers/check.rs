@@ -56,7 +56,7 @@ impl World {
         let may_be_delayed = may_have_lost || self.may_have_legacy_path(host);
         let core = self.hosts[host].core.as_mut().ok_or("is down")?;
         let (counters, status) = (core.brief_status().counters, core.status_ext());
-        require(may_have_lost || counters.gaps == status.counters.source_outages, "counts a loss that nobody has")?;
+        require(may_have_lost || counters.gaps == status.counters.source_outages, "counts a false loss")?;
         require(may_be_delayed || status.problems.iter().all(|it| it.kind != "gap"), "still reports a delay")
     }
 
