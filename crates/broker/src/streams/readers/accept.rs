@@ -176,8 +176,20 @@ impl Readers {
         journal: &mut Journal,
         net: &mut Network,
     ) -> Option<FollowUp> {
-        let cursor = self.cursors.get_mut(&origin).filter(|cursor| !cursor.needs_catch_up)?;
-        if previous > cursor.offset || !journal.may_store(&net.cx) {
+        let cursor = self.cursors.get_mut(&origin)?;
+        if origin.1 == Stream::Durable
+            && cursor.has_left_run_before(at)
+            && cursor.proxy.is_some_and(|it| shares_lineage(it, net))
+        {
+            // The source has ended that run earlier, so it may have been restored. It learns that from the trail.
+            cursor.trail.push(at);
+            cursor.verified_in = 0;
+            self.resync(origin, pacer, journal, net);
+            return None;
+        }
+        if cursor.needs_catch_up {
+            return None;
+        } else if previous > cursor.offset || !journal.may_store(&net.cx) {
             self.resync(origin, pacer, journal, net);
             return None;
         } else if at <= cursor.offset {

@@ -166,6 +166,11 @@ impl Cursor {
         self.trail.has_passed(self.offset)
     }
 
+    /// Whether the cursor has moved on to a later run without reaching a position in an earlier one.
+    pub(super) fn has_left_run_before(&self, at: Position) -> bool {
+        at.incarnation < self.offset.incarnation && self.trail.positions().any(|end| is_same_run(end, at) && end < at)
+    }
+
     /// Whether events or gaps may have been delivered since a time.
     pub(crate) fn is_active_since(&self, start: Time) -> bool {
         self.active_at >= Some(start) || self.lost.is_some_and(|(at, _)| at >= start)

@@ -380,8 +380,12 @@ fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_no
 
 #[test]
 fn a_late_event_from_before_a_restore_reveals_the_loss() {
-    // With lineage, the reader has moved on to the new run before that event arrives.
-    let mut site = Site::of(Release::V0_1_2, LAYOUTS[0]);
+    // The reader has moved on to the new run before that event arrives, except in release 0.1.2.
+    assert_eq!(consumed_around_a_late_event(Site::new(LAYOUTS[0])), (vec![1, 3], 1));
+    assert_eq!(consumed_around_a_late_event(Site::of(Release::V0_1_2, LAYOUTS[0])), (vec![1, 2, 3], 1));
+}
+
+fn consumed_around_a_late_event(mut site: Site) -> (Vec<i64>, usize) {
     site.consume();
     site.publish([1]);
     let backup = site.backup();
@@ -395,5 +399,5 @@ fn a_late_event_from_before_a_restore_reveals_the_loss() {
     let link = LinkId(site.world.status(site.reader).links[0].link);
     site.world.input(site.reader, Input::Event { link, frame });
     site.publish([3]);
-    assert_eq!(site.consumed(), (vec![1, 2, 3], 1));
+    site.consumed()
 }
