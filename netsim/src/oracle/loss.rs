@@ -24,6 +24,7 @@
 //!    replay by time. No wall clock excuses anything for a durable subscription.
 //! 6. A leaf's core broker was cut off from a source before it had heard of the stream, and the leaf left it more than
 //!    15 s after the event. Neither knows of that source, and the source does not know the leaf's plain subscriptions.
+//! 7. A subscription has started in the past while a source was retired. Nobody expected that source to return.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last
@@ -167,7 +168,10 @@ impl Log<'_> {
     /// Whether retention has deleted an event, or the part of the log that reported its loss.
     pub(crate) fn has_retired(&self, event: &ReliableEvent) -> bool {
         let (Some(cause), Some(id)) = (self.lost(event), event.id) else { return false };
-        let is_passed = |upto: Position| Position::from(id) <= upto || !self.segments.ascends_past(id.into());
+        let at = Position::from(id);
+        let is_abandoned = !matches!(cause, Cause::PlainRestore(_)) && !self.has_position_of(event);
+        let reported_at = self.segments.end_of_gap_before(at).filter(|_| is_abandoned).map_or(at, |end| end.min(at));
+        let is_passed = |upto: Position| reported_at <= upto || !self.segments.ascends_past(at);
         matches!(cause, Cause::Evicted | Cause::Released) || self.segments.released_upto().is_some_and(is_passed)
     }
 

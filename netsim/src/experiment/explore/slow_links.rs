@@ -16,6 +16,9 @@ const DELAYS_US: [u64; 5] = [10_000, 50_000, 300_000, 800_000, 1_500_000];
 const EVENT_BYTES: [u64; 3] = [300, 1_200, 6_000];
 /// A backlog fits into the window of a consumer that does not acknowledge.
 const MAX_BACKLOG_EVENTS: u64 = 400;
+/// The most bytes that a core broker caches of a leaf's stream.
+const PROXY_CACHE_BYTES: u64 = 1 << 20;
+const LONG_OUTAGE_MS: u64 = 400_000;
 /// The largest network that runs a general schedule on slow links.
 const MAX_FAULTY_BROKERS: usize = 4;
 const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
@@ -71,7 +74,7 @@ impl CatchUp {
             2 | 3 => vec![[hub, edge]],
             _ => vec![[edge, hub], [hub, edge]],
         };
-        let steps = self.steps(&flows, leaf_plans.len() as u64);
+        let steps = self.steps(&flows, &leaf_plans);
         // Uplinks have no plans of their own, so the default link is the slow one.
         let links = LinkSettings {
             bandwidth: Some(self.bandwidth),
@@ -106,7 +109,8 @@ impl CatchUp {
     }
 
     /// `flows` has a publisher and a consumer for each direction.
-    fn steps(&mut self, flows: &[[&String; 2]], leaves: u64) -> Vec<Step> {
+    fn steps(&mut self, flows: &[[&String; 2]], leaf_plans: &[LeafPlan]) -> Vec<Step> {
+        let leaves = leaf_plans.len() as u64;
         let bytes = one_of(&mut self.random, &EVENT_BYTES);
         let count = (self.bandwidth * self.random.random_range(20..90) / bytes).min(MAX_BACKLOG_EVENTS);
         let filter = |publisher: &str| Some(format!("sender = '{publisher}'"));
@@ -128,7 +132,11 @@ impl CatchUp {
         steps.extend(flows.iter().map(|[publisher, _]| publish(publisher, 1)));
         steps.extend([SETTLE, Step::Cut { link: slow_link() }, Step::Wait { ms: 3_000, us: 0 }]);
         steps.extend(flows.iter().map(|[publisher, _]| publish(publisher, count)));
-        steps.push(Step::Wait { ms: one_of(&mut self.random, &[1_000, 60_000, 400_000]), us: 0 });
+        // A device uploads to a site that is a core broker during the outage too. The catch-up needs those events again
+        // if they exceed the site's cache, so that upload has to end before the measurement.
+        let overflows = matches!(leaf_plans, [leaf] if leaf.name == "device") && count * bytes > PROXY_CACHE_BYTES;
+        let outage_ms = one_of(&mut self.random, &[1_000, 60_000, LONG_OUTAGE_MS]);
+        steps.push(Step::Wait { ms: if overflows { LONG_OUTAGE_MS } else { outage_ms }, us: 0 });
         steps.push(StepExt::MeasureLinks {}.into());
         // A window lasts long enough for the handshakes and some events.
         let window_ms = 10_000 + 30 * (1 + leaves) * self.delay_us / 1_000;

@@ -64,6 +64,8 @@ struct Subscription {
     gaps: Vec<Gap>,
     /// If it starts with the oldest event: the moment of its creation or of that seek.
     backfill: Option<u64>,
+    /// The brokers that were retired then, each with the moment of its retirement.
+    retired: BTreeMap<usize, u64>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
     /// Whether it has been confirmed with any filter.
@@ -108,6 +110,8 @@ pub(crate) struct DurableOracle {
     long_ago: u64,
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<DurableId>,
+    /// The retired brokers that have not rejoined a converged network, each with the moment of its retirement.
+    pub(crate) retired: BTreeMap<usize, u64>,
 }
 
 impl DurableOracle {
@@ -238,6 +242,7 @@ impl DurableOracle {
         if let Some(subscription) = self.subscriptions.get_mut(place).filter(is_unchanged) {
             subscription.answered.get_or_insert(moment);
             subscription.backfill = Some(moment);
+            subscription.retired.clone_from(&self.retired);
         }
     }
 
@@ -433,6 +438,7 @@ impl DurableOracle {
         min_cutoff_age: Duration,
         history: &mut History,
     ) {
+        self.retired.retain(|&source, _| !(0..logs.len()).all(|host| joins(source, host)));
         let (at, moment) = self.recent;
         if now.since(at) > min_cutoff_age {
             (self.recent, self.long_ago) = ((now, history.moment()), moment);
@@ -494,6 +500,7 @@ impl Subscription {
             shared: None,
             gaps: Vec::new(),
             backfill: None,
+            retired: BTreeMap::new(),
             is_adopted: false,
             is_placed: false,
             is_on_leaf,
@@ -596,6 +603,10 @@ impl Subscription {
         let is_reported =
             logs[home].reports(event, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
         let at_home = is_reported.then_some(Excuse::Reported);
-        at_home.or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
+        // A backfill does not wait for a source that was retired before it began.
+        let is_unexpected = self.retired.get(&event.host).is_some_and(|moment| event.is_older(*moment));
+        at_home
+            .or_else(|| source.excuse(event, &self.gaps, reliable, |number| self.delivered.contains_key(&number)))
+            .or(is_unexpected.then_some(Excuse::Undetectable))
     }
 }

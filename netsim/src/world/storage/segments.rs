@@ -73,6 +73,11 @@ impl Segments {
         at < self.stored()
     }
 
+    /// The end of the last recorded gap that begins before a position. With a slow clock, that end can be the lower one.
+    pub(crate) fn end_of_gap_before(&self, at: Position) -> Option<Position> {
+        self.gaps.iter().filter(|(after, _)| *after < at).max()?.1
+    }
+
     /// Whether this log has a run that began after one position and no later than another.
     pub(crate) fn has_started_between(&self, after: Position, until: Position) -> bool {
         self.entries()
