@@ -32,8 +32,11 @@ impl Streams {
     /// subscriptions, because after a restart a later one would get all that it has left.
     fn needs_stand_in(&self, leaf: BrokerId, net: &Network) -> bool {
         let (archive, journal, offset) = (&self.replays.archive, &self.journal, self.durable_offset(leaf));
+        let head = archive.stored_head(leaf, journal);
         archive.covers(leaf)
-            && offset < archive.stored_head(leaf, journal)
+            && offset < head
+            // A deleted range can end after the leaf's last event.
+            && !journal.goodbye_of(leaf).is_some_and(|it| it.incarnation >= head.incarnation && it.is_reached(Stream::Durable, offset))
             && journal.ledger().evicted_upto < journal.archive().head(leaf).last
             && !self.readers.is_source_reachable((leaf, Stream::Durable), &self.sources, net)
             && journal.roster_record(leaf).is_some_and(|record| {

@@ -94,6 +94,15 @@ impl Durables {
         }
     }
 
+    /// Notes the run of an event if a restored source has led a backfill back to it, and not yet the cursor.
+    fn note_restored_run(&mut self, name: &str, id: EventId, lower: &Lower) {
+        let last = lower.journal.ledger().subscriptions.get(name).and_then(|it| it.details.backfilled.get(&id.origin));
+        let cursor = || lower.readers.cursors().get(&(id.origin, Stream::Durable));
+        if last > Some(&id.into()) && cursor().is_some_and(|it| id.incarnation < it.offset().incarnation) {
+            self.restored_runs.insert(id.origin, id.into());
+        }
+    }
+
     /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
     /// no longer hide the events below them, unless they are in the run of the source's `prompt`. An open backfill also
     /// keeps its place in a lost run that the archive has, or it would get those events again.
@@ -223,6 +232,7 @@ impl Durables {
                     backfill.unacknowledged = Some(at);
                     let is_remote = durable && delivery.id.origin != net.cx.identity.id;
                     if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
+                        self.note_restored_run(&name, delivery.id, lower);
                         let record = LogRecord::Backfilled { name: name.clone(), id: delivery.id, age };
                         self.append_for(vec![name], &record, (delivery.id, age), &event, lower.journal, &mut net.cx);
                     }

@@ -144,7 +144,8 @@ impl Durables {
             Some(gap_of(origin.0, [after, resume], None))
         } else if resume < after {
             lower.readers.move_feed_cursor(origin, resume, lower.journal, &mut net.cx);
-            self.note_rewind(origin.0, [after, resume], resume, lower.journal, &mut net.cx);
+            let current_run = self.restored_runs.remove(&origin.0).unwrap_or(resume);
+            self.note_rewind(origin.0, [after, resume], current_run, lower.journal, &mut net.cx);
             Some(gap_of(origin.0, [after, resume], lost))
         } else {
             let is_new = lower.readers.advance(origin, resume, lower.journal, &mut net.cx);

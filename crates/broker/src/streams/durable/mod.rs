@@ -83,6 +83,8 @@ pub(crate) struct Durables {
     subscriptions: FilterIndex<Arc<str>>,
     /// The last event that any backfill has stored of each source.
     backfilled_upto: BTreeMap<BrokerId, Position>,
+    /// A position in the new run of each restored source that a backfill has found first. A leaf gets no prompts.
+    restored_runs: BTreeMap<BrokerId, Position>,
     sets: SetIndex,
     /// The consumers of each durable subscription.
     consumers: BTreeMap<Arc<str>, ConsumerSet>,
