@@ -5,7 +5,9 @@
 
 use super::{Layers, RECONNECT_GRACE, SessionTimer, Sessions};
 use crate::envelope::reserved::SESSIONS_CLIENT;
-use crate::envelope::session::{Access, Change, CircuitId, Edit, Opening, Request, Response, Then};
+use crate::envelope::session::{
+    Access, Change, CircuitId, DROPS_SECOND_COPIES, Edit, Opening, Request, Response, Then,
+};
 use crate::interest::Requester;
 use crate::output::Output;
 use crate::streams::{Journal, Session, Step};
@@ -455,7 +457,7 @@ impl Sessions {
         let journal = &mut lower.streams.journal;
         let at = journal.fence(&mut lower.net.cx).unwrap_or(journal.last_appended());
         self.home.last_pending += 1;
-        let response = Response::Edited { number: 0, refusal: None };
+        let response = Response::Edited { number: DROPS_SECOND_COPIES, refusal: None };
         self.home.commits.insert((at, self.home.last_pending), Pending { circuit, response, filter });
     }
 

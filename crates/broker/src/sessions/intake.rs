@@ -57,6 +57,7 @@ impl Sessions {
         let filter = super::home::new_filters(&edit.change);
         self.apply(&name, Step::Update, edit.change, None, lower);
         self.admit_claimants(&name, lower);
+        lower.streams.durables.sessions.overlaps.begin(&name);
         self.intakes.circuits.insert(circuit, (name.clone(), stamp));
         self.intakes.by_name.entry(name).or_default().insert(circuit, None);
         self.confirm_when_stored(circuit, filter, lower);
@@ -107,6 +108,7 @@ impl Sessions {
         if batches.is_empty() {
             self.intakes.by_name.remove(&name);
             lower.streams.durables.sessions.drop_inventory(&name);
+            lower.streams.durables.sessions.overlaps.linger(&name, lower.net.cx.now);
         }
     }
 }

@@ -23,6 +23,7 @@
 //!
 //! A broker sends nothing until a client or a leaf uses sessions. Restricted brokers and old releases take no part.
 
+mod aftermath;
 mod channel;
 mod circuits;
 mod holder;

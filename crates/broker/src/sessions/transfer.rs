@@ -5,15 +5,14 @@
 //! 2. It sends the events in batches, and removes each batch from its queue when the winner's log has it. After any
 //!    failure it starts again, and the winner skips the events that it has.
 //! 3. Events that were published before the winner had the subscriptions may still wait at their sources. The session
-//!    therefore ends only when this broker has read every known source. Later events reach the winner directly.
-//! 4. A leaf is not told which sources are unreachable, and an absent broker may have begun an unknown stream. Such a
-//!    session stays until all brokers have been present, and for [`LATE_EVENT_WAIT`] after that. It recognises the
-//!    earlier events by their age. A converted session that no client has claimed does not wait.
+//!    therefore stays for an [aftermath](super::aftermath), and passes on what arrives. The winner drops second copies.
+//! 4. A converted session that no client has claimed ends as soon as this broker has read every known source.
 
+use super::aftermath::Aftermath;
 use super::{Layers, SessionTimer, Sessions};
 use crate::context::Waiter;
 use crate::envelope::session::{
-    Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
+    Change, CircuitId, DROPS_SECOND_COPIES, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -33,8 +32,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which all transfers are checked. It doubles up to the second value while nothing happens.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The time for the events of returning sources to arrive.
-const LATE_EVENT_WAIT: Duration = Duration::from_secs(600);
 /// A session is not reported as due during its transfer.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
@@ -46,8 +43,6 @@ pub(super) struct Transfers {
     /// The transfers that may have something to do, and wait to become active.
     waiting: BTreeSet<Arc<str>>,
     check_interval: Duration,
-    /// The last check at which a source may have been absent.
-    incomplete_at: Time,
 }
 
 #[derive(Debug, Default)]
@@ -60,8 +55,7 @@ struct Transfer {
     /// The events that have been read and not sent.
     batch: Vec<SessionDelivery>,
     progress: Progress,
-    /// The time of the winner's acceptance, while the session waits for events that were published before it.
-    awaits_events_before: Option<Time>,
+    aftermath: Option<Aftermath>,
     /// Whether this broker has known the winner itself, rather than only been told to give way.
     has_known_winner: bool,
     has_warned: bool,
@@ -79,7 +73,7 @@ enum State {
     Sending(CircuitId, Vec<u64>),
 }
 
-/// The knowledge of which events the winner gets by itself.
+/// The events that the winner gets by itself, as far as this broker's cursors show.
 #[derive(Debug, Default)]
 enum Progress {
     #[default]
@@ -139,6 +133,7 @@ impl Transfers {
 impl Sessions {
     /// Starts the transfer of a superseded session, or ends the pause of one that has started.
     pub(super) fn begin_transfer(&mut self, name: &Arc<str>, floor: u64, lower: &mut Layers) {
+        lower.streams.durables.sessions.forget_merges(name);
         let transfer = self.transfers.by_name.entry(name.clone()).or_default();
         transfer.floor = transfer.floor.max(floor);
         let others = lower.streams.journal.directory().places(name);
@@ -175,18 +170,16 @@ impl Sessions {
 
     /// Ends pauses, and notes the sources that have been read.
     pub(super) fn check_transfers(&mut self, lower: &mut Layers) {
-        let Transfers { by_name, waiting, check_interval, incomplete_at, .. } = &mut self.transfers;
+        let Transfers { by_name, waiting, check_interval, .. } = &mut self.transfers;
         let (unread, now) = (lower.streams.unread_sources(lower.net), lower.net.cx.now);
-        if lower.net.cx.delays.open.contains_key(&Waiter::Transfers) {
-            *incomplete_at = now;
-        }
+        let is_supplied = !lower.net.cx.delays.open.contains_key(&Waiter::Transfers);
         for (name, transfer) in by_name.iter_mut() {
             if let Some((unread, session)) = unread.as_ref().zip(lower.streams.journal.session(name)) {
                 transfer.progress.advance(unread, session.last_sequence(), now);
             }
-            transfer
-                .awaits_events_before
-                .take_if(|accepted| unread.is_some() && (*accepted).max(*incomplete_at) + LATE_EVENT_WAIT <= now);
+            if let Some(aftermath) = transfer.aftermath.as_mut().filter(|_| unread.is_some()) {
+                aftermath.advance(is_supplied, lower.net);
+            }
             let is_due = matches!(transfer.state, State::Paused(until) if until <= now);
             if is_due {
                 transfer.state = State::Unconnected;
@@ -194,6 +187,9 @@ impl Sessions {
             if is_due || transfer.progress.is_complete() {
                 waiting.insert(name.clone());
             }
+        }
+        if by_name.is_empty() {
+            lower.net.cx.delays.open.remove(&Waiter::Transfers);
         }
         *check_interval = MAX_CHECK_INTERVAL.min(2 * *check_interval);
         self.timers.set(SessionTimer::Transfers, (!by_name.is_empty()).then(|| now + *check_interval));
@@ -234,13 +230,13 @@ impl Sessions {
         }
         let must_offer = matches!(transfer.progress, Progress::Unoffered);
         let is_drained = !must_offer && self.read_batch(name, lower);
-        let Some(Transfer { batch, progress, awaits_events_before, .. }) = self.transfers.by_name.get_mut(name) else {
+        let Some(Transfer { batch, progress, aftermath, .. }) = self.transfers.by_name.get_mut(name) else {
             return false;
         };
         match circuit {
             _ if !must_offer && !is_drained && !is_full(batch) => {}
             _ if !must_offer && batch.is_empty() => {
-                if progress.is_complete() && awaits_events_before.is_none() {
+                if progress.is_complete() && aftermath.as_ref().is_none_or(Aftermath::is_over) {
                     self.end_transfer(name, lower);
                     self.delete_superseded(name, lower);
                 }
@@ -270,11 +266,10 @@ impl Sessions {
         while !is_full(&transfer.batch)
             && let Some(event) = lower.streams.durables.sessions.next_delivery(name, journal, &mut lower.net.cx)
         {
-            let is_late =
-                transfer.awaits_events_before.is_some_and(|accepted| lower.net.cx.now.since(accepted) < event.age);
+            let is_owed = transfer.aftermath.as_ref().is_some_and(|it| it.owes(&event, lower.net));
             match event.sequence {
                 0 => {}
-                sequence if transfer.progress.covers(&event) && !is_late => covered.push(sequence),
+                sequence if transfer.progress.covers(&event) && !is_owed => covered.push(sequence),
                 _ => transfer.batch.push(event),
             }
         }
@@ -290,13 +285,14 @@ impl Sessions {
             (State::Locating(_), Response::Granted(findings)) => {
                 return self.on_located(&name, circuit, findings, lower);
             }
-            (State::Offering(_), Response::Edited { refusal: None, .. }) => {
+            (State::Offering(_), Response::Edited { refusal: None, number }) => {
                 if matches!(transfer.progress, Progress::Unoffered) {
                     let accepted = lower.net.cx.now + 2 * lower.net.longest_round_trip();
                     transfer.progress = Progress::Accepted(accepted);
-                    let is_claimed = lower.streams.journal.session(&name).is_some_and(|it| !it.standing.is_unclaimed());
-                    transfer.awaits_events_before =
-                        (is_claimed && lower.streams.await_unlisted_sources(&name, lower.net)).then_some(accepted);
+                    let session = lower.streams.journal.session(&name);
+                    let waits = session.is_some_and(|it| it.subscriptions > 0 && !it.standing.is_unclaimed());
+                    transfer.aftermath =
+                        waits.then(|| Aftermath::begin(accepted, number == DROPS_SECOND_COPIES, lower.net));
                     self.check_transfers_soon(lower.net);
                 }
             }
@@ -396,6 +392,13 @@ impl Sessions {
     }
 
     fn abandon_transfer(&mut self, name: &Arc<str>, lower: &mut Layers) {
+        // The events of the aftermath belong to the winner. They end with it, which is no loss.
+        if let Some(Transfer { progress: Progress::Covered { after, .. }, .. }) = self.transfers.by_name.get(name)
+            && let Some(session) = lower.streams.journal.session(name)
+        {
+            let ack = session.queue.iter().map(|(sequence, _)| *sequence).filter(|sequence| sequence > after).collect();
+            self.apply(name, Step::Update, Change { ack, ..Change::default() }, None, lower);
+        }
         self.end_transfer(name, lower);
         self.delete_superseded(name, lower);
     }

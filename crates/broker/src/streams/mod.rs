@@ -78,8 +78,8 @@ pub(crate) use dispatch::Streams;
 pub(crate) use durable::Urgency;
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{
-    Journal, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps, retained_filter,
-    retained_topic,
+    Journal, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps,
+    retained_filter, retained_topic,
 };
 pub(crate) use replay::Selection;
 pub(crate) use roster::check_key;

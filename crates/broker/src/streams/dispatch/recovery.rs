@@ -12,7 +12,6 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::journal::DelayChange;
-use crate::streams::journal::RETIREMENT_TIME;
 use crate::streams::readers::Supply;
 use crate::streams::replay::Key;
 use crate::streams::shared::core_of;
@@ -23,6 +22,8 @@ use std::time::Duration;
 
 /// The interval of checks without any input, which notice that a source is no longer expected.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// Stands for the durable streams of all sources.
+const NETWORK: Origin = (PARENT, Stream::Durable);
 
 impl Streams {
     pub(super) fn check_delays(&mut self, local: &Recipients, net: &mut Network) {
@@ -32,9 +33,8 @@ impl Streams {
                 Waiter::Stored => self.supply_of_stored(origin, net),
                 Waiter::Subscription(name) => self.supply_of_subscription(name, origin, net),
                 Waiter::Client(client) => self.supply_of_client(*client, origin, delay, local, net),
-                Waiter::Transfers => self.supply_of_network(delay, net),
-                Waiter::Leaf(..) if origin.0 == PARENT => self.supply_of_network(delay, net),
-                Waiter::Leaf(leaf, feed) => self.supply_of_leaf(*leaf, *feed, origin, net),
+                Waiter::Transfers => self.supply_of_network(None, delay, net),
+                Waiter::Leaf(leaf, feed) => self.supply_of_leaf(*leaf, *feed, origin, delay, net),
             };
             match supply {
                 Supply::Delayed => {}
@@ -43,6 +43,9 @@ impl Streams {
                 Supply::Lost if net.cx.timers.is_running(Timer::ReportRetired(origin.0)) => {}
                 Supply::Complete | Supply::Lost => self.end_delay(&waiter, origin, delay, supply == Supply::Lost, net),
             }
+        }
+        if !net.cx.delays.open.values().any(|open| open.contains_key(&NETWORK)) {
+            self.replays.end_roll_call(base!(self), net);
         }
         let cx = &mut net.cx;
         cx.delays.end_outages(|origin| self.readers.cursors().get(origin).is_some_and(|it| it.is_given_up()), cx.now);
@@ -87,43 +90,29 @@ impl Streams {
         }
     }
 
-    /// The state of all sources together. After the time for which any of them is expected, none is awaited.
-    fn supply_of_network(&mut self, delay: Delay, net: &mut Network) -> Supply {
-        let is_complete = if net.cx.now.since(delay.reported_at) >= RETIREMENT_TIME {
-            true
-        } else if net.interest.uplink.is_none() {
-            self.readers.absent_sources(&self.journal, net).next().is_none()
-                && self.unread_sources(net).is_some_and(|unread| unread.is_empty())
-        } else {
-            let supply = self.leaf_streams.inquiries.supply((PARENT, Stream::Durable), None, &mut self.pacer, net);
-            supply != Supply::Delayed
+    /// Whether this broker, and a leaf's feed if one is given, has all durable events from before the start of a delay.
+    fn supply_of_network(&mut self, feed: Option<&Key>, delay: Delay, net: &mut Network) -> Supply {
+        let is_complete = if net.interest.uplink.is_some() {
+            let own_feed = self.leaf_streams.feed_progress(&net.cx);
+            self.leaf_streams.inquiries.supply(NETWORK, Some(own_feed), &mut self.pacer, net) != Supply::Delayed
                 || self.unread_sources(net).is_some() && !net.supports(core_of(net), Capability::Inquiries)
+        } else {
+            !self.readers.awaits_absent_broker(delay.reported_at, &self.journal, net)
+                && self.unread_sources(net).is_some_and(|unread| unread.is_empty())
+                && self.replays.call_roll(delay.reported_at, base!(self), net)
+                && feed.is_none_or(|feed| self.has_all_sources(feed, net))
         };
         if is_complete { Supply::Complete } else { Supply::Delayed }
     }
 
-    /// Begins to wait for the sources that [`Streams::unread_sources`] cannot list, and returns whether there may be any.
-    /// A leaf lists none, and a core broker only those whose streams it knows.
-    pub(crate) fn await_unlisted_sources(&self, session: &Arc<str>, net: &mut Network) -> bool {
-        let is_unknown = |source| !self.readers.cursors().contains_key(&(source, Stream::Durable));
-        // The prompt for another hub's leaf can be late, even though that leaf is online.
-        let entries = self.journal.ledger().roster.values().filter(|it| it.is_online(net)).map(|it| &it.entry);
-        let distant = entries.filter(|it| it.is_leaf() && it.hub != net.cx.identity.id).map(|it| it.id);
-        // The news of a session at such a leaf can even precede that leaf's entry in the roster.
-        let is_unlisted = |home: BrokerId| {
-            home != net.cx.identity.id
-                && self.journal.roster_record(home).is_none()
-                && net.router.topology().route(home).is_none()
-                && net.interest.leaves.link_to_source(home).is_none()
-        };
-        let has_unlisted_home = self.journal.directory().places(session).iter().any(|place| is_unlisted(place.home));
-        let is_needed = has_unlisted_home
-            || net.interest.uplink.is_some()
-            || self.readers.absent_sources(&self.journal, net).chain(distant).any(is_unknown);
-        if is_needed {
-            net.cx.begin_delay(Waiter::Transfers, (PARENT, Stream::Durable), Position::default());
-        }
-        is_needed
+    fn has_all_sources(&mut self, key: &Key, net: &mut Network) -> bool {
+        let sources: Vec<BrokerId> = self.readers.durable_sources(&self.sources, &self.journal, &net.cx).collect();
+        sources.into_iter().all(|source| self.supply_of_replay(key, source, net) != Supply::Delayed)
+    }
+
+    /// Lets [`Waiter::Transfers`] wait for all durable events that have been published so far.
+    pub(crate) fn await_network(net: &mut Network) {
+        net.cx.begin_delay(Waiter::Transfers, NETWORK, Position::default());
     }
 
     fn supply_of_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> Supply {
@@ -209,8 +198,16 @@ impl Streams {
         if is_delivered { Supply::Complete } else { Supply::Delayed }
     }
 
-    fn supply_of_leaf(&mut self, leaf: BrokerId, feed: Option<Position>, origin: Origin, net: &mut Network) -> Supply {
+    fn supply_of_leaf(
+        &mut self,
+        leaf: BrokerId,
+        feed: Option<Position>,
+        origin: Origin,
+        delay: Delay,
+        net: &mut Network,
+    ) -> Supply {
         match feed.map(|feed| self.replays.serving(leaf, feed)) {
+            Some(Some((key, _))) if origin == NETWORK => self.supply_of_network(Some(&key), delay, net),
             None => self.supply_of_stream(origin, net),
             Some(Some((key, _))) => self.supply_of_replay(&key, origin.0, net),
             // The feed or relay has ended, so the question needs no answer.

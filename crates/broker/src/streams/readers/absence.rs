@@ -15,7 +15,7 @@ use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::sources::Sources;
-use crate::{BrokerId, Position};
+use crate::{BrokerId, Position, Time};
 use std::collections::btree_map::Entry;
 
 impl Readers {
@@ -73,11 +73,14 @@ impl Readers {
         }
     }
 
-    /// The absent brokers that are expected to return, and may have durable events that this broker has not read.
-    pub(crate) fn absent_sources(&self, journal: &Journal, net: &Network) -> impl Iterator<Item = BrokerId> {
+    /// Whether an absent broker is expected to return, and may have unread durable events from before a time. An earlier
+    /// goodbye proves nothing, because the broker may have run offline since.
+    pub(crate) fn awaits_absent_broker(&self, time: Time, journal: &Journal, net: &Network) -> bool {
+        let cx = &net.cx;
         let absent = journal.ledger().roster.values().filter(|it| !it.is_online(net) && !it.entry.is_transient);
-        let expected = absent.filter(|it| !it.expected_for(&net.cx).is_zero()).map(|it| it.entry.id);
-        expected.filter(|source| !self.is_drained((*source, Stream::Durable), journal, &net.cx))
+        let mut expected = absent.filter(|it| !it.expected_for(cx).is_zero());
+        expected
+            .any(|it| it.age(cx) > cx.now.since(time) || !self.is_drained((it.entry.id, Stream::Durable), journal, cx))
     }
 
     /// Whether a source has said goodbye, and this broker needs no more of either stream.

@@ -34,6 +34,11 @@ impl Readers {
         Some((cursor.proxy?, cursor.prompt))
     }
 
+    /// Whether a position lies above the run that its source has offered, as it does after a restore with a slow clock.
+    pub(crate) fn is_above_offer(&self, source: BrokerId, at: Position) -> bool {
+        self.offer_of(source).is_some_and(|(_, prompt)| prompt.incarnation < at.incarnation)
+    }
+
     /// Keeps a position in a hub's archive among the cursors of a leaf's feed, so that it is stored with them.
     pub(crate) fn set_bookmark(&mut self, origin: Origin, at: Position) {
         self.cursors.insert(origin, Cursor::after(at));

@@ -16,7 +16,8 @@ use std::time::Duration;
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
     pub(super) fn check_caught_up(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
-        let Some(replay) = self.replays.get(key).filter(|replay| !replay.is_caught_up && !replay.is_scanning()) else {
+        let is_pending = |it: &&Replay| !it.is_caught_up && !it.is_scanning() && it.target != Target::RollCall;
+        let Some(replay) = self.replays.get(key).filter(is_pending) else {
             return;
         };
         let lags = |(source, progress): (&BrokerId, &Progress)| {
@@ -80,7 +81,7 @@ impl Replays {
             Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
             Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true, net),
-            Target::Archive | Target::Audit(_) => {}
+            Target::Archive | Target::Audit(_) | Target::RollCall => {}
         }
     }
 

@@ -38,8 +38,8 @@ impl Replays {
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let is_overdue = self.is_overdue(source, &net.cx);
-        let progress = self.replays.get_mut(key).and_then(|replay| replay.sources.get_mut(&source));
-        if let Some(progress) = progress
+        let replay = self.replays.get_mut(key).filter(|it| it.target != Target::RollCall);
+        if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source))
             && progress.barrier.has_expired(source, is_overdue, net)
         {
             progress.barrier = Barrier::Done;
@@ -252,6 +252,9 @@ impl Replays {
         }
         if part.follows(before) {
             (progress.offset, progress.retry) = (part.at, Backoff::INITIAL);
+            if part.at < before {
+                progress.abandoned = before;
+            }
             let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
             let is_too_old = progress.is_before_window && age.total() > window;
             progress.is_before_window &= is_too_old || part.event.is_empty();

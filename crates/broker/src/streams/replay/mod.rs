@@ -19,6 +19,7 @@ mod read_ahead;
 mod relay;
 mod relaying;
 mod resume;
+mod roll_call;
 mod standby;
 mod starts;
 mod status;
@@ -95,6 +96,8 @@ pub(crate) struct Replays {
     read_ahead: ReadAhead,
     relays: Relays,
     standby: Standby,
+    /// The start of the last roll call that was answered.
+    last_roll_call: Option<Time>,
     /// The leaves that have left a barrier unanswered, each with the time of its expiry.
     overdue: BTreeMap<BrokerId, Time>,
     /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
@@ -125,12 +128,14 @@ pub(super) enum Target {
     Archive,
     /// The audit for a leaf broker, which only reads the archive.
     Audit(BrokerId),
+    /// A [roll call](roll_call), which has no receiver and never gives a reachable source up.
+    RollCall,
 }
 
 impl Target {
     fn leaf(self) -> Option<(BrokerId, Position)> {
         match self {
-            Target::Client | Target::Archive | Target::Audit(_) => None,
+            Target::Client | Target::Archive | Target::Audit(_) | Target::RollCall => None,
             Target::Feed(leaf, feed) | Target::Relay(leaf, feed) => Some((leaf, feed)),
         }
     }
@@ -232,6 +237,8 @@ struct Progress {
     is_reported: bool,
     /// The last gap, so that the source's record of the same loss is not reported again.
     last_gap: Option<Gap>,
+    /// The position from which a restored source has last led the replay back.
+    abandoned: Position,
     barrier: Barrier,
     /// Whether a feed has skipped events, so that the leaf needs the position at the end of the response.
     needs_mark: bool,
@@ -389,7 +396,7 @@ impl Replays {
             Target::Client => {
                 report(Gap::unreachable(event_id(source, offset)), cause, Audience::of([key.0]), &mut net.cx);
             }
-            Target::Archive | Target::Audit(_) => {}
+            Target::Archive | Target::Audit(_) | Target::RollCall => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
             Target::Feed(leaf, _) if offset == nowhere && !net.supports(leaf, Capability::Roster) => {}
             Target::Feed(..) | Target::Relay(..) => {
@@ -416,7 +423,7 @@ impl Replays {
         mut age: Duration,
         net: &mut Network,
     ) {
-        let Some(replay) = self.replays.get(key) else { return };
+        let Some(replay) = self.replays.get(key).filter(|it| it.target != Target::RollCall) else { return };
         if replay.target == Target::Archive {
             return self.archive_gap(after, until, lost, age);
         } else if let Target::Feed(leaf, _) = replay.target {
@@ -467,11 +474,12 @@ impl Replays {
             Target::Client => !since.is_zero() || !after.is_empty() || self.is_backfill(key.0),
             Target::Feed(..) | Target::Archive | Target::Audit(_) => false,
             Target::Relay(_, relay) => relay.number & LIVE_RELAY_BIT == 0,
+            Target::RollCall => true,
         };
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
         let replaced = match target {
-            Target::Client | Target::Archive => self.index.insert(id, key.clone(), &filter),
+            Target::Client | Target::Archive | Target::RollCall => self.index.insert(id, key.clone(), &filter),
             Target::Feed(..) | Target::Relay(..) | Target::Audit(_) => {
                 self.index.insert_for_peer(id, key.clone(), &filter)
             }
@@ -575,7 +583,7 @@ impl Replays {
             Target::Client => true,
             Target::Feed(leaf, _) | Target::Relay(leaf, _) => is_durable && leaf != id.origin,
             Target::Archive => is_durable && self.archive.covers(id.origin),
-            Target::Audit(_) => false,
+            Target::Audit(_) | Target::RollCall => false,
         };
         keys.retain(|key| replays.get(key).is_some_and(|replay| takes(replay.target)));
         if stream == Some(Stream::Reliable) {

@@ -216,3 +216,53 @@ fn a_superseded_session_waits_for_an_absent_site_whose_stream_is_unknown() {
         assert_eq!(resume_and_drain(&mut world, other), [1], "at a leaf: {is_at_leaf}");
     }
 }
+
+/// A hub with a session for `x > 0`, and its leaf. A session counts as claimed only with a realistic clock.
+fn hub_with_session(world: &mut World) -> [BrokerId; 2] {
+    world.advance(100 * 86_400 * SECOND);
+    let [hub] = cores(world);
+    let van = leaf(world, "van", hub);
+    visit(world, hub, OpenMode::Resume, "x > 0").release(world);
+    [hub, van]
+}
+
+/// Starts a broker at which the client gets a second session, and connects it to the hub.
+fn supersede_from_elsewhere(world: &mut World, hub: BrokerId) -> BrokerId {
+    world.advance(600 * SECOND);
+    let other = world.start_with_log("other");
+    world.advance(60 * SECOND);
+    visit(world, other, OpenMode::Resume, "x > 100").release(world);
+    world.link(other, hub);
+    world.advance(5 * SECOND);
+    other
+}
+
+#[test]
+fn an_event_that_both_sessions_receive_after_a_transfer_is_delivered_once() {
+    let mut world = World::new();
+    let [hub, van] = hub_with_session(&mut world);
+    let other = supersede_from_elsewhere(&mut world, hub);
+    let holder = Holder::resume(&mut world, other, "s");
+    for (x, source) in (1..).zip([hub, van, other, van]) {
+        publish_all(&mut world, source, [x]);
+        assert_eq!(drain(&mut world, holder), [x]);
+    }
+    world.cut(other, hub);
+    publish_all(&mut world, other, [5]);
+    publish_all(&mut world, van, [6]);
+    assert_eq!(drain(&mut world, holder), [5]);
+    world.link(other, hub);
+    assert_eq!(totals(&mut world, &[hub, other]), (2, 0));
+    world.advance(900 * SECOND);
+    assert_eq!((drain(&mut world, holder), totals(&mut world, &[hub, other])), (vec![6], (1, 0)));
+}
+
+#[test]
+fn a_clean_start_after_a_transfer_counts_no_loss() {
+    let mut world = World::new();
+    let [hub, van] = hub_with_session(&mut world);
+    let other = supersede_from_elsewhere(&mut world, hub);
+    let holder = visit(&mut world, other, OpenMode::Clean, "x > 100");
+    publish_all(&mut world, van, [1]);
+    assert_eq!((drain(&mut world, holder), totals(&mut world, &[hub, other])), (vec![], (1, 0)));
+}

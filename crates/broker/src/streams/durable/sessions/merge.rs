@@ -5,7 +5,7 @@
 //! as in an adoption, so every release that has sessions can read these entries.
 
 use super::SessionStore;
-use super::queue::Body;
+use super::queue::{Audience, Body};
 use crate::context::Context;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::session::{Change, SessionDelivery};
@@ -18,17 +18,28 @@ use std::sync::Arc;
 
 /// The most events that are put in order, which limits the size of that entry. A longer queue keeps its order.
 const MAX_SORTED: usize = 200_000;
+/// An inventory starts again when it has twice as many events as the queue, and this many more.
+const MAX_SURPLUS: usize = 4_096;
 
-/// The events that a session has had in its queue since a merge began.
+/// The events that a session has had in its queue since the inventory began.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
+    began: Time,
     /// The highest sequence number that has been examined.
     examined: u64,
     /// The position of each event, and its time of publication in microseconds of the session clock.
     events: BTreeMap<EventId, (Position, i128)>,
     pub(super) is_reading: bool,
-    /// Whether events have been added since the queue was last sorted.
+    /// Whether late events have been added since the queue was last sorted.
     is_unsorted: bool,
+}
+
+impl Inventory {
+    /// Whether an event may belong before the end of the queue. A new one must not cost a sort of the whole queue.
+    fn is_late(&self, event: &SessionDelivery, now: Time) -> bool {
+        let next = self.events.range(event.id..).next();
+        now.since(self.began) <= event.age || next.is_some_and(|(id, _)| id.origin == event.id.origin)
+    }
 }
 
 /// Sorts events by their time of publication. That time is approximate, so the ids decide within each origin.
@@ -48,7 +59,9 @@ impl SessionStore {
     /// Brings a session's inventory up to date. After `false`, the session is reported as ready when it can continue.
     pub(crate) fn take_inventory(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) -> bool {
         let (now, is_logging) = (journal.session_clock(cx).as_micros().cast_signed(), journal.is_logging());
-        let mut inventory = self.queues.inventories.remove(name).unwrap_or_default();
+        let limit = 2 * journal.session(name).map_or(0, |session| session.queue.len()) + MAX_SURPLUS;
+        let kept = self.queues.inventories.remove(name).filter(|it| it.is_unsorted || it.events.len() <= limit);
+        let mut inventory = kept.unwrap_or_else(|| Inventory { began: cx.now, ..Inventory::default() });
         let mut missing = None;
         while let Some((sequence, at)) = journal.session(name).and_then(|it| it.first_from(inventory.examined + 1)) {
             if let Some(body) = self.queues.cached(at) {
@@ -75,6 +88,24 @@ impl SessionStore {
         self.queues.inventories.remove(name);
     }
 
+    /// Forgets which events a session has had, because it ends or hands them to another.
+    pub(crate) fn forget_merges(&mut self, name: &str) {
+        self.drop_inventory(name);
+        self.overlaps.end(name);
+    }
+
+    /// Removes the sessions that have inherited an event from its audience.
+    pub(crate) fn exclude_heirs(&mut self, id: EventId, audience: &mut Audience, now: Time) {
+        if self.overlaps.is_empty() {
+            return;
+        }
+        let Audience { queued, passing, excluded } = audience;
+        let excluded_name = |name: &str| Arc::from(format!("{SESSION_NAME_PREFIX}{name}"));
+        // A session whose subscription is too young to queue the event still needs the inherited copy.
+        passing.retain(|name| excluded.contains(&excluded_name(name)) || self.overlaps.admit(name, id, now));
+        excluded.extend(queued.extract_if(.., |name| !self.overlaps.admit(name, id, now)).map(|it| excluded_name(&it)));
+    }
+
     /// Queues the events that the session's complete inventory lacks. The queue's limit does not apply if there is a
     /// log, because the events have been accepted for the client already.
     pub(super) fn queue_merged(
@@ -86,8 +117,8 @@ impl SessionStore {
     ) {
         let cx = &mut net.cx;
         let Some(inventory) = self.queues.inventories.get_mut(name) else { return };
-        events.retain(|event| !inventory.events.contains_key(&event.id));
-        inventory.is_unsorted |= !events.is_empty();
+        events.retain(|event| self.overlaps.admit(name, event.id, cx.now) && !inventory.events.contains_key(&event.id));
+        inventory.is_unsorted |= events.iter().any(|event| inventory.is_late(event, cx.now));
         let (mut positions, mut bodies) = (Vec::new(), Vec::new());
         for SessionDelivery { id, event, age, is_durable, .. } in events {
             let body = Body { id, event: event.unshared(), stored: cx.uptime(), age, is_durable };

@@ -9,6 +9,7 @@
 mod compat;
 mod edits;
 mod merge;
+mod overlap;
 mod queue;
 
 pub(crate) use queue::Body;
@@ -22,6 +23,7 @@ use crate::interest::Network;
 use crate::streams::journal::{Journal, Session, SessionRecord, Step, certain_absence, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
+use overlap::Overlaps;
 use queue::Queues;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,6 +57,7 @@ pub(crate) struct SessionStore {
     unstored_bytes: usize,
     alarms: BTreeSet<(Duration, Arc<str>)>,
     queues: Queues,
+    pub(crate) overlaps: Overlaps,
     /// The pending reads by number, each with its session and the position of the queued event.
     reads: BTreeMap<u64, (Arc<str>, Position)>,
     /// Whether a session has published in this incarnation.
@@ -263,7 +266,7 @@ impl SessionStore {
         self.bytes -= session.bytes;
         self.set_due(name, &mut session, None);
         self.stop_delivering(name);
-        self.drop_inventory(name);
+        self.forget_merges(name);
         for (_, at) in &session.queue {
             self.queues.release(*at);
         }

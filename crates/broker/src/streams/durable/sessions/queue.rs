@@ -336,7 +336,9 @@ impl SessionStore {
 
     /// Offers the sessions a durable event of this broker that has just been appended.
     pub(crate) fn offer_published(&mut self, at: Position, event: &Event, journal: &mut Journal, cx: &mut Context) {
-        let Audience { queued, passing, .. } = self.audience(event, true, Time(u64::MAX), journal, cx);
+        let mut audience = self.audience(event, true, Time(u64::MAX), journal, cx);
+        self.exclude_heirs(cx.own_id(at), &mut audience, cx.now);
+        let Audience { queued, passing, .. } = audience;
         if !queued.is_empty() || !passing.is_empty() {
             let (id, event) = (cx.own_id(at), event.clone());
             let body = Body { id, event, stored: cx.uptime(), age: Duration::ZERO, is_durable: true };

@@ -20,7 +20,7 @@ use super::{Key, Progress, Replay, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::envelope::reserved::RETAINED_CLIENT;
-use crate::envelope::{ArchiveEntry, EntryKind, Stream};
+use crate::envelope::{ArchiveEntry, EntryKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
@@ -87,7 +87,7 @@ impl Replays {
             Target::Client => key.0 != RETAINED_CLIENT,
             Target::Feed(leaf, _) | Target::Relay(leaf, _) => net.supports(leaf, Capability::Bookmarks),
             Target::Audit(_) => true,
-            Target::Archive => false,
+            Target::Archive | Target::RollCall => false,
         };
         let is_useful = self.archive.is_active() || given.contains_key(&net.cx.identity.id);
         (is_able && is_useful).then(|| Reading { sent: given.clone(), given, ..Reading::default() })
@@ -124,8 +124,13 @@ impl Replays {
             return source == net.cx.identity.id || net.router.topology().link_state(source).is_some();
         }
         let (at, is_covered) = (self.archive.stored_head(source, base.journal), self.archive.covers(source));
+        // An archive learns of a restore late, or never if it is turned off.
+        let is_abandoned = base.readers.is_above_offer(source, at)
+            || is_same_run(at, progress.abandoned)
+            || !is_same_run(at, progress.offset)
+                && replay.trails.get(&source).is_some_and(|trail| trail.positions().any(|end| is_same_run(at, end)));
         let applies = match progress.offset == Position::default() {
-            false => !head.has_diverged,
+            false => !head.has_diverged && !is_abandoned,
             true if head.has_diverged => reading.relies_on_bookmark,
             true => is_covered || reading.relies_on_bookmark || net.cx.uptime().since(head.stored) <= window,
         };
@@ -191,6 +196,16 @@ impl Replays {
         let is_old = if is_feed { age.running } else { age.total() } > replay.window_length(net.cx.now);
         let Some(reading) = &mut replay.reading else { return };
         let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::after(Position::default()));
+        let head = index.head(source).at;
+        if head < progress.offset && base.readers.is_above_offer(source, progress.offset) {
+            // The archive has never had the replay's run, which a restore has abandoned. The source leads it back.
+            if self.archive.covers(source) && reading.detached.insert(source) {
+                replay.sources.insert(source, Progress { is_live: false, ..progress });
+                self.update_askers(key);
+                self.check_replay_soon(key, &mut net.cx);
+            }
+            return;
+        }
         let is_read = via.and_then(|via| Some(index.is_read_elsewhere(item.at, via, *reading.given.get(&via.0)?)));
         let is_ordered =
             !index.head(source).has_diverged || reading.relies_on_bookmark && progress.offset == Position::default();
