@@ -19,7 +19,7 @@ use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{core_of, event_id, gap_of};
+use crate::streams::shared::{FOREVER, core_of, event_id, gap_of};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -51,6 +51,8 @@ pub(super) struct Relays {
 pub(crate) struct Relay {
     state: RelayState,
     requested_at: Time,
+    /// How much further than the window the request reaches back, because the core broker measures from its arrival.
+    margin: Duration,
     /// The number of the current request, or 0 before the first.
     number: u64,
     received: u64,
@@ -263,10 +265,12 @@ impl Replays {
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
         let is_backfill = self.is_backfill(key.0);
         let Some(replay) = self.replays.get_mut(key) else { return };
-        // The margin covers the request's way to the core. Events that it adds are skipped here.
-        let since = replay.window_length(net.cx.now) + request_timeout(net);
+        let window = replay.window_length(net.cx.now);
         let filter = Filter::clone(&replay.filter);
         let Some(relay) = &mut replay.relay else { return };
+        // The events that the margin adds are skipped here.
+        relay.margin = relay.margin.max(request_timeout(net));
+        let since = window + relay.margin;
         let flag = if is_backfill || replay.asks_leaves && !replay.is_caught_up { 0 } else { LIVE_RELAY_BIT };
         let number = FIRST_RELAY_NUMBER + flag + self.relays.requests;
         self.relays.requests += 1;
@@ -313,6 +317,11 @@ impl Replays {
         };
         let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
         if number != relay.received + 1 {
+            return self.request_relay(&key, net);
+        }
+        if number == 1 && window < FOREVER && now.since(relay.requested_at) > relay.margin {
+            // The request may have arrived so late that the relay begins after the start of the window.
+            relay.margin = 2 * now.since(relay.requested_at);
             return self.request_relay(&key, net);
         }
         (relay.received, relay.active_at) = (number, now);

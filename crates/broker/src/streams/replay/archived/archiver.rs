@@ -83,7 +83,7 @@ impl Replays {
         self.fetch_for_replay(&key(), source, base, net);
     }
 
-    /// Archives the position that this broker has read of a leaf that leaves. It may follow the last event.
+    /// Archives the position that this broker has read of a leaf. It may follow the last event that has not expired.
     pub(crate) fn archive_last_position(&mut self, source: BrokerId, base: &Base) {
         let progress = self.replays.get(&key()).and_then(|archiver| archiver.sources.get(&source));
         if let Some((progress, cursor)) = progress.zip(base.readers.cursors().get(&(source, Stream::Durable)))

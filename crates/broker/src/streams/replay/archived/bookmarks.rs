@@ -73,7 +73,7 @@ impl Replays {
         let is_backfill = self.is_backfill(key.0);
         let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
         let (is_live, own) = (reading.phase == Phase::Live, net.cx.identity.id);
-        let is_complete = reading.detached.iter().all(|it| base.readers.is_source_retired(*it, base.journal, &net.cx));
+        let is_complete = reading.detached.keys().all(|it| base.readers.is_source_retired(*it, base.journal, &net.cx));
         let at = if is_live { Some(self.archive.last()) } else { reading.at.filter(|_| reading.phase != Phase::New) };
         let Some(at) = at.filter(|_| is_complete && !is_backfill && !matches!(target, Target::Audit(_))) else {
             return;

@@ -43,7 +43,7 @@ pub(super) struct Reading {
     sent: Bookmark,
     /// Whether only a bookmark tells how far the receiver has read.
     relies_on_bookmark: bool,
-    detached: BTreeSet<BrokerId>,
+    detached: BTreeMap<BrokerId, Detachment>,
     /// Whether it asks the covered sources too.
     pub(super) asks_all: bool,
     /// The sources of which the receiver names positions.
@@ -63,6 +63,22 @@ enum Phase {
     Live,
 }
 
+/// The reason for which a replay fetches from a covered source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Detachment {
+    /// The archive lacks some of its events.
+    Incomplete,
+    /// The source is only faster, so its absence is no loss.
+    Shortcut,
+}
+
+impl Reading {
+    /// Detaches a source of which the archive lacks events, and returns whether it was attached.
+    fn detach(&mut self, source: BrokerId) -> bool {
+        self.detached.insert(source, Detachment::Incomplete).is_none()
+    }
+}
+
 impl Replay {
     /// Whether the replay gets a source's events from that source.
     pub(super) fn asks(&self, source: BrokerId, archive: &Archive) -> bool {
@@ -70,7 +86,7 @@ impl Replay {
             (Target::Archive, _) => self.sources.contains_key(&source),
             (Target::Audit(_), _) => false,
             (_, None) => true,
-            (_, Some(it)) => it.asks_all || !archive.covers(source) || it.detached.contains(&source),
+            (_, Some(it)) => it.asks_all || !archive.covers(source) || it.detached.contains_key(&source),
         }
     }
 
@@ -119,7 +135,9 @@ impl Replays {
             progress.offset = progress.offset.max(head.at);
             return self.archive.is_settled() || base.sources.has_whole_stream((source, Stream::Durable));
         }
-        let Some(reading) = replay.reading.as_ref().filter(|it| !it.detached.contains(&source)) else { return true };
+        let Some(reading) = replay.reading.as_ref().filter(|it| !it.detached.contains_key(&source)) else {
+            return true;
+        };
         if reading.phase != Phase::Live {
             return source == net.cx.identity.id || net.router.topology().link_state(source).is_some();
         }
@@ -145,7 +163,7 @@ impl Replays {
             it.offset >= self.archive.stored_head(source, base.journal)
                 || base.journal.archive().head(source).has_diverged
         };
-        if sources.get(&source).is_some_and(has_head) && reading.detached.remove(&source) {
+        if sources.get(&source).is_some_and(has_head) && reading.detached.remove(&source).is_some() {
             self.update_askers(key);
         }
     }
@@ -210,24 +228,24 @@ impl Replays {
             return;
         } else if !is_ordered {
             // The source brings this entry instead. Until then, a bookmark would claim that the replay has passed it.
-            if progress.offset == Position::default() && !progress.is_live && reading.detached.insert(source) {
+            if progress.offset == Position::default() && !progress.is_live && reading.detach(source) {
                 self.update_askers(key);
             }
             return;
         }
         // A replay that has read into a deleted range may have all its events.
         if kind == EntryKind::Missing || kind == EntryKind::Gap(None) && previous < progress.offset {
-            if reading.detached.insert(source) {
+            if reading.detach(source) {
                 progress.offset = progress.offset.max(previous);
             }
             replay.sources.insert(source, Progress { is_live: false, ..progress });
             self.update_askers(key);
             return self.check_replay_soon(key, &mut net.cx);
         }
-        // A client gets what the archive has of an absent source, and a feed waits for all of it.
-        let is_detached = reading.detached.contains(&source);
+        // A client gets what the archive has left of an absent source, and a feed waits for all of it.
+        let is_detached = reading.detached.contains_key(&source);
         let has_hole = is_detached && progress.offset < previous;
-        let is_awaited = if is_feed {
+        let is_awaited = if is_feed || has_hole && reading.detached[&source] == Detachment::Shortcut {
             !base.journal.is_retired(source)
         } else {
             base.readers.is_reachable(source, base.sources, net)

@@ -1,6 +1,6 @@
 //! Brings a replay to the end of the archive, from memory or with filtered reads from the log.
 
-use super::{Finding, Phase};
+use super::{Detachment, Finding, Phase};
 use crate::common::PeerFilter;
 use crate::envelope::{Stream, to_bookmark};
 use crate::interest::Network;
@@ -11,6 +11,7 @@ use crate::streams::replay::fetch::START_MARGIN;
 use crate::streams::replay::{Key, Progress, Replay, Replays, Target};
 use crate::streams::shared::{FOREVER, before};
 use crate::{After, BrokerId, Position, Time};
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ impl Replays {
             let can_ask =
                 |source: &BrokerId| !replay.target.is_feed() && base.readers.is_reachable(*source, base.sources, net);
             let (asked, absent): (Vec<_>, Vec<_>) = lagging.into_iter().partition(can_ask);
-            reading.detached.extend(asked);
+            reading.detached.extend(asked.into_iter().map(|source| (source, Detachment::Shortcut)));
             reading.at = absent.first().map(|_| Position::default());
         }
         let damaged = base.journal.archive().damaged_upto;
@@ -116,7 +117,10 @@ impl Replays {
                 self.archive.covers(source) && cursor.is_some_and(|cursor| head(source) < cursor.offset())
             });
             for &source in &self.unarchived {
-                if source != leaf && reading.detached.insert(source) {
+                if source != leaf
+                    && let Entry::Vacant(entry) = reading.detached.entry(source)
+                {
+                    entry.insert(Detachment::Shortcut);
                     let progress = sources.entry(source).or_insert(Progress::after(Position::default()));
                     progress.offset = progress.offset.max(head(source));
                     self.askers.insert(key.clone());
@@ -186,7 +190,7 @@ impl Replays {
                 && (until < head.last || !base.readers.is_source_retired(source, base.journal, &net.cx))
                 && sources.entry(source).or_insert(Progress::after(Position::default())).offset < head.at
             {
-                reading.detached.insert(source);
+                reading.detach(source);
             }
         }
         self.update_askers(key);
