@@ -11,6 +11,7 @@ use super::Sources;
 use super::outlets::Outlets;
 use super::response::Response;
 use super::source::ReaderState;
+use crate::capabilities::Capability;
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
@@ -335,7 +336,8 @@ impl Sources {
             return;
         }
         // A leaf before 0.1.4 drops the events that a lower one may not publish, so a hole at the start would recur.
-        if part.previous > fetch.position() && !fetch.items.is_empty() {
+        let may_lack_start = fetch.items.is_empty() && !net.supports(origin.0, Capability::Inquiries);
+        if part.previous > fetch.position() && !may_lack_start {
             // A message was lost on the way. The requesters learn from their next query that they must fetch again.
             return self.end_leaf_fetch(key, outlets.pacer, net);
         }
