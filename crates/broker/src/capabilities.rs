@@ -42,9 +42,7 @@ pub(crate) enum Capability {
     FeedStarts = 11,
     /// Feeds and relays that keep positions in the hubs' archives.
     Bookmarks = 17,
-    /// The signal with which a leaf broker tells its leaves of a hole in the events that it passes on.
-    Holes = 18,
-    /// A leaf's questions about the sources that were unreachable, and its narrower audits.
+    /// A leaf's questions about the sources that were unreachable, and the rechecks of its audits.
     Inquiries = 19,
 }
 

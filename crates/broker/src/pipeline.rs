@@ -22,7 +22,7 @@ use crate::requests::Requester;
 use crate::routing::SentCopies;
 use crate::sessions::{Layers, PeerKind};
 use crate::streams::Streams;
-use crate::subscribers::{ANY_TIME, DeliveryCounts};
+use crate::subscribers::{ANY_TIME, DeliveryCounts, Passage};
 use crate::{
     BrokerId, ClientId, CloseReason, EventFrame, EventId, LinkId, Mode, Notice, Purpose, Receipt, Refusal, Reply,
     RequestId, Time,
@@ -431,7 +431,10 @@ fn deliver(
     net: &mut Network,
 ) -> DeliveryCounts {
     let durable = streams.offer(id, event, net);
-    DeliveryCounts { durable, ..local.clients.deliver_published_by(id, None, event, from, ANY_TIME, net) }
+    DeliveryCounts {
+        durable,
+        ..local.clients.deliver_published_by(id, event, Passage { from, ..Passage::default() }, ANY_TIME, net)
+    }
 }
 
 /// Sends an event to the core brokers with a matching filter.

@@ -112,7 +112,6 @@ impl Context {
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)
                 .with(Capability::Bookmarks)
-                .with(Capability::Holes)
                 .with(Capability::BriefFeeds)
         } else {
             own

@@ -38,10 +38,10 @@ pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
-pub(crate) use signal::{Inquiry, Missed, Request, Signal};
+pub(crate) use signal::{Inquiry, Missed, Recheck, Request, Signal};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, Stream, StreamEnvelope,
-    StreamMessage, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,
+    StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,
 };
 pub use stream::{invites_to, invites_to_durable, is_control, is_housekeeping};
 pub use test_marks::restore_tests;

@@ -105,8 +105,8 @@ pub(super) mod signal_kind {
     pub(crate) const CONTINUE_AUDIT: u64 = 14;
     pub(crate) const ROSTER: u64 = 15;
     pub(crate) const ARCHIVE: u64 = 16;
-    pub(crate) const HOLE: u64 = 17;
-    pub(crate) const NARROW_AUDIT: u64 = 18;
+    pub(crate) const RECHECK: u64 = 17;
+    pub(crate) const NARROW_MISSED: u64 = 18;
     pub(crate) const INQUIRY: u64 = 40;
     pub(crate) const OUTCOME: u64 = 41;
     /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.

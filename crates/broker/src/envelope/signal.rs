@@ -14,7 +14,8 @@
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
 //! | audited | id |
-//! | hole | source, until |
+//! | recheck | id, source, after, the number of received events, their positions; a filter may follow |
+//! | narrow missed | as in missed |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
 //! | verdict | reader, prompt, the reader's position, the position to resume after, the end of the loss |
@@ -27,6 +28,7 @@ use super::{ArchiveMessage, content};
 use super::{RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, Position};
+use enroute_filter::Filter;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +54,50 @@ pub(crate) struct Missed {
     pub(crate) first: Position,
     /// The least age of the events.
     pub(crate) age: Duration,
+}
+
+impl Missed {
+    fn numbers(self) -> impl Iterator<Item = u64> {
+        let positions = [self.after, self.until, self.first].into_iter().flat_map(|at| [at.incarnation, at.number]);
+        [self.source.0].into_iter().chain(positions).chain([micros(self.age)])
+    }
+
+    fn read(numbers: &mut Numbers) -> Option<Missed> {
+        Some(Missed {
+            source: BrokerId(numbers.number()?),
+            after: numbers.position()?,
+            until: numbers.position()?,
+            first: numbers.position()?,
+            age: numbers.duration()?,
+        })
+    }
+}
+
+/// A leaf broker lets its audit of one source continue after a position, under a new id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Recheck {
+    pub(crate) id: Position,
+    pub(crate) source: BrokerId,
+    pub(crate) after: Position,
+    /// Later events that are no findings, in ascending order.
+    pub(crate) received: Vec<Position>,
+    /// A part of the audit's filter, which replaces it.
+    pub(crate) filter: Option<Filter>,
+}
+
+impl Recheck {
+    fn numbers(&self) -> impl Iterator<Item = u64> {
+        let Recheck { id, source, after, received, .. } = self;
+        let head = [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64];
+        head.into_iter().chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
+    }
+
+    fn read(mut numbers: Numbers) -> Option<Recheck> {
+        let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
+        let received = (0..u8::try_from(numbers.number()?).ok()?).map(|_| numbers.position()).collect::<Option<_>>()?;
+        let filter = if numbers.rest.is_empty() { None } else { Some(Filter::from_bytes(&numbers.rest).ok()?) };
+        Some(Recheck { id, source, after, received, filter })
+    }
 }
 
 /// A leaf broker asks to be notified when it has been sent the events of a source that was unreachable.
@@ -92,8 +138,9 @@ pub(crate) enum Signal {
     Hold(bool),
     /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
     Audit(FeedRequest),
-    /// Continues an audit after the position of one source, with a narrower filter.
-    NarrowAudit(FeedRequest),
+    Recheck(Box<Recheck>),
+    /// The finding of a recheck with a filter.
+    NarrowMissed(Missed),
     Missed(Missed, Option<Arc<RunScope>>),
     Inquiry(Inquiry),
     /// The events have been sent, by the message with this number, or are no longer expected.
@@ -110,8 +157,6 @@ pub(crate) enum Signal {
     },
     /// The audit with this id has reported everything.
     Audited(Position),
-    /// The next events of a source may overtake its events up to this position.
-    Hole(BrokerId, Position),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
     Standby(u64),
     /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
@@ -162,19 +207,16 @@ impl Signal {
             Signal::Credit(request, size) => (CREDIT, request.numbers().into_iter().chain([*size]).collect()),
             Signal::Hold(holds) => (HOLD, smallvec![u64::from(*holds)]),
             Signal::Audit(request) => (AUDIT, request.numbers().collect()),
-            Signal::NarrowAudit(request) => (NARROW_AUDIT, request.numbers().collect()),
+            Signal::Recheck(request) => (RECHECK, request.numbers().collect()),
             Signal::Inquiry(inquiry) => (INQUIRY, inquiry.numbers().collect()),
             Signal::Outcome { inquiry, number, is_lost } => {
                 (OUTCOME, inquiry.numbers().chain([*number, u64::from(*is_lost)]).collect())
             }
-            Signal::Missed(Missed { source, after, until, first, age }, _) => {
-                let positions = [after, until, first].into_iter().flat_map(|at| [at.incarnation, at.number]);
-                (MISSED, [source.0].into_iter().chain(positions).chain([micros(*age)]).collect())
-            }
+            Signal::Missed(missed, _) => (MISSED, missed.numbers().collect()),
+            Signal::NarrowMissed(missed) => (NARROW_MISSED, missed.numbers().collect()),
             Signal::ContinueAudit { id, source, after } => {
                 (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
             }
-            Signal::Hole(source, until) => (HOLE, smallvec![source.0, until.incarnation, until.number]),
             Signal::Audited(id) => (AUDITED, smallvec![id.incarnation, id.number]),
         }
     }
@@ -199,17 +241,9 @@ impl Signal {
             CREDIT => Signal::Credit(Request::read(&mut numbers)?, numbers.number()?),
             HOLD => Signal::Hold(numbers.number()? != 0),
             AUDIT => Signal::Audit(FeedRequest::read(numbers)?),
-            NARROW_AUDIT => Signal::NarrowAudit(FeedRequest::read(numbers)?),
-            MISSED => Signal::Missed(
-                Missed {
-                    source: BrokerId(numbers.number()?),
-                    after: numbers.position()?,
-                    until: numbers.position()?,
-                    first: numbers.position()?,
-                    age: numbers.duration()?,
-                },
-                RunScope::read(&numbers.rest),
-            ),
+            RECHECK => Signal::Recheck(Box::new(Recheck::read(numbers)?)),
+            MISSED => Signal::Missed(Missed::read(&mut numbers)?, RunScope::read(&numbers.rest)),
+            NARROW_MISSED => Signal::NarrowMissed(Missed::read(&mut numbers)?),
             INQUIRY => Signal::Inquiry(Inquiry::read(&mut numbers)?),
             OUTCOME => Signal::Outcome {
                 inquiry: Inquiry::read(&mut numbers)?,
@@ -221,7 +255,6 @@ impl Signal {
                 source: BrokerId(numbers.number()?),
                 after: numbers.position()?,
             },
-            HOLE => Signal::Hole(BrokerId(numbers.number()?), numbers.position()?),
             AUDITED => Signal::Audited(numbers.position()?),
             _ => return None,
         })

@@ -65,10 +65,16 @@ pub(crate) fn max_event_bytes() -> usize {
 }
 
 /// The body of a frame that carries an event of a stream down to a leaf broker. Only leaves of release 0.1.2 or later
-/// accept a reliable event in this form, so it can be packed.
-pub(crate) fn encode_copy_for_leaf(event: &Event, stream: Stream) -> Bytes {
-    let message = StreamMessage::Live { previous: Position::default(), event: event.as_bytes().clone() };
+/// accept a reliable event in this form, so it can be packed. Its chain takes the place of the previous position,
+/// which leaves before 0.1.4 ignore.
+pub(crate) fn encode_copy_for_leaf(event: &Event, stream: Stream, chain: Option<Position>) -> Bytes {
+    let message = StreamMessage::Live { previous: chain.unwrap_or_default(), event: event.as_bytes().clone() };
     message.encode(stream, None, stream == Stream::Reliable)
+}
+
+/// The chain that a copy from [`encode_copy_for_leaf`] names.
+pub(crate) fn chain_of_copy(previous: Position) -> Option<Position> {
+    (previous != Position::default()).then_some(previous)
 }
 
 /// Whether a body on a link to a leaf broker is a durable event from [`encode_copy_for_leaf`].
@@ -453,9 +459,10 @@ impl StreamMessage {
                     Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
                     Signal::Roster(message) => content::encode(message),
                     Signal::Archive(message) => content::encode(message),
-                    Signal::Audit(request) | Signal::NarrowAudit(request) => {
-                        for_request(&request.filter).to_bytes().to_vec()
+                    Signal::Recheck(it) => {
+                        it.filter.as_ref().map(|it| for_request(it).to_bytes().to_vec()).unwrap_or_default()
                     }
+                    Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };
                 head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &rest)

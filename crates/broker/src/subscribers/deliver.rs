@@ -7,10 +7,26 @@ use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::routing::SentCopies;
-use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, Time};
+use crate::{ClientId, Delivery, EventFrame, EventId, LinkId, Position, Time};
 use enroute_filter::Event;
 use smallvec::smallvec;
 use std::collections::BTreeSet;
+
+/// The way by which an event has reached this broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Passage {
+    pub(crate) stream: Option<Stream>,
+    /// The link to a leaf that has the event already.
+    pub(crate) from: Option<LinkId>,
+    /// The chain of pushed events that it belongs to, if it has only passed between leaves.
+    pub(crate) chain: Option<Position>,
+}
+
+impl Passage {
+    pub(crate) fn of(stream: Stream) -> Passage {
+        Passage { stream: Some(stream), ..Passage::default() }
+    }
+}
 
 /// The recipients of an event at this broker.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,14 +52,12 @@ impl DeliveryCounts {
 }
 
 impl Clients {
-    /// Delivers an event that was published no later than `latest`, and skips the subscriptions created after that. The
-    /// event is not sent back on the link `from`.
+    /// Delivers an event that was published no later than `latest`, and skips the subscriptions created after that.
     pub(crate) fn deliver_published_by(
         &mut self,
         id: EventId,
-        stream: Option<Stream>,
         event: &Event,
-        from: Option<LinkId>,
+        passage: Passage,
         latest: Time,
         net: &mut Network,
     ) -> DeliveryCounts {
@@ -52,7 +66,7 @@ impl Clients {
         let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
         if !leaves.is_empty() {
-            send_to_leaves(leaves, id, stream, event, from, &mut reached, net);
+            send_to_leaves(leaves, id, event, passage, &mut reached, net);
         }
         reached
     }
@@ -61,18 +75,17 @@ impl Clients {
     pub(crate) fn deliver_except(
         &mut self,
         id: EventId,
-        stream: Option<Stream>,
         event: &Event,
-        from: Option<LinkId>,
+        passage: Passage,
         skipped: &BTreeSet<ClientId>,
         net: &mut Network,
     ) -> DeliveryCounts {
         if skipped.is_empty() {
-            return self.deliver_published_by(id, stream, event, from, ANY_TIME, net);
+            return self.deliver_published_by(id, event, passage, ANY_TIME, net);
         }
         let others = self.deliver_if(id, event, |client, _| !skipped.contains(&client), &mut net.cx);
         let mut reached = DeliveryCounts { clients: others + skipped.len(), ..DeliveryCounts::default() };
-        send_to_leaves(self.index.matches(event).1.into_iter().collect(), id, stream, event, from, &mut reached, net);
+        send_to_leaves(self.index.matches(event).1.into_iter().collect(), id, event, passage, &mut reached, net);
         reached
     }
 
@@ -98,19 +111,18 @@ impl Clients {
 
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
     /// recognise the duplicate.
-    pub(crate) fn repeat_to_leaves(&mut self, id: EventId, stream: Stream, event: &Event, net: &mut Network) {
+    pub(crate) fn repeat_to_leaves(&mut self, id: EventId, event: &Event, passage: Passage, net: &mut Network) {
         let mut leaves: Vec<LinkId> = self.index.matches(event).1.into_iter().collect();
         leaves.retain(|link| net.interest.leaves.capabilities(*link).supports(Capability::Signals));
-        send_to_leaves(leaves, id, Some(stream), event, None, &mut DeliveryCounts::default(), net);
+        send_to_leaves(leaves, id, event, passage, &mut DeliveryCounts::default(), net);
     }
 }
 
 fn send_to_leaves(
     mut leaves: Vec<LinkId>,
     id: EventId,
-    stream: Option<Stream>,
     event: &Event,
-    from: Option<LinkId>,
+    Passage { stream, from, chain }: Passage,
     reached: &mut DeliveryCounts,
     net: &mut Network,
 ) {
@@ -130,7 +142,7 @@ fn send_to_leaves(
             Stream::Durable => net.interest.leaves.control_capable_leaf(link).is_some(),
         };
         let event = match stream.filter(is_understood) {
-            Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream)).clone(),
+            Some(stream) => in_stream.get_or_insert_with(|| encode_copy_for_leaf(event, stream, chain)).clone(),
             None => event.as_bytes().clone(),
         };
         let frame = EventFrame { hop_limit: 0, destinations: smallvec![leaf], id, event };

@@ -8,7 +8,7 @@ mod names;
 mod owners;
 mod retrieving;
 
-pub(crate) use deliver::DeliveryCounts;
+pub(crate) use deliver::{DeliveryCounts, Passage};
 pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 

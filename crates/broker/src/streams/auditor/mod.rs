@@ -7,6 +7,7 @@
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
+//! 6. A finding waits while this broker catches up with its source, because the leaf may still get that event.
 
 mod scope;
 #[cfg(test)]
@@ -26,12 +27,12 @@ use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
 use crate::envelope::RunScope;
 use crate::envelope::{
-    FeedRequest, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage,
+    FeedRequest, FetchResponse, FetchStatus, Missed, Origin, Recheck, Request, Signal, Stream, StreamMessage,
     has_reserved_constraint,
 };
 use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,8 @@ const DISCOVERY_TIME: Duration = Duration::from_secs(15);
 pub(crate) struct Auditor {
     /// The pending fetches, by number.
     fetches: BTreeMap<u64, AuditFetch>,
+    /// The first missed event of each fetch to which rule 6 applies.
+    findings: BTreeMap<(Origin, u64), Position>,
     /// The latest audit of each attached leaf.
     latest: BTreeMap<(BrokerId, Stream), Progress>,
     /// The gaps for the attached leaves, each with the latest time at which its events were published.
@@ -108,8 +111,10 @@ impl Audit {
 #[derive(Clone, Debug)]
 struct AuditFetch {
     audit: Arc<Audit>,
-    /// The audit's filter, unless the leaf has narrowed it.
-    filter: Arc<PeerFilter>,
+    /// The part of the audit's filter to which the leaf has narrowed it.
+    narrow_filter: Option<Arc<PeerFilter>>,
+    /// The events after `after` that the leaf has too.
+    received: Vec<Position>,
     origin: Origin,
     /// The leaf has the events up to here.
     after: Position,
@@ -127,6 +132,10 @@ struct AuditFetch {
 }
 
 impl AuditFetch {
+    fn filter(&self) -> &PeerFilter {
+        self.narrow_filter.as_ref().unwrap_or(&self.audit.filter)
+    }
+
     fn new(audit: &Arc<Audit>, origin: Origin, readers: &Readers, cx: &Context) -> AuditFetch {
         let interruption = readers.cursors().get(&origin).and_then(|it| it.interruption_at(audit.start()));
         let (after, lead) = match (audit.positions.get(&origin.0), interruption) {
@@ -141,7 +150,8 @@ impl AuditFetch {
             lead,
             audit: audit.clone(),
             origin,
-            filter: audit.filter.clone(),
+            narrow_filter: None,
+            received: Vec::new(),
             after,
             scanned: after,
             lost_until: Position::default(),
@@ -263,57 +273,35 @@ impl Auditor {
         }
     }
 
-    /// Looks for the next match after an event that the leaf has.
+    /// Looks for the next match in one source after an event that the leaf has, if the audit has room for that.
     pub(super) fn continue_audit(
         &mut self,
         leaf: BrokerId,
-        origin: Origin,
-        id: Position,
-        after: Position,
-        base: &mut Base,
-        net: &mut Network,
-    ) {
-        if let Some(fetch) = self.continuation(leaf, origin, [id, after], base.readers, &net.cx) {
-            let number = self.register_audit_fetch(fetch, base.readers);
-            self.send_audit_fetch(number, base, net);
-        }
-    }
-
-    /// Looks for the next event of one source that matches a part of the audit's filter.
-    pub(super) fn narrow_audit(
-        &mut self,
-        leaf: BrokerId,
         stream: Stream,
-        request: FeedRequest,
+        Recheck { id, source, after, received, filter }: Recheck,
         base: &mut Base,
         net: &mut Network,
     ) {
-        if let [(source, after)] = request.after[..]
-            && !request.filter.conjunctions().iter().any(has_reserved_constraint)
-            && let Some(mut fetch) =
-                self.continuation(leaf, (source, stream), [request.feed, after], base.readers, &net.cx)
-        {
-            fetch.filter = Arc::new(PeerFilter::new(Arc::new(request.filter)));
-            let number = self.register_audit_fetch(fetch, base.readers);
-            self.send_audit_fetch(number, base, net);
-        }
+        let (origin, cursors) = ((source, stream), base.readers.cursors());
+        let is_valid = (source == net.cx.identity.id || cursors.contains_key(&origin))
+            && !filter.iter().flat_map(Filter::conjunctions).any(has_reserved_constraint);
+        // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
+        let has_room = |it: &&mut Progress| it.pending <= 2 * cursors.len() + 3;
+        let Some(progress) = self.latest.get_mut(&(leaf, stream)).filter(|it| is_valid && has_room(it)) else { return };
+        progress.id = id;
+        let narrow_filter = filter.map(|filter| Arc::new(PeerFilter::new(Arc::new(filter))));
+        let fetch = AuditFetch::new(&progress.audit, origin, base.readers, &net.cx);
+        let fetch = AuditFetch { after, scanned: after, lead: None, received, narrow_filter, ..fetch };
+        let number = self.register_audit_fetch(fetch, base.readers);
+        self.send_audit_fetch(number, base, net);
     }
 
-    /// Gives a leaf's audit a new id, and returns a further fetch for it if there is room.
-    fn continuation(
-        &mut self,
-        leaf: BrokerId,
-        origin: Origin,
-        [id, after]: [Position; 2],
-        readers: &Readers,
-        cx: &Context,
-    ) -> Option<AuditFetch> {
-        let is_known = origin.0 == cx.identity.id || readers.cursors().contains_key(&origin);
-        // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
-        let max_pending = 2 * readers.cursors().len() + 3;
-        let progress = self.latest.get_mut(&(leaf, origin.1)).filter(|it| is_known && it.pending <= max_pending)?;
-        progress.id = id;
-        Some(AuditFetch { after, scanned: after, lead: None, ..AuditFetch::new(&progress.audit, origin, readers, cx) })
+    /// Reports the findings that have waited until this broker has caught up with a stream.
+    pub(super) fn release_findings(&mut self, origin: Origin, base: &mut Base, net: &mut Network) {
+        let released: Vec<_> = self.findings.extract_if((origin, 0)..=(origin, u64::MAX), |_, _| true).collect();
+        for ((_, number), first) in released {
+            self.report_missed(number, Some(first), base, net);
+        }
     }
 
     /// Extends the audits to a stream that this run has read to its end for the first time.
@@ -391,15 +379,13 @@ impl Auditor {
     }
 
     fn send_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
-        let Some(AuditFetch { origin, audit, filter, scanned: after, lead, .. }) =
-            self.check_audit_fetch(number, base, net)
-        else {
-            return;
-        };
+        let Some(fetch) = self.check_audit_fetch(number, base, net) else { return };
+        let AuditFetch { origin, ref audit, scanned: after, lead, .. } = fetch;
         let (proxy, fetch_id) = (base.readers.proxy_or_source(origin), net.cx.own_position(number));
         // The source measures from the arrival of the fetch. The events that the margin adds are skipped by their age.
         let margin = net.retry_delay(origin.0, MIN_TRANSIT_MARGIN);
-        let (since, filter) = (audit.age(&net.cx) + lead.unwrap_or_default() + margin, filter.requested.clone());
+        let (since, filter) =
+            (audit.age(&net.cx) + lead.unwrap_or_default() + margin, fetch.filter().requested.clone());
         if proxy == net.cx.identity.id {
             base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net);
         } else {
@@ -411,14 +397,15 @@ impl Auditor {
     fn on_audit_response(&mut self, part: &FetchResponse, base: &mut Base, net: &mut Network) {
         let number = part.fetch_id.number;
         let Some(fetch) = self.fetches.get_mut(&number) else { return };
-        if part.downtime().is_some() {
+        if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
             return;
         } else if part.previous > fetch.scanned {
             return self.repeat_audit_fetch(number, base, net);
         }
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
-        let is_match = event.is_some_and(|event| fetch.filter.may_match(&event));
+        let is_match =
+            event.is_some_and(|event| fetch.filter().may_match(&event)) && !fetch.received.contains(&part.at);
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
         match part.status {
             FetchStatus::Gap if is_recent => {
@@ -433,6 +420,14 @@ impl Auditor {
                 let origin = fetch.origin;
                 base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
                 self.close_audit_fetch(number, base.pacer, net);
+            }
+            FetchStatus::Continues
+                if is_match && is_recent && base.readers.is_behind(fetch.origin, base.sources, net) =>
+            {
+                // The answer to an earlier query can still repeat the fetch.
+                fetch.scanned = part.previous.max(fetch.after);
+                self.findings.insert((fetch.origin, number), part.at);
+                base.readers.cancel_fetch(fetch.origin, number, base.sources, base.pacer, net);
             }
             FetchStatus::Continues if is_match && is_recent => self.report_missed(number, Some(part.at), base, net),
             FetchStatus::Continues | FetchStatus::Gap => {}
@@ -457,6 +452,17 @@ impl Auditor {
     pub(super) fn on_audit_due(&mut self, number: u64, base: &mut Base, net: &mut Network) {
         if let Some(audit) = self.held.remove(&number) {
             return self.hold_while_starting(audit, base, net);
+        }
+        if let Some(fetch) = self.fetches.get(&number)
+            && let Some(&first) = self.findings.get(&(fetch.origin, number))
+        {
+            let recently = before(net.cx.now, AUDIT_TIMEOUT);
+            let progresses = net.cx.now < fetch.deadline
+                || base.readers.cursors().get(&fetch.origin).is_some_and(|it| it.is_active_since(recently));
+            return match progresses && base.readers.is_behind(fetch.origin, base.sources, net) {
+                true => net.cx.timers.set(Timer::CheckAudit(number), Some(net.cx.now + RESPONSE_SILENCE)),
+                false => self.report_missed(number, Some(first), base, net),
+            };
         }
         let Some(AuditFetch { origin, .. }) = self.check_audit_fetch(number, base, net) else { return };
         let (proxy, request) = (base.readers.proxy_or_source(origin), Request::Replay(net.cx.own_position(number)));
@@ -489,8 +495,11 @@ impl Auditor {
         let (first, age) = (first.unwrap_or_default(), net.cx.now.since(requested_at));
         let until = until.max(first).max(lost_until).max(loss.unwrap_or_default());
         let missed = Missed { source: origin.0, after, until, first, age };
-        let scope = scope::of_finding(leaf, origin, missed, base, net).map(Arc::new);
-        base.pacer.send_signal(leaf, (leaf, origin.1), Signal::Missed(missed, scope), net);
+        let signal = match fetch.narrow_filter {
+            Some(_) => Signal::NarrowMissed(missed),
+            None => Signal::Missed(missed, scope::of_finding(leaf, origin, missed, base, net).map(Arc::new)),
+        };
+        base.pacer.send_signal(leaf, (leaf, origin.1), signal, net);
         base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
         self.close_audit_fetch(number, base.pacer, net);
     }
@@ -498,6 +507,7 @@ impl Auditor {
     fn close_audit_fetch(&mut self, number: u64, pacer: &mut Pacer, net: &mut Network) {
         net.cx.timers.set(Timer::CheckAudit(number), None);
         let Some(AuditFetch { audit, origin, .. }) = self.fetches.remove(&number) else { return };
+        self.findings.remove(&(origin, number));
         self.count_down(audit.leaf, origin.1, pacer, net);
     }
 
@@ -516,6 +526,7 @@ impl Auditor {
         self.held.retain(|_, audit| *audit != (leaf, stream));
         let ended = self.fetches.extract_if(.., |_, fetch| (fetch.audit.leaf, fetch.origin.1) == (leaf, stream));
         for (number, fetch) in ended.collect::<Vec<_>>() {
+            self.findings.remove(&(fetch.origin, number));
             net.cx.timers.set(Timer::CheckAudit(number), None);
             base.readers.cancel_fetch(fetch.origin, number, base.sources, base.pacer, net);
         }

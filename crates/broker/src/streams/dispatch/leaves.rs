@@ -4,12 +4,13 @@ use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Waiter;
 use crate::envelope::reserved::is_internal_client;
-use crate::envelope::{Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, is_packed};
+use crate::envelope::{Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, chain_of_copy, is_packed};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::auditor::send_to_leaves;
 use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::leaf::Concerned;
 use crate::streams::replay::{Relayed, is_relay};
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
@@ -70,14 +71,14 @@ impl Streams {
         let own = net.cx.own_stream(stream);
         let message = match message {
             StreamMessage::SharedFeedEvent { feed, number, age, event } => {
-                self.on_copy_from_parent(stream, frame.id, event.clone(), local, net);
+                self.on_copy_from_parent(stream, frame.id, event.clone(), None, local, net);
                 StreamMessage::FeedEvent { feed, number, age, event }
             }
             other => other,
         };
         match message {
-            StreamMessage::Live { event, .. } if named.is_none() => {
-                self.on_copy_from_parent(stream, frame.id, event, local, net)
+            StreamMessage::Live { event, previous } if named.is_none() => {
+                self.on_copy_from_parent(stream, frame.id, event, chain_of_copy(previous), local, net)
             }
             StreamMessage::FeedEvent { feed, number, age, event } if is_relay(feed) => {
                 self.replays.on_relayed(
@@ -139,10 +140,21 @@ impl Streams {
     }
 
     /// Handles the finding of an audit.
-    pub(super) fn on_missed(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
-        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
+    pub(super) fn on_missed(
+        &mut self,
+        stream: Stream,
+        missed: Missed,
+        concerned: Concerned,
+        local: &Recipients,
+        net: &mut Network,
+    ) {
+        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
+        else {
+            return;
+        };
         // Even a finding without an end includes the events of this leaf's own outage, which only a retrieval brings.
         if stream == Stream::Reliable {
+            self.leaf_streams.note_reported(stream, missed, net);
             return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
         self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
@@ -150,8 +162,13 @@ impl Streams {
         let clients = local.clients.subscribed_by(latest, |_| true).into_iter();
         let (retrieving, mut others): (Vec<_>, Vec<_>) =
             clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
-        if missed.first != Position::default() && self.leaf_streams.narrow_audit(gap.after, &mut self.pacer, net) {
+        if concerned == Concerned::Any
+            && missed.first != Position::default()
+            && self.leaf_streams.narrow_audit(gap.after, &mut self.pacer, net)
+        {
             others.retain(|client| is_internal_client(*client));
+        } else {
+            self.leaf_streams.note_reported(stream, missed, net);
         }
         report(gap, Cause::Loss, Audience::of(others), &mut net.cx);
         if gap.is_unreachable() {
@@ -161,7 +178,10 @@ impl Streams {
 
     /// Handles a gap of the core broker. Feeds and relays have their own gaps for durable events.
     fn on_gap_from_parent(&mut self, stream: Stream, missed: Missed, local: &Recipients, net: &mut Network) {
-        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, &mut self.pacer, net) else { return };
+        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, Concerned::Any, &mut self.pacer, net)
+        else {
+            return;
+        };
         let (cause, cx) = (Cause::of(gap, stream), &mut net.cx);
         match stream {
             Stream::Reliable => self.report_reliable_gap(gap, cause, latest, local, cx),
@@ -297,29 +317,12 @@ impl Streams {
         if let StreamMessage::Live { event, previous } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
         {
-            if self.leaf_streams.note_hole((frame.id.origin, stream), *previous, &net.cx) && stream == Stream::Durable {
-                self.on_hole(frame.id.origin, *previous, local, net);
-            }
-            if self.leaf_streams.accept_in_transit(frame.id, stream, *previous, net) {
-                self.deliver_at_leaf(frame.id, stream, &event, Some(link), local, net);
-            }
+            self.on_event_in_transit(link, (frame.id, stream), *previous, &event, local, net);
             if net.interest.has_old_parent() {
                 net.interest.send_event_up(frame.id, hop_limit, &event, &mut net.cx);
             }
         }
         net.interest.forward_up(EventFrame { hop_limit, ..frame }, &mut net.cx);
-    }
-
-    /// Handles a hole in the durable events of a leaf of this site. It concerns the other leaves that get them from here.
-    pub(super) fn on_hole(&mut self, source: BrokerId, until: Position, local: &Recipients, net: &mut Network) {
-        self.retrieval.on_hole(source, until, &local.clients, &net.cx);
-        let leaves = &net.interest.leaves;
-        let body = StreamMessage::Signal(Signal::Hole(source, until)).to_bytes(Stream::Durable, None);
-        for (link, _, filters) in leaves.interests().filter(|(link, ..)| leaves.link_to_source(source) != Some(*link)) {
-            if leaves.stated(link).supports(Capability::Holes) && filters.iter().next().is_some() {
-                leaves.send_to_child(link, net.cx.next_control_id(), body.clone(), &mut net.cx);
-            }
-        }
     }
 
     /// Ends the streams of all leaf brokers that were reached over a link that has closed.

@@ -16,7 +16,7 @@ use super::auditor::Auditor;
 use super::base::{Base, Fetcher, base};
 use super::durable::Durables;
 use super::journal::{Deferral, Journal, OnCommit};
-use super::leaf::LeafStreams;
+use super::leaf::{Concerned, LeafStreams};
 use super::pacing::Pacer;
 use super::readers::{Readers, Supply};
 use super::replay::Replays;
@@ -26,7 +26,9 @@ use super::signals::send_verdict;
 use super::sources::{Response, Sources};
 use super::statements::{on_statement_from_core, on_statement_from_peer};
 use crate::context::Timer;
-use crate::envelope::{FetchResponse, Origin, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness};
+use crate::envelope::{
+    FetchResponse, Origin, Recheck, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
+};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::{BrokerId, EventId};
@@ -270,23 +272,24 @@ impl Streams {
             Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
             Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
             Signal::Audit(request) if is_from_leaf => self.on_audit_request(from, stream, &request, net),
-            Signal::NarrowAudit(request) if is_from_leaf => {
-                self.auditor.narrow_audit(from, stream, request, base!(self), net)
+            Signal::Recheck(request) if is_from_leaf => {
+                self.auditor.continue_audit(from, stream, *request, base!(self), net)
             }
             Signal::ContinueAudit { id, source, after } if is_from_leaf => {
-                self.auditor.continue_audit(from, (source, stream), id, after, base!(self), net)
+                let request = Recheck { id, source, after, received: Vec::new(), filter: None };
+                self.auditor.continue_audit(from, stream, request, base!(self), net)
             }
+            Signal::NarrowMissed(missed) if is_leaf => self.on_missed(stream, missed, Concerned::Plain, local, net),
             Signal::Missed(missed, scope) if is_leaf => {
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
-                self.on_missed(stream, missed, local, net)
+                self.on_missed(stream, missed, Concerned::Any, local, net)
             }
             Signal::Inquiry(inquiry) if is_from_leaf => self.on_inquiry(from, stream, inquiry, net),
             Signal::Outcome { inquiry, number, is_lost } if is_leaf => {
                 let supply = if is_lost { Supply::Lost } else { Supply::Complete };
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }
-            Signal::Hole(source, until) if is_leaf => self.on_hole(source, until, local, net),
-            Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, &net.cx),
+            Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, net),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
             Signal::Capabilities { capabilities, .. } if is_leaf => {
@@ -320,13 +323,13 @@ impl Streams {
             | Signal::Hold(_)
             | Signal::Standby(_)
             | Signal::Audit(_)
-            | Signal::NarrowAudit(_)
+            | Signal::Recheck(_)
             | Signal::ContinueAudit { .. }
             | Signal::Missed(..)
             | Signal::Inquiry(_)
             | Signal::Outcome { .. }
             | Signal::Audited(_)
-            | Signal::Hole(..)
+            | Signal::NarrowMissed(_)
             | Signal::Witness(_) => net.cx.counters.strays += 1,
         }
     }

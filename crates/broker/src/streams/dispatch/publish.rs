@@ -10,7 +10,7 @@ use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::{Arrival, SESSIONS_NAME, announce_home};
 use crate::streams::journal::{Matched, SessionRecord, Step};
-use crate::subscribers::{ANY_TIME, DeliveryCounts};
+use crate::subscribers::{ANY_TIME, DeliveryCounts, Passage};
 use crate::{ClientId, EventId, LinkId, Position, Refusal, RequestId};
 use bytes::Bytes;
 use enroute_filter::Event;
@@ -48,7 +48,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = net.cx.next_event_id();
-        let here = self.deliver_now(id, Some(Stream::Reliable), event, None, local, net);
+        let here = self.deliver_now(id, event, Passage::of(Stream::Reliable), local, net);
         let beyond = self.sources.publish_in_stream(Stream::Reliable, id, event, outlets!(self), net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
         net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);
@@ -72,34 +72,32 @@ impl Streams {
     fn deliver_now(
         &mut self,
         id: EventId,
-        stream: Option<Stream>,
         event: &Event,
-        from: Option<LinkId>,
+        passage: Passage,
         local: &mut Recipients,
         net: &mut Network,
     ) -> DeliveryCounts {
         let durable = self.offer(id, event, net);
-        DeliveryCounts { durable, ..local.clients.deliver_published_by(id, stream, event, from, ANY_TIME, net) }
+        DeliveryCounts { durable, ..local.clients.deliver_published_by(id, event, passage, ANY_TIME, net) }
     }
 
     /// Delivers an event of another broker's stream at a leaf. Durable subscriptions get their copy of a durable event
     /// from the feed.
-    pub(super) fn deliver_at_leaf(
+    fn deliver_at_leaf(
         &mut self,
         id: EventId,
-        stream: Stream,
         event: &Event,
-        from: Option<LinkId>,
+        passage: Passage,
         local: &mut Recipients,
         net: &mut Network,
     ) -> DeliveryCounts {
         self.durables.retained.retain_passing(id, event, &mut self.journal, &mut net.cx);
-        if stream == Stream::Reliable {
-            return self.deliver_now(id, Some(stream), event, from, local, net);
+        if passage.stream == Some(Stream::Reliable) {
+            return self.deliver_now(id, event, passage, local, net);
         }
         let awaits_audit = self.leaf_streams.unaudited_since(net).is_some();
-        let waiting = self.retrieval.on_live_event(id, event, awaits_audit, &mut local.clients, net);
-        let reached = local.clients.deliver_except(id, Some(stream), event, from, &waiting, net);
+        let waiting = self.retrieval.on_live_event(id, event, passage, awaits_audit, &mut local.clients, net);
+        let reached = local.clients.deliver_except(id, event, passage, &waiting, net);
         DeliveryCounts { durable: self.replays.offer_to_relays(id, event, net), ..reached }
     }
 
@@ -110,25 +108,55 @@ impl Streams {
         local.clients.deliver_copy(id, event, |client, _| !waiting.contains(&client), &mut net.cx);
     }
 
+    /// Records a copy for the audits and the retrieval.
+    fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, local: &Recipients, net: &Network) {
+        if self.leaf_streams.note_arrival(id, stream, passage, net) && stream == Stream::Durable {
+            self.retrieval.on_hole(id, &local.clients, &net.cx);
+        }
+    }
+
+    /// Handles an event that a lower leaf pushes to the core, and that follows the position `previous`.
+    pub(super) fn on_event_in_transit(
+        &mut self,
+        link: LinkId,
+        (id, stream): (EventId, Stream),
+        previous: Position,
+        event: &Event,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let chain = self.leaf_streams.chain_after((id.origin, stream), previous);
+        let passage = Passage { from: Some(link), chain: Some(chain), ..Passage::of(stream) };
+        self.note_arrival(id, stream, passage, local, net);
+        if self.leaf_streams.accept_in_transit(id, stream, previous, net) {
+            self.deliver_at_leaf(id, event, passage, local, net);
+        } else {
+            local.clients.repeat_to_leaves(id, event, passage, net);
+        }
+    }
+
     /// Handles a reliable or durable event from the parent.
     pub(super) fn on_copy_from_parent(
         &mut self,
         stream: Stream,
         id: EventId,
         event: Bytes,
+        chain: Option<Position>,
         local: &mut Recipients,
         net: &mut Network,
     ) {
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
+        let passage = Passage { chain, ..Passage::of(stream) };
+        self.note_arrival(id, stream, passage, local, net);
         let is_new = self.leaf_streams.accept_from_parent(id, stream, event.is_some(), &mut net.cx);
         let is_allowed =
             |event: &Event| stream == Stream::Durable || net.interest.is_authorized(id.origin, event, &mut net.cx);
         match event.filter(is_allowed) {
             Some(event) if is_new => {
-                let reached = self.deliver_at_leaf(id, stream, &event, None, local, net);
+                let reached = self.deliver_at_leaf(id, &event, passage, local, net);
                 net.cx.count_arrival(reached.total());
             }
-            Some(event) => local.clients.repeat_to_leaves(id, stream, &event, net),
+            Some(event) => local.clients.repeat_to_leaves(id, &event, passage, net),
             None => {}
         }
     }
@@ -144,7 +172,7 @@ impl Streams {
         net: &mut Network,
     ) {
         let id = net.cx.own_id(at);
-        let here = local.clients.deliver_published_by(id, Some(Stream::Durable), event, None, ANY_TIME, net);
+        let here = local.clients.deliver_published_by(id, event, Passage::of(Stream::Durable), ANY_TIME, net);
         let beyond = self.sources.publish_in_stream(Stream::Durable, id, event, outlets!(self), net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
         self.durables.deliver_stored(
@@ -184,7 +212,7 @@ impl Streams {
                 if let Some(event) = self.durables.publish_for_session(record, event.unshared(), &mut self.journal, net)
                 {
                     let id = net.cx.next_event_id();
-                    self.deliver_now(id, None, &event, None, local, net);
+                    self.deliver_now(id, &event, Passage::default(), local, net);
                     self.sources.publish_in_stream(Stream::Reliable, id, &event, outlets!(self), net);
                     local.groups.assign(id, &event, &mut local.requests, net);
                 }

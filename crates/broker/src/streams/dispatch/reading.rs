@@ -13,6 +13,7 @@ use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::CURSOR_STORE_INTERVAL;
 use crate::streams::readers::{FollowUp, GivenUp, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
+use crate::subscribers::Passage;
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -205,6 +206,10 @@ impl Streams {
     /// Marks a cursor as caught up.
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
         let first = self.readers.mark_caught_up(origin, net.cx.now);
+        self.auditor.release_findings(origin, base!(self), net);
+        if origin.1 == Stream::Durable {
+            self.replays.archive_last_position(origin.0, &base!(owned self));
+        }
         if first.in_this_run {
             self.auditor.audit_new_stream(
                 origin,
@@ -305,8 +310,9 @@ impl Streams {
             Ok(event) => {
                 let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
-                let counts =
-                    (!is_old).then(|| local.clients.deliver_published_by(id, Some(stream), &event, from, latest, net));
+                let counts = (!is_old).then(|| {
+                    local.clients.deliver_published_by(id, &event, Passage { from, ..Passage::of(stream) }, latest, net)
+                });
                 let arrival = Arrival {
                     id,
                     stream: Some(stream),

@@ -44,7 +44,7 @@ fn an_event_that_another_lane_has_overtaken_is_no_duplicate() {
     let event = Event::builder().build().expect("an event").as_bytes().clone();
     assert!(net.cx.is_new_event(id(1_000_000)));
     let seen_again = [1, 1, 1_000_000, 2_000_000].map(|number| {
-        streams.on_copy_from_parent(Stream::Durable, id(number), event.clone(), &mut local, &mut net);
+        streams.on_copy_from_parent(Stream::Durable, id(number), event.clone(), None, &mut local, &mut net);
         net.cx.counters.seen_again
     });
     assert_eq!(seen_again, [0, 1, 2, 2]);

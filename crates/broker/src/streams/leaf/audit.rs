@@ -2,60 +2,50 @@
 //!
 //! Those subscriptions get events only as they pass the leaf's core broker, which stores nothing for them. After an
 //! outage, the leaf therefore requests an **audit**. The core broker asks each source for the first matching event
-//! after the last one that the leaf received. The leaf reports a gap unless it has received that event meanwhile.
-//! If that was before the sources had its interest, it may still lack the next one, so it lets the audit continue.
-//!
-//! One audit serves all clients. If some of them retrieve missed events, a finding may concern only those, so the audit
-//! of that source continues with the filter of the others before they get a gap.
+//! after those that have [arrived](super::arrivals), and the leaf [checks](super::findings) each such finding.
 //!
 //! The gaps that a core broker reports to its own subscribers go down to its leaves too. An audit repeats those that
 //! fell into the outage.
 
 use super::LeafStreams;
+use super::arrivals::{Arrival, Arrivals, Route, Trust};
+use super::findings::Continued;
+use super::outage::{Outage, Phase, QUEUEING_MARGIN, earliest_start};
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
 use crate::envelope::reserved::is_internal_client;
-use crate::envelope::{FeedRequest, Missed, Origin, Signal, Stream, StreamMessage, is_same_run};
+use crate::envelope::{FeedRequest, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, before, core_of, event_id};
 use crate::streams::sources::Sources;
-use crate::{BrokerId, EventFrame, EventId, Gap, Position, Time};
+use crate::subscribers::Passage;
+use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_filter::Filter;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// An audit reaches back this much further than the link's timeout, for the events that were queued.
-const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
-/// It reaches back at least this much further than the oldest subscription.
+/// An audit reaches back at least this much further than the oldest subscription.
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
-/// An audit that would have to continue more often than this reports a gap instead.
-const MAX_CONTINUATIONS: u64 = 256;
 
 /// The audits of this leaf broker.
 #[derive(Debug, Default)]
 pub(super) struct Audits {
-    /// The last event that has arrived from each source, and when.
-    received: BTreeMap<Origin, (Position, Time)>,
-    /// The last event before a hole, and when the one after it arrived. Another leaf can pass that one on before the core
-    /// broker has sent its backlog, or has reported the loss of a reliable run.
-    holes: BTreeMap<Origin, (Position, Time)>,
-    /// The first event of each source since the last request.
-    resumed: BTreeMap<Origin, Position>,
-    /// The outage of each kind of stream that has not been audited yet.
-    outages: [Option<Outage>; 2],
-    last_request: u64,
-    continuations: u64,
+    pub(super) arrivals: BTreeMap<Origin, Arrivals>,
+    /// The number of changes of the path.
+    path: u64,
+    /// The latest outage of each kind of stream.
+    pub(super) outages: [Option<Outage>; 2],
+    pub(super) last_request: u64,
+    /// The time of the last request for each kind of stream.
+    requested_at: [Time; 2],
+    pub(super) continued: BTreeMap<Origin, Continued>,
     /// The filter of the clients that need gaps for durable events, if the last request has also included others.
-    plain_filter: Option<Filter>,
-    /// The streams whose audit continues with that filter.
-    narrowed: BTreeSet<Origin>,
-    /// The highest event of each source that has arrived before a lower one of its run.
-    overtaking: BTreeMap<Origin, Position>,
+    pub(super) plain_filter: Option<Filter>,
     /// The last range that each reliable stream has had reported on this path. A repeated audit can find it again.
-    reported: BTreeMap<BrokerId, [Position; 2]>,
+    pub(super) reported: BTreeMap<BrokerId, [Position; 2]>,
     /// The incarnation of the core broker that this leaf has last heard from.
     core_run: u64,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
@@ -72,20 +62,6 @@ struct HeldAudit {
     arrived: Time,
 }
 
-#[derive(Debug)]
-struct Outage {
-    /// The core broker that the leaf had. Events that reached it before `start` have arrived.
-    core: Option<BrokerId>,
-    /// Whether that broker has restarted since, and so may not know what it had yet to read.
-    has_core_restarted: bool,
-    start: Time,
-    /// The last event of each source before the outage, and the time of its arrival.
-    after: Vec<(BrokerId, Position, Time)>,
-    /// The version of the interest that the parent must acknowledge before the request is sent.
-    interest_version: Option<u64>,
-    request: u64,
-}
-
 /// The filter of the clients that get gaps, because they do not retrieve what they have missed.
 fn plain_filter(local: &Recipients) -> Option<Filter> {
     let filters =
@@ -94,98 +70,62 @@ fn plain_filter(local: &Recipients) -> Option<Filter> {
     (!wanted.is_empty()).then(|| cover(wanted, MAX_COVER_BYTES))
 }
 
-impl Outage {
-    fn audited_from(&self, stream: Stream, net: &Network) -> Time {
-        // The former core broker may have been cut off from a source for this long without reporting it.
-        let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
-        if self.core.is_none_or(|core| core == core_of(net) && !self.has_core_restarted) {
-            self.start
-        } else {
-            before(self.start, lag)
-        }
-    }
-}
-
 impl Audits {
-    /// Numbers the request that lets an audit continue after a position. The outage stays open until its answer.
-    fn continuation(&mut self, (source, stream): Origin, after: Position, cx: &Context) -> Signal {
-        self.last_request += 1;
-        if let Some(outage) = self.outages[stream as usize].as_mut().filter(|outage| outage.request != 0) {
-            outage.request = self.last_request;
+    pub(super) fn open_outage(&self, stream: Stream) -> Option<&Outage> {
+        self.outages[stream as usize].as_ref().filter(|outage| outage.is_open())
+    }
+
+    pub(super) fn arrivals_of(&mut self, origin: Origin, cx: &Context) -> &mut Arrivals {
+        if self.arrivals.len() >= cx.config.brokers && !self.arrivals.contains_key(&origin) {
+            self.arrivals.pop_first();
         }
-        let id = cx.own_position(self.last_request);
-        match self.plain_filter.clone().filter(|_| self.narrowed.contains(&(source, stream))) {
-            Some(filter) => Signal::NarrowAudit(FeedRequest {
-                feed: id,
-                since: Duration::ZERO,
-                after: vec![(source, after)],
-                filter,
-                starts: Vec::new(),
-            }),
-            None => Signal::ContinueAudit { id, source, after },
-        }
+        self.arrivals.entry(origin).or_default()
+    }
+
+    fn begin_path(&mut self) {
+        self.path += 1;
+        self.arrivals.values_mut().for_each(Arrivals::begin_path);
     }
 }
 
 impl LeafStreams {
     /// The time from which durable events may have been missed, until the audit has ended.
     pub(crate) fn unaudited_since(&self, net: &Network) -> Option<Time> {
-        Some(self.audits.outages[Stream::Durable as usize].as_ref()?.audited_from(Stream::Durable, net))
+        Some(self.audits.open_outage(Stream::Durable)?.audited_from(Stream::Durable, net))
     }
 
-    /// Records a hole, if a lower leaf's event follows a position that has not arrived here. Returns whether it does.
-    pub(crate) fn note_hole(&mut self, origin: Origin, previous: Position, cx: &Context) -> bool {
-        let last = self.audits.received.get(&origin).map_or_else(Position::default, |(last, _)| *last);
-        let is_hole = last < previous && previous.number > 0;
-        if is_hole {
-            self.audits.holes.insert(origin, (last, cx.now));
+    /// Records a copy from the parent or from a lower leaf. Returns whether it begins to overtake earlier events.
+    pub(crate) fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, net: &Network) -> bool {
+        let (audits, time) = (&mut self.audits, net.cx.now);
+        let outage = audits.outages[stream as usize].as_ref().filter(|it| it.is_open() || it.is_provisional(time));
+        let trust = match outage.map(|outage| outage.phase) {
+            None => Trust::Past,
+            Some(Phase::Audited) => Trust::Route,
+            Some(_) if passage.from.is_some() => Trust::Route,
+            // An earlier core broker would need a round trip for each single copy.
+            Some(Phase::Requested(_))
+                if !net.supports(core_of(net), Capability::Inquiries)
+                    && net.supports(core_of(net), Capability::Lineage) =>
+            {
+                Trust::Route
+            }
+            Some(_) => Trust::Nothing,
+        };
+        let horizon = outage.map_or_else(|| earliest_start(net), |outage| outage.audited_from(stream, net));
+        let route = Route { path: passage.from.is_none().then_some(audits.path), chain: passage.chain };
+        let arrivals = audits.arrivals_of((id.origin, stream), &net.cx);
+        let has_seen = |at| net.cx.has_seen_event(event_id(id.origin, at));
+        if arrivals.end_of_span(id.into()).is_some_and(has_seen) && !has_seen(id.into()) {
+            arrivals.dissolve_span(id.into());
         }
-        is_hole
-    }
-
-    /// Records an event of a stream that has come from the parent or from a lower leaf.
-    pub(super) fn note_arrival(&mut self, id: EventId, stream: Stream, cx: &Context) {
-        let Audits { received, holes, resumed, overtaking, .. } = &mut self.audits;
-        if let Some(&(last, _)) = received.get(&(id.origin, stream))
-            && is_same_run(last, id.into())
-            && last > id.into()
-        {
-            overtaking.insert((id.origin, stream), last);
-        }
-        if let Some((last, _)) = received.insert((id.origin, stream), (id.into(), cx.now))
-            && stream == Stream::Reliable
-            && last.incarnation < id.incarnation
-        {
-            holes.insert((id.origin, stream), (last, cx.now));
-        }
-        resumed.entry((id.origin, stream)).or_insert(id.into());
-        if received.len() > cx.config.brokers
-            && let Some((origin, _)) = received.pop_first()
-        {
-            resumed.remove(&origin);
-            holes.remove(&origin);
-            overtaking.remove(&origin);
-        }
+        arrivals.note(Arrival { at: id.into(), route, time, trust, horizon })
     }
 
     /// Records that this leaf has lost its path to the core, or has started without one.
     pub(crate) fn on_path_lost(&mut self, net: &Network) {
-        let core = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last().copied());
-        let margin = QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip());
-        let start = if core.is_some() { before(net.cx.now, margin) } else { net.cx.started_at };
-        let Audits { received, outages, .. } = &mut self.audits;
-        for stream in Stream::ALL {
-            let last = received.iter().filter(|((_, of), _)| *of == stream);
-            let after = last.map(|((source, _), (at, time))| (*source, *at, *time)).collect();
-            let outage = outages[stream as usize].get_or_insert(Outage {
-                core,
-                has_core_restarted: false,
-                start,
-                after,
-                interest_version: None,
-                request: 0,
-            });
-            (outage.interest_version, outage.request) = (None, 0);
+        self.audits.begin_path();
+        for outage in &mut self.audits.outages {
+            *outage = Some(Outage::begin(outage.take(), net));
         }
     }
 
@@ -196,9 +136,11 @@ impl LeafStreams {
             return false;
         }
         let mut is_due = false;
-        for outage in self.audits.outages.iter_mut().flatten().filter(|it| it.core == Some(core_of(net))) {
-            if !std::mem::replace(&mut outage.has_core_restarted, true) && outage.request != 0 {
-                (outage.interest_version, outage.request, is_due) = (Some(net.interest.version()), 0, true);
+        for outage in
+            self.audits.outages.iter_mut().flatten().filter(|it| it.is_open() && it.core == Some(core_of(net)))
+        {
+            if !std::mem::replace(&mut outage.has_core_restarted, true) && matches!(outage.phase, Phase::Requested(_)) {
+                (outage.phase, is_due) = (Phase::AwaitsInterest(net.interest.version()), true);
             }
         }
         is_due
@@ -209,8 +151,9 @@ impl LeafStreams {
         // Lower leaves learn of the new path too, and repeat their requests.
         self.audits.held.clear();
         self.audits.reported.clear();
-        for outage in self.audits.outages.iter_mut().flatten() {
-            outage.interest_version = Some(net.interest.version());
+        self.audits.begin_path();
+        for outage in self.audits.outages.iter_mut().flatten().filter(|outage| outage.is_open()) {
+            outage.phase = Phase::AwaitsInterest(net.interest.version());
         }
     }
 
@@ -254,7 +197,7 @@ impl LeafStreams {
         for stream in Stream::ALL {
             let slot = &mut self.audits.outages[stream as usize];
             let Some(outage) = slot else { continue };
-            if outage.interest_version.take_if(|version| net.interest.parent_has_acked(*version)).is_none() {
+            if !matches!(outage.phase, Phase::AwaitsInterest(version) if net.interest.parent_has_acked(version)) {
                 continue;
             }
             let (mut wanted, mut oldest) = (Vec::new(), net.cx.now);
@@ -273,25 +216,19 @@ impl LeafStreams {
                 continue;
             }
             let filter = cover(wanted, MAX_COVER_BYTES);
-            self.audits.resumed.retain(|origin, _| origin.1 != stream);
-            self.audits.continuations = 0;
+            self.audits.continued.retain(|origin, _| origin.1 != stream);
+            self.audits.requested_at[stream as usize] = net.cx.now;
             if stream == Stream::Durable {
-                self.audits.narrowed.clear();
                 self.audits.plain_filter = plain_filter(local).filter(|plain| *plain != filter);
             }
             self.audits.last_request += 1;
-            outage.request = self.audits.last_request;
+            outage.phase = Phase::Requested(self.audits.last_request);
             let start = outage.audited_from(stream, net);
-            let recent = outage.after.iter().filter(|(.., arrived)| *arrived >= start);
-            let position =
-                |&(source, at, _): &(BrokerId, Position, Time)| match self.audits.holes.get(&(source, stream)) {
-                    Some(&(last, left)) if left >= start => (source, at.min(last)),
-                    _ => (source, at),
-                };
-            let after = recent.map(position).collect();
+            let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
+            let after = arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
             // The source measures from the arrival of its fetch.
             let oldest = before(oldest, net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
-            let (feed, since) = (net.cx.own_position(outage.request), net.cx.now.since(start.max(oldest)));
+            let (feed, since) = (net.cx.own_position(self.audits.last_request), net.cx.now.since(start.max(oldest)));
             // An outage since the start has no margin yet. The longer it was, the more events are queued before the request.
             let lacks_margin = outage.core.is_none() && oldest <= start;
             let since = if lacks_margin { since + (since / 3).min(QUEUEING_MARGIN) } else { since };
@@ -302,87 +239,27 @@ impl LeafStreams {
         }
     }
 
-    pub(crate) fn on_audited(&mut self, stream: Stream, id: Position, cx: &Context) {
-        self.audits.outages[stream as usize].take_if(|outage| id == cx.own_position(outage.request));
+    pub(crate) fn on_audited(&mut self, stream: Stream, id: Position, net: &Network) {
+        let is_answered =
+            |it: &&mut Outage| it.phase == Phase::Requested(id.number) && id == net.cx.own_position(id.number);
+        let Some(outage) = self.audits.outages[stream as usize].as_mut().filter(is_answered) else { return };
+        outage.phase = Phase::Audited;
+        // A path that cannot continue an audit would stop at the first event after a seam.
+        let can_continue = net.supports(core_of(net), Capability::Lineage);
+        if can_continue {
+            outage.await_discovery(stream, net);
+        }
+        if !outage.is_provisional(net.cx.now) {
+            let crossed = if can_continue { self.audits.requested_at[stream as usize] } else { net.cx.now };
+            for (_, arrivals) in self.audits.arrivals.iter_mut().filter(|(origin, _)| origin.1 == stream) {
+                arrivals.close_seams(crossed);
+            }
+        }
     }
 
     pub(super) fn drop_held_audits(&mut self, leaf: BrokerId) {
         for stream in Stream::ALL {
             self.audits.held.remove(&(leaf, stream));
         }
-    }
-
-    /// The gap for a report of missed events, and the latest time of their publication. Returns `None` if this leaf has
-    /// received them, or lets the audit continue.
-    pub(crate) fn check_missed(
-        &mut self,
-        stream: Stream,
-        missed: Missed,
-        pacer: &mut Pacer,
-        net: &mut Network,
-    ) -> Option<(Gap, Time)> {
-        let Missed { source, after, until, first, age } = missed;
-        let has_first = first != Position::default() && self.has_delivered(event_id(source, first), stream, &net.cx);
-        if source == net.cx.identity.id
-            || has_first && (first == until || self.check_after((source, stream), [first, until], pacer, net))
-        {
-            return None;
-        }
-        let after = if has_first { first } else { after };
-        if stream == Stream::Reliable
-            && self.audits.outages[stream as usize].as_ref().is_some_and(|outage| outage.has_core_restarted)
-            && self.audits.reported.insert(source, [after, until]) == Some([after, until])
-        {
-            return None;
-        }
-        Some((Gap { after: event_id(source, after), until: event_id(source, until) }, net.cx.latest_publish_time(age)))
-    }
-
-    /// Asks whether the clients that need gaps have missed anything after a position, if only other clients may have
-    /// caused a finding there. Returns whether it has asked.
-    pub(crate) fn narrow_audit(&mut self, after: EventId, pacer: &mut Pacer, net: &mut Network) -> bool {
-        let (audits, origin) = (&mut self.audits, (after.origin, Stream::Durable));
-        // Only an open audit is repeated if the path fails.
-        let asks = audits.outages[Stream::Durable as usize].as_ref().is_some_and(|outage| outage.request != 0)
-            && audits.plain_filter.is_some()
-            && net.supports(core_of(net), Capability::Inquiries)
-            && audits.narrowed.insert(origin);
-        if asks {
-            let message = StreamMessage::Signal(audits.continuation(origin, after.into(), &net.cx));
-            pacer.send_message(core_of(net), net.cx.own_stream(Stream::Durable), &message, net);
-        }
-        asks
-    }
-
-    /// Lets the audit continue after a received event, if later ones may be missing. Returns false if it cannot.
-    fn check_after(
-        &mut self,
-        (source, stream): Origin,
-        [mut after, until]: [Position; 2],
-        pacer: &mut Pacer,
-        net: &mut Network,
-    ) -> bool {
-        let audits = &mut self.audits;
-        let has_rest = audits.resumed.get(&(source, stream)).is_some_and(|resumed| *resumed <= after);
-        // The core sends down the rest of a run that it has fetched, but not what a leaf of this site has pushed since.
-        let has_later_run = after.incarnation < until.incarnation && until.number > 0;
-        if let Some((last, _)) = audits
-            .received
-            .get(&(source, stream))
-            .filter(|(last, _)| has_rest && has_later_run && is_same_run(*last, after))
-        {
-            after = after.max(*last);
-        }
-        let is_overtaken =
-            audits.overtaking.get(&(source, stream)).is_some_and(|it| is_same_run(*it, after) && after < *it);
-        if has_rest && !has_later_run && !is_overtaken || !net.supports(core_of(net), Capability::Lineage) {
-            return true;
-        } else if audits.continuations >= MAX_CONTINUATIONS {
-            return false;
-        }
-        audits.continuations += 1;
-        let signal = audits.continuation((source, stream), after, &net.cx);
-        pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
-        true
     }
 }

@@ -3,15 +3,19 @@
 //! A leaf fetches from no source itself. Its durable subscriptions get a [feed], and its other subscriptions get the
 //! events that pass, with an [audit] after each outage.
 
+mod arrivals;
 mod audit;
 mod feed;
+mod findings;
 mod inquiries;
+mod outage;
 #[cfg(test)]
 mod tests;
 mod transit;
 mod wanted;
 
 pub(crate) use feed::FeedOrder;
+pub(crate) use findings::Concerned;
 pub(crate) use wanted::Wanted;
 
 use super::journal::Journal;
@@ -20,7 +24,7 @@ use super::readers::Readers;
 use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::Stream;
+use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use audit::Audits;
@@ -53,6 +57,11 @@ impl LeafStreams {
         self.dispensable = journal.ledger().dispensable.clone();
     }
 
+    /// The [chain](transit) of a lower leaf's event that follows a position.
+    pub(super) fn chain_after(&self, origin: Origin, previous: Position) -> Position {
+        self.transit.chain_after(origin, previous)
+    }
+
     /// Records a live event of a lower leaf on its way to the core, and returns whether it is new here.
     pub(super) fn accept_in_transit(
         &mut self,
@@ -61,7 +70,6 @@ impl LeafStreams {
         previous: Position,
         net: &mut Network,
     ) -> bool {
-        self.note_arrival(id, stream, &net.cx);
         let is_new = match net.parent_supports(Capability::Signals) {
             true => !self.has_delivered(id, stream, &net.cx),
             // That parent sends reliable events as plain ones, which only the window recognises.
@@ -79,7 +87,6 @@ impl LeafStreams {
         is_readable: bool,
         cx: &mut Context,
     ) -> bool {
-        self.note_arrival(id, stream, cx);
         let is_new = is_readable && !self.transit.contains(id, stream) && cx.is_new_stream_event(id, stream);
         cx.counters.seen_again += u64::from(!is_new);
         is_new

@@ -35,7 +35,7 @@ fn a_feed_event_counts_once_and_includes_the_announced_downtime() {
 fn a_missed_event_that_has_arrived_meanwhile_is_not_a_gap() {
     let (mut leaf, pacer, net) = (LeafStreams::default(), &mut Pacer::default(), &mut network());
     let missed = Missed { source: PEER, after: at(3), until: at(4), first: at(4), age: Duration::ZERO };
-    let (gap, _) = leaf.check_missed(Stream::Durable, missed, pacer, net).expect("a gap");
+    let (gap, _) = leaf.check_missed(Stream::Durable, missed, Concerned::Any, pacer, net).expect("a gap");
     assert!(leaf.accept_from_parent(gap.until, Stream::Durable, true, &mut net.cx));
-    assert_eq!(leaf.check_missed(Stream::Durable, missed, pacer, net), None);
+    assert_eq!(leaf.check_missed(Stream::Durable, missed, Concerned::Any, pacer, net), None);
 }

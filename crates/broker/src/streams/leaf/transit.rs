@@ -2,6 +2,9 @@
 //!
 //! The proxy sends down the events that it has had to fetch, which can be far older than the pushed ones and can repeat
 //! some of them long afterwards. The window for duplicates would drop the former and forget the latter.
+//!
+//! Pushed events that follow each other form a **chain**, which is named after the position before it. Their copies carry
+//! that name down to the other leaves of the site, which thus notice that a new chain may overtake fetched events.
 
 use crate::envelope::{Origin, Stream, is_same_run};
 use crate::{EventId, Position};
@@ -10,19 +13,35 @@ use std::collections::BTreeMap;
 /// The most ranges that are remembered for a stream.
 const MAX_RANGES: usize = 16;
 
-/// The unbroken ranges of each stream, each with the position before it and its last event.
+/// See the [module documentation](self).
 #[derive(Debug, Default)]
-pub(super) struct Transit(BTreeMap<Origin, Vec<[Position; 2]>>);
+pub(super) struct Transit(BTreeMap<Origin, Pushed>);
+
+#[derive(Debug, Default)]
+struct Pushed {
+    /// The unbroken ranges, each with the position before it and its last event.
+    ranges: Vec<[Position; 2]>,
+    /// The chain of the last range.
+    chain: Position,
+}
 
 impl Transit {
     pub(super) fn contains(&self, id: EventId, stream: Stream) -> bool {
-        let (at, mut ranges) = (Position::from(id), self.0.get(&(id.origin, stream)).into_iter().flatten());
+        let (at, mut ranges) =
+            (Position::from(id), self.0.get(&(id.origin, stream)).into_iter().flat_map(|it| &it.ranges));
         ranges.any(|[after, last]| *after < at && at <= *last)
+    }
+
+    pub(super) fn chain_after(&self, origin: Origin, previous: Position) -> Position {
+        let continued = self.0.get(&origin).filter(|it| it.ranges.last().is_some_and(|[_, last]| *last == previous));
+        continued.map_or(previous, |it| it.chain)
     }
 
     /// Records a pushed event, which follows the position `previous`.
     pub(super) fn record(&mut self, id: EventId, stream: Stream, previous: Position, max_streams: usize) {
-        let (at, ranges) = (Position::from(id), self.0.entry((id.origin, stream)).or_default());
+        let (at, current) = (Position::from(id), self.chain_after((id.origin, stream), previous));
+        let Pushed { ranges, chain } = self.0.entry((id.origin, stream)).or_default();
+        *chain = current;
         match ranges.last_mut() {
             Some([_, last]) if *last == previous && is_same_run(previous, at) => *last = at,
             _ => ranges.push([Position { number: at.number.saturating_sub(1), ..at }, at]),

@@ -85,6 +85,12 @@ impl Readers {
         }
     }
 
+    /// Whether this broker has to fetch events of a stream before it gets new ones.
+    pub(crate) fn is_behind(&self, origin: Origin, sources: &Sources, net: &Network) -> bool {
+        self.cursors.get(&origin).is_some_and(|cursor| cursor.needs_catch_up)
+            || sources.is_reader_behind(origin, net.cx.identity.id)
+    }
+
     /// Whether a backlog of durable events is known to be on its way from a reachable broker.
     pub(crate) fn has_backlog(&self, sources: &Sources, net: &Network) -> bool {
         let is_behind = |(origin, cursor): (&Origin, &Cursor)| {
@@ -104,9 +110,8 @@ impl Readers {
         let is_unread = |source: &BrokerId| {
             let origin = (*source, Stream::Durable);
             !self.is_source_reachable(origin, sources, net)
-                || self.cursors.get(&origin).is_some_and(|cursor| cursor.needs_catch_up)
+                || self.is_behind(origin, sources, net)
                 || sources.expects_delayed_events(origin, net.cx.now)
-                || sources.is_reader_behind(origin, net.cx.identity.id)
         };
         let others = self.durable_sources(sources, journal, &net.cx).filter(|source| *source != net.cx.identity.id);
         let others = others.filter(|source| !self.is_drained((*source, Stream::Durable), journal, &net.cx));

@@ -24,7 +24,7 @@ use crate::context::{Context, Timer};
 use crate::envelope::reserved::RETRIEVAL_CLIENT;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::interest::Network;
-use crate::subscribers::Clients;
+use crate::subscribers::{Clients, Passage};
 use crate::{BrokerId, ClientId, EventId, Position, Time};
 use enroute_filter::{Event, Filter, ValueRef};
 use inbox::{Inbox, MAX_REMEMBERED};
@@ -169,7 +169,9 @@ impl Retrieval {
     /// Handles an audit's finding. `first` is the first missed event, or 0.0 if the audit could not name one.
     /// A source that `is_absent` is asked for all messages of the outage when it returns.
     pub(super) fn on_missed(&mut self, source: BrokerId, first: Position, is_absent: bool, cx: &mut Context) {
-        if self.path.joined.contains(&source) && !self.inbox.is_overtaken(event_id(source, first)) {
+        if self.path.joined.contains(&source)
+            && (first == Position::default() || self.inbox.has_passed(event_id(source, first)))
+        {
             return;
         }
         if (is_absent || first != Position::default()) && self.findings.get(&source).is_none_or(|it| first < it.first) {
@@ -178,11 +180,11 @@ impl Retrieval {
         self.wake(cx);
     }
 
-    /// Handles the news that copies of a source up to a position may still be missing.
-    pub(super) fn on_hole(&mut self, source: BrokerId, until: Position, clients: &Clients, cx: &Context) {
+    /// Handles a copy before which others of its source may still be missing.
+    pub(super) fn on_hole(&mut self, id: EventId, clients: &Clients, cx: &Context) {
         if clients.retrieving().next().is_some() && self.holes.len() < cx.config.brokers {
-            self.holes.insert(source, until);
-            self.path.joined.remove(&source);
+            self.holes.insert(id.origin, id.into());
+            self.path.joined.remove(&id.origin);
         }
     }
 
@@ -205,6 +207,7 @@ impl Retrieval {
         &mut self,
         id: EventId,
         event: &Event,
+        passage: Passage,
         awaits_audit: bool,
         clients: &mut Clients,
         net: &mut Network,
@@ -220,7 +223,7 @@ impl Retrieval {
             // Only the replay can tell a late copy of an earlier run from the new events of a restored source.
             self.path.joined.remove(&source);
         }
-        let may_overtake = is_of_lower_run || self.may_overtake(source, awaits_audit, net);
+        let may_overtake = is_of_lower_run || self.may_overtake(source, passage, awaits_audit, net);
         // The replay has not brought the messages that only a newer subscription matches.
         let is_requested = self.path.request.as_ref().is_none_or(|it| it.filter.matches(event));
         let is_behind_replay = may_overtake && self.is_replaying() && Some(at) < last && !is_late;
@@ -244,8 +247,9 @@ impl Retrieval {
                 self.inbox.note_bypass(id, request.sent_at, &request.filter, &net.cx);
             }
         } else {
-            // Subscriptions that are younger than the path have had no outage.
-            let may_have_missed = || clients.retrieving().any(|(_, since, _)| since <= self.path.found_at);
+            // Subscriptions that are younger than the path have had no outage, and a lower leaf shows its holes.
+            let may_have_missed =
+                || passage.from.is_none() && clients.retrieving().any(|(_, since, _)| since <= self.path.found_at);
             if self.path.joined.len() < net.cx.config.brokers && self.path.joined.insert(source) && may_have_missed() {
                 self.inbox.skip_to(id);
             }
@@ -258,12 +262,12 @@ impl Retrieval {
     }
 
     /// Whether the next copy of a source may be ahead of a missed message.
-    fn may_overtake(&self, source: BrokerId, awaits_audit: bool, net: &Network) -> bool {
+    fn may_overtake(&self, source: BrokerId, passage: Passage, awaits_audit: bool, net: &Network) -> bool {
         if self.inbox.is_holding(source) || self.holes.contains_key(&source) {
             return true;
         } else if self.path.joined.contains(&source) {
             return false;
-        } else if net.interest.leaves.link_to_source(source).is_some() {
+        } else if passage.from.is_some() {
             // The events of a lower leaf name their predecessors, so they show every hole.
             return self.findings.contains_key(&source);
         }

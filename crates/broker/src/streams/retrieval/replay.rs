@@ -22,6 +22,9 @@ use std::time::Duration;
 /// If the replay brings nothing for this long or three round trips while a copy is held, it asks the leaves.
 const STALL_TIME: Duration = Duration::from_secs(2);
 
+/// A request waits this much longer for its answer than a link takes to time out.
+const ANSWER_TIME: Duration = Duration::from_secs(30);
+
 /// The request for a replay.
 #[derive(Debug)]
 pub(super) struct Request {
@@ -66,6 +69,10 @@ impl Retrieval {
             }
             (Phase::Due, _) if net.interest.has_old_parent() => self.end(clients, replays, base, net),
             (Phase::Idle | Phase::Due, _) => return false,
+            (_, Some(RelayState::Unsupported)) if let Some(until) = self.awaits_answer_until(net) => {
+                self.check_at(until, &mut net.cx);
+                return false;
+            }
             (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
             (Phase::Fetching, Some(RelayState::CaughtUp)) => {
                 if let Some(request) = &mut self.path.request {
@@ -81,6 +88,12 @@ impl Retrieval {
             _ => return false,
         }
         true
+    }
+
+    /// The time until which a silent core broker may be behind a dead link, rather than too old to answer.
+    fn awaits_answer_until(&self, net: &Network) -> Option<Time> {
+        let sent_at = self.path.request.as_ref()?.sent_at;
+        Some(sent_at + ANSWER_TIME + 3 * net.cx.config_ext.keep_alive).filter(|until| net.cx.now < *until)
     }
 
     fn take_outputs(
@@ -157,14 +170,18 @@ impl Retrieval {
         if source == cx.identity.id || !is_retrievable(event) {
             return;
         } else if self.inbox.is_overtaken(id) {
-            if !clients.retrieving_for(event, latest).is_empty() {
+            // An age omits the time in transit, so a copy that has passed before a subscription can seem younger than that.
+            if !cx.has_seen_event(id) && !clients.retrieving_for(event, latest).is_empty() {
                 self.inbox.remember_id(id);
                 self.note_loss(cx);
             }
             return;
         }
-        let Some(request) = self.path.request.as_mut().filter(|_| !self.path.joined.contains(&source)) else { return };
-        request.active_at = cx.now;
+        let Some(request) = &mut self.path.request else { return };
+        // Even a joined source can have lost copies on another route, which only its next copy would show.
+        if !self.path.joined.contains(&source) {
+            request.active_at = cx.now;
+        }
         if request.continued.as_mut().is_some_and(|it| it.insert(source)) {
             self.inbox.skip_to(id);
         }

@@ -1,0 +1,186 @@
+//! The copies of a stream's events that have reached this leaf, and the places between them where others may be missing.
+//!
+//! Copies come from the core broker, or directly from a leaf of this site. Each such **route** delivers in order, but
+//! the last copy proves nothing about the events that should have taken another route.
+//!
+//! 1. The copies of one route form a **span**, in which no wanted event is missing.
+//! 2. That holds only once the source has the interest. Until an audit has shown that, each copy is a span of its own.
+//! 3. The place before a new span is a **seam**. An audit starts before the seams that are as recent as its outage.
+
+use crate::envelope::is_same_run;
+use crate::{Position, Time};
+use std::collections::BTreeMap;
+
+/// The most copies of a stream that rule 2 applies to on one path.
+pub(super) const MAX_SINGLE_COPIES: usize = 32;
+const MAX_SPANS: usize = 3 * MAX_SINGLE_COPIES;
+
+/// The way that a copy has taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Route {
+    /// The number of this leaf's path, or `None` for the event of a lower leaf.
+    pub(super) path: Option<u64>,
+    /// The [chain](super::transit) of an event that has not left this site.
+    pub(super) chain: Option<Position>,
+}
+
+/// The arrival of a copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrival {
+    pub(super) at: Position,
+    pub(super) route: Route,
+    pub(super) time: Time,
+    pub(super) trust: Trust,
+    /// The time to which an audit would reach back if the path failed now.
+    pub(super) horizon: Time,
+}
+
+/// What a copy shows about the earlier events of its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trust {
+    /// The source may have lacked the interest.
+    Nothing,
+    /// No event is missing since the previous copy of the route.
+    Route,
+    /// An audit has also accounted for the events before this path.
+    Past,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    last: Position,
+    arrived_at: Time,
+    route: Route,
+}
+
+/// The position before the lowest of some seams, and the time of the latest one.
+#[derive(Clone, Copy, Debug)]
+struct Seam {
+    after: Position,
+    time: Time,
+}
+
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct Arrivals {
+    /// The spans by their first positions.
+    spans: BTreeMap<Position, Span>,
+    seam: Option<Seam>,
+    /// The last chain that has brought a copy.
+    chain: Option<Position>,
+    /// The end of the last gap on the current path.
+    reported_until: Position,
+    single_copies: usize,
+}
+
+impl Arrivals {
+    pub(super) fn begin_path(&mut self) {
+        (self.single_copies, self.reported_until) = Default::default();
+    }
+
+    /// Records a copy. Returns whether it is the first of a chain that may overtake earlier events.
+    pub(super) fn note(&mut self, Arrival { at, route, time, trust, horizon }: Arrival) -> bool {
+        let is_overtaking = route.chain.is_some_and(|it| self.chain.replace(it) != Some(it) && it.number > 0);
+        let previous = self.spans.range_mut(..=at).next_back().map(|(_, span)| span);
+        let (after, chain) = previous.as_ref().map(|span| (span.last, span.route.chain)).unwrap_or_default();
+        let may_extend = trust != Trust::Nothing || self.single_copies >= MAX_SINGLE_COPIES;
+        let span = Span { last: at, arrived_at: time, route };
+        match previous {
+            Some(_) if at <= after => {}
+            Some(previous) if may_extend && previous.route == route && is_same_run(after, at) => *previous = span,
+            _ => {
+                self.single_copies += usize::from(trust == Trust::Nothing);
+                self.insert(at, span);
+                let has_left_run = after != Position::default() && !is_same_run(after, at);
+                let is_seamless = trust == Trust::Past && chain == route.chain && !has_left_run;
+                if !is_seamless && self.reported_until < at {
+                    let after = after.max(self.reported_until);
+                    let earlier = self.seam.filter(|seam| seam.time >= horizon);
+                    self.seam = Some(Seam { after: earlier.map_or(after, |seam| seam.after.min(after)), time });
+                }
+            }
+        }
+        is_overtaking
+    }
+
+    fn insert(&mut self, first: Position, span: Span) {
+        if self.spans.len() >= MAX_SPANS
+            && let Some((&oldest, _)) = self.spans.iter().min_by_key(|(_, span)| span.arrived_at)
+        {
+            self.spans.remove(&oldest);
+        }
+        self.spans.insert(first, span);
+    }
+
+    /// Reduces a span to its last copy, because it has turned out to lack one. A parent before 0.1.4 names no chains.
+    pub(super) fn dissolve_span(&mut self, at: Position) {
+        if let Some((&first, &span)) = self.spans.range(..=at).next_back() {
+            self.spans.remove(&first);
+            self.spans.insert(span.last, span);
+        }
+    }
+
+    /// The end of the span that includes a position.
+    pub(super) fn end_of_span(&self, at: Position) -> Option<Position> {
+        self.spans.range(..=at).next_back().map(|(_, span)| span.last).filter(|last| at <= *last)
+    }
+
+    /// The copies after a position that are spans of their own.
+    pub(super) fn single_copies_after(&self, after: Position) -> impl Iterator<Item = Position> {
+        self.spans.iter().filter(move |(first, span)| **first == span.last && after < span.last).map(|(at, _)| *at)
+    }
+
+    pub(super) fn highest(&self) -> Position {
+        self.spans.values().next_back().map(|span| span.last).unwrap_or_default()
+    }
+
+    /// The position at which an audit starts that reaches back to a time. Without one, that time decides.
+    pub(super) fn audit_position(&self, start: Time) -> Option<Position> {
+        let latest = self.spans.values().max_by_key(|span| span.arrived_at).filter(|span| span.arrived_at >= start)?;
+        let seam = self.seam.filter(|seam| seam.time >= start);
+        Some(seam.map_or(latest.last, |seam| seam.after)).filter(|at| *at != Position::default())
+    }
+
+    /// Forgets the seams before a time, because an audit has crossed them.
+    pub(super) fn close_seams(&mut self, time: Time) {
+        self.seam.take_if(|seam| seam.time <= time);
+    }
+
+    /// Records a gap from the first missing event on, which makes the seams up to its end irrelevant.
+    pub(super) fn note_gap(&mut self, until: Position) {
+        let has_later_span = self.spans.keys().next_back().is_some_and(|first| until < *first);
+        self.seam = self.seam.filter(|_| has_later_span).map(|seam| Seam { after: until, ..seam });
+        self.reported_until = until;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::streams::fixtures::at;
+
+    /// Records a copy that arrives at the time of its number.
+    fn note(arrivals: &mut Arrivals, number: u64, chain: Option<u64>, trust: Trust) -> bool {
+        let route = Route { path: Some(1), chain: chain.map(at) };
+        arrivals.note(Arrival { at: at(number), route, time: Time(number), trust, horizon: Time(0) })
+    }
+
+    #[test]
+    fn an_audit_starts_before_a_recent_change_of_route() {
+        let mut arrivals = Arrivals::default();
+        let copies = [(1, None), (3, None), (8, Some(6)), (9, Some(6))];
+        assert_eq!(copies.map(|(number, chain)| note(&mut arrivals, number, chain, Trust::Past)), [false, false, true, false]);
+        assert_eq!([2, 5, 8].map(|number| arrivals.end_of_span(at(number))), [Some(at(3)), None, Some(at(9))]);
+        assert_eq!([8, 9, 10].map(|start| arrivals.audit_position(Time(start))), [Some(at(3)), Some(at(9)), None]);
+    }
+
+    #[test]
+    fn only_the_first_copies_of_an_unaudited_path_are_kept_singly() {
+        let mut arrivals = Arrivals::default();
+        for number in (2..=1_000).step_by(2) {
+            note(&mut arrivals, number, None, Trust::Nothing);
+        }
+        assert_eq!(arrivals.spans.len(), MAX_SINGLE_COPIES);
+        assert_eq!([3, 501].map(|number| arrivals.end_of_span(at(number))), [None, Some(at(1_000))]);
+    }
+}

@@ -1,0 +1,88 @@
+//! The latest period in which a leaf broker had no path, and the progress of its [audit](super::audit).
+
+use crate::envelope::Stream;
+use crate::interest::Network;
+use crate::streams::shared::{before, core_of};
+use crate::{BrokerId, Time};
+use std::time::Duration;
+
+/// An audit reaches back this much further than the link's timeout, for the events that were queued.
+pub(super) const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
+/// The time for which the audit of a new or restarted core broker stays provisional.
+const DISCOVERY_TIME: Duration = Duration::from_secs(300);
+
+/// An outage, for one kind of stream.
+#[derive(Debug)]
+pub(super) struct Outage {
+    /// The core broker that the leaf had. Events that reached it before `start` have arrived.
+    pub(super) core: Option<BrokerId>,
+    /// Whether that broker has restarted since, and so may not know what it had yet to read.
+    pub(super) has_core_restarted: bool,
+    start: Time,
+    provisional: Option<Provisional>,
+    pub(super) phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Offline,
+    /// The request follows when the parent has acknowledged this version of the interest.
+    AwaitsInterest(u64),
+    /// The request or its latest continuation has this number.
+    Requested(u64),
+    Audited,
+}
+
+/// An audit whose core broker may not have met all sources. That broker asks the others when they appear, but only while
+/// the path lasts. The audit of an outage before `until` therefore reaches back to `from` again.
+#[derive(Clone, Copy, Debug)]
+struct Provisional {
+    from: Time,
+    until: Time,
+}
+
+/// The start of an outage that is noticed now.
+pub(super) fn earliest_start(net: &Network) -> Time {
+    before(net.cx.now, QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip()))
+}
+
+impl Outage {
+    /// The outage after the loss of a path. It continues the previous one unless that has been audited.
+    pub(super) fn begin(previous: Option<Outage>, net: &Network) -> Outage {
+        let provisional = match previous {
+            Some(open) if open.is_open() => return Outage { phase: Phase::Offline, ..open },
+            audited => audited.filter(|it| it.is_provisional(net.cx.now)).and_then(|it| it.provisional),
+        };
+        let core = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last().copied());
+        let start = if core.is_some() { earliest_start(net) } else { net.cx.started_at };
+        Outage { core, has_core_restarted: false, start, provisional, phase: Phase::Offline }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.phase != Phase::Audited
+    }
+
+    pub(super) fn is_provisional(&self, now: Time) -> bool {
+        self.provisional.is_some_and(|it| now < it.until)
+    }
+
+    fn has_same_core(&self, net: &Network) -> bool {
+        self.core == Some(core_of(net)) && !self.has_core_restarted
+    }
+
+    /// The time from which events may have been missed.
+    pub(super) fn audited_from(&self, stream: Stream, net: &Network) -> Time {
+        // The former core broker may have been cut off from a source for this long without reporting it.
+        let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
+        let own = if self.core.is_none() || self.has_same_core(net) { self.start } else { before(self.start, lag) };
+        self.provisional.map_or(own, |it| own.min(it.from))
+    }
+
+    /// Makes the audit that has just ended provisional, if the leaf had another core broker before.
+    pub(super) fn await_discovery(&mut self, stream: Stream, net: &Network) {
+        if !self.has_same_core(net) {
+            let (from, until) = (self.audited_from(stream, net), net.cx.now + DISCOVERY_TIME);
+            self.provisional = Some(Provisional { from, until });
+        }
+    }
+}
