@@ -100,10 +100,11 @@ impl Clients {
         (subscriptions, advertisements)
     }
 
-    /// The filters of the plain subscriptions of some clients.
-    pub(crate) fn filters_of(&self, selects: impl Fn(ClientId) -> bool) -> impl Iterator<Item = &Filter> {
+    /// The filters of the plain subscriptions that some clients had at `latest`.
+    pub(crate) fn filters_of(&self, latest: Time, selects: impl Fn(ClientId) -> bool) -> impl Iterator<Item = &Filter> {
         let selected = self.clients.iter().filter(move |(id, _)| selects(**id));
-        selected.flat_map(|(_, client)| client.subscriptions.slots()).map(|slot| &self.index[slot].filter)
+        let subscriptions = selected.flat_map(|(_, client)| client.subscriptions.slots()).map(|slot| &self.index[slot]);
+        subscriptions.filter(move |it| it.created_at <= latest).map(|it| &it.filter)
     }
 
     /// The plain subscriptions of all clients.

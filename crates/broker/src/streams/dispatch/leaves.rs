@@ -4,7 +4,9 @@ use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Waiter;
 use crate::envelope::reserved::is_internal_client;
-use crate::envelope::{Missed, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, chain_of_copy, is_packed};
+use crate::envelope::{
+    Missed, Request, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, chain_of_copy, is_packed,
+};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::auditor::send_to_leaves;
@@ -164,7 +166,7 @@ impl Streams {
             clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
         if concerned == Concerned::Any
             && missed.first != Position::default()
-            && self.leaf_streams.narrow_audit(gap.after, &mut self.pacer, net)
+            && self.leaf_streams.narrow_audit(gap.after, latest, &local.clients, &mut self.pacer, net)
         {
             others.retain(|client| is_internal_client(*client));
         } else {
@@ -313,6 +315,11 @@ impl Streams {
             );
         } else if matches!(message, StreamMessage::Relay(_)) && !net.parent_supports(Capability::ReplayRelay) {
             return;
+        } else if let StreamMessage::Signal(Signal::Query(relay @ Request::Relay(_))) = message
+            && net.interest.has_path_to_core()
+            && !net.parent_supports(Capability::ReplayRelay)
+        {
+            return refuse_relay(link, frame.id.origin, *relay, net);
         }
         if let StreamMessage::Live { event, previous } = message
             && let Ok(event) = Event::from_bytes(event.clone(), &net.cx.config.limits)
@@ -347,6 +354,15 @@ impl Streams {
             self.auditor.end_audit(leaf, stream, base!(self), net);
             self.sources.stop_serving((leaf, stream), outlets!(self), net);
         }
+    }
+}
+
+/// Tells a child that this leaf's parent is too old to relay. Any other leaf concludes that from the silence.
+fn refuse_relay(link: LinkId, leaf: BrokerId, relay: Request, net: &mut Network) {
+    let leaves = &net.interest.leaves;
+    if leaves.control_capable_leaf(link) == Some(leaf) && leaves.stated(link).supports(Capability::Inquiries) {
+        let body = StreamMessage::Signal(Signal::Ended(relay)).to_bytes(Stream::Durable, Some(leaf));
+        leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
 }
 

@@ -269,7 +269,7 @@ impl Streams {
                 }
                 self.replays.on_replay_fetch_ended(id, base!(self), net);
             }
-            Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(feed, net),
+            Signal::Ended(Request::Relay(feed)) => self.replays.on_relay_ended(from, feed, net),
             Signal::Hold(holds) if is_leaf => self.sources.on_hold((from, stream), holds, outlets!(self), net),
             Signal::Audit(request) if is_from_leaf => self.on_audit_request(from, stream, &request, net),
             Signal::Recheck(request) if is_from_leaf => {

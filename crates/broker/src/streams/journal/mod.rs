@@ -370,7 +370,7 @@ impl Journal {
     }
 
     /// Whether some durable subscriptions are older than this run of the broker.
-    fn has_subscriptions_from_earlier_runs(&self, cx: &Context) -> bool {
+    pub(super) fn has_subscriptions_from_earlier_runs(&self, cx: &Context) -> bool {
         self.subscribed_since(cx) > cx.now.since(cx.started_at)
     }
 

@@ -169,7 +169,10 @@ mod tests {
     fn an_audit_starts_before_a_recent_change_of_route() {
         let mut arrivals = Arrivals::default();
         let copies = [(1, None), (3, None), (8, Some(6)), (9, Some(6))];
-        assert_eq!(copies.map(|(number, chain)| note(&mut arrivals, number, chain, Trust::Past)), [false, false, true, false]);
+        assert_eq!(
+            copies.map(|(number, chain)| note(&mut arrivals, number, chain, Trust::Past)),
+            [false, false, true, false]
+        );
         assert_eq!([2, 5, 8].map(|number| arrivals.end_of_span(at(number))), [Some(at(3)), None, Some(at(9))]);
         assert_eq!([8, 9, 10].map(|start| arrivals.audit_position(Time(start))), [Some(at(3)), Some(at(9)), None]);
     }

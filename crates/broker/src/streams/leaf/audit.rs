@@ -14,7 +14,6 @@ use super::outage::{Outage, Phase, QUEUEING_MARGIN, earliest_start};
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
-use crate::envelope::reserved::is_internal_client;
 use crate::envelope::{FeedRequest, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -42,7 +41,9 @@ pub(super) struct Audits {
     /// The time of the last request for each kind of stream.
     requested_at: [Time; 2],
     pub(super) continued: BTreeMap<Origin, Continued>,
-    /// The filter of the clients that need gaps for durable events, if the last request has also included others.
+    /// The filter of the last request for durable events.
+    pub(super) filter: Option<Filter>,
+    /// The filter to which that audit was last narrowed.
     pub(super) plain_filter: Option<Filter>,
     /// The last range that each reliable stream has had reported on this path. A repeated audit can find it again.
     pub(super) reported: BTreeMap<BrokerId, [Position; 2]>,
@@ -60,14 +61,6 @@ struct HeldAudit {
     /// The last event of this leaf before the request. The audit can find it only after it has gone upstream.
     last_event: Position,
     arrived: Time,
-}
-
-/// The filter of the clients that get gaps, because they do not retrieve what they have missed.
-fn plain_filter(local: &Recipients) -> Option<Filter> {
-    let filters =
-        local.clients.filters_of(|client| !is_internal_client(client) && !local.clients.retrieves_all(client));
-    let wanted: Vec<_> = filters.flat_map(Filter::conjunctions).collect();
-    (!wanted.is_empty()).then(|| cover(wanted, MAX_COVER_BYTES))
 }
 
 impl Audits {
@@ -219,7 +212,7 @@ impl LeafStreams {
             self.audits.continued.retain(|origin, _| origin.1 != stream);
             self.audits.requested_at[stream as usize] = net.cx.now;
             if stream == Stream::Durable {
-                self.audits.plain_filter = plain_filter(local).filter(|plain| *plain != filter);
+                self.audits.filter = Some(filter.clone());
             }
             self.audits.last_request += 1;
             outage.phase = Phase::Requested(self.audits.last_request);

@@ -49,6 +49,8 @@ const NARROWING_DELAY: Duration = Duration::from_secs(60);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request and its starts reach back at least this much further, because the proxy measures from their arrival.
 const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+/// The wall clock measures a downtime, and may have been corrected by this much meanwhile.
+const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
 /// The state of this leaf broker's current feed.
 #[derive(Debug, Default)]
@@ -182,6 +184,8 @@ impl LeafStreams {
         let has_positions = readers.cursors().contains_key(&net.cx.own_stream(Stream::Durable));
         let since = if has_positions || journal.has_unmeasured_downtime() {
             journal.first_contact_span(Stream::Durable, &net.cx)
+        } else if journal.has_subscriptions_from_earlier_runs(&net.cx) {
+            (journal.interested_since(&net.cx) + CLOCK_MARGIN).min(FOREVER)
         } else {
             journal.interested_since(&net.cx).min(FOREVER)
         };

@@ -2,18 +2,22 @@
 //!
 //! 1. A finding names the first matching event. If the leaf has received that one, the audit of its source continues
 //!    after the copies that have [arrived](super::arrivals), until it has passed the events that existed at its start.
-//! 2. One audit serves all clients. If some of them retrieve missed events, a finding may concern only those, so the
-//!    audit of that source continues with the filter of the others before they get a gap.
+//! 2. One audit serves all clients. A finding may concern only those that retrieve missed events, or a subscription that
+//!    has ended since. The audit of that source then continues with the filter of the others before they get a gap.
 
 use super::LeafStreams;
 use super::arrivals::MAX_SINGLE_COPIES;
 use super::outage::Phase;
 use crate::capabilities::Capability;
+use crate::common::{MAX_COVER_BYTES, cover};
+use crate::envelope::reserved::is_internal_client;
 use crate::envelope::{Missed, Origin, Recheck, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
+use crate::subscribers::Clients;
 use crate::{EventId, Gap, Position, Time};
+use enroute_filter::Filter;
 
 /// The audit of a stream reports a gap instead of continuing more often than this.
 const MAX_CONTINUATIONS: u32 = 256;
@@ -73,9 +77,22 @@ impl LeafStreams {
     }
 
     /// Applies rule 2 to a finding after a position. Returns whether the audit continues.
-    pub(crate) fn narrow_audit(&mut self, after: EventId, pacer: &mut Pacer, net: &mut Network) -> bool {
-        let asks = self.audits.plain_filter.is_some() && net.supports(core_of(net), Capability::Inquiries);
+    pub(crate) fn narrow_audit(
+        &mut self,
+        after: EventId,
+        latest: Time,
+        clients: &Clients,
+        pacer: &mut Pacer,
+        net: &mut Network,
+    ) -> bool {
+        let filters =
+            clients.filters_of(latest, |client| !is_internal_client(client) && !clients.retrieves_all(client));
+        let plain = cover(filters.flat_map(Filter::conjunctions), MAX_COVER_BYTES);
+        let asks = !plain.conjunctions().is_empty()
+            && self.audits.filter.as_ref() != Some(&plain)
+            && net.supports(core_of(net), Capability::Inquiries);
         if asks {
+            self.audits.plain_filter = Some(plain);
             self.continue_audit((after.origin, Stream::Durable), after.into(), Concerned::Plain, pacer, net);
         }
         asks

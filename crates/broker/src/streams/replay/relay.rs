@@ -198,12 +198,11 @@ fn send_request(request: FeedRequest, net: &mut Network) {
     }
 }
 
-/// The state of a request that has had no answer in time.
-fn unanswered_state(pacer: &Pacer, net: &Network) -> RelayState {
+/// Whether the path is known to relay. A broker that is too old for that just stays silent, as a dead link does.
+fn can_relay(pacer: &Pacer, net: &Network) -> bool {
     let core = core_of(net);
-    let can_relay = net.parent_supports(Capability::ReplayRelay)
-        && (net.supports(core, Capability::ReplayRelay) || pacer.is_paced(core) && !pacer.is_assumed(core));
-    if can_relay { RelayState::Overdue } else { RelayState::Unsupported }
+    net.parent_supports(Capability::ReplayRelay)
+        && (net.supports(core, Capability::ReplayRelay) || pacer.is_paced(core) && !pacer.is_assumed(core))
 }
 
 /// Whether an event comes from a lower leaf, or from a leaf on the path.
@@ -402,13 +401,21 @@ impl Replays {
         self.check_replay_soon(key, &mut net.cx);
     }
 
-    pub(crate) fn on_relay_ended(&mut self, feed: Position, net: &mut Network) {
+    /// Handles the answer that there is no such relay. A parent answers in place of a broker that is too old to relay.
+    pub(crate) fn on_relay_ended(&mut self, from: BrokerId, feed: Position, net: &mut Network) {
         let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
-        if let Some(relay) = self.relay(&key).filter(|it| it.state == RelayState::Overdue && it.received == 0) {
-            relay.state = RelayState::Refused;
-            self.release_held(&key, net);
+        if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.received == 0) {
+            let state = if from == core_of(net) { RelayState::Refused } else { RelayState::Unsupported };
+            self.give_up_relay(&key, state, net);
         } else {
             self.request_relay(&key, net);
+        }
+    }
+
+    fn give_up_relay(&mut self, key: &Key, state: RelayState, net: &mut Network) {
+        if let Some(relay) = self.relay(key) {
+            relay.state = state;
+            self.release_held(key, net);
         }
     }
 
@@ -421,6 +428,14 @@ impl Replays {
         let silence = net.cx.now.since(relay.active_at);
         let is_unanswered = silence >= request_timeout(net) || !net.parent_supports(Capability::ReplayRelay);
         match relay.state {
+            RelayState::Overdue if has_path && !can_relay(base.pacer, net) => {
+                // A dead link would have ended the path by then.
+                if silence >= STALL_TIMEOUT + 3 * net.cx.config_ext.keep_alive {
+                    self.give_up_relay(key, RelayState::Unsupported, net)
+                } else {
+                    self.check_replay_soon(key, &mut net.cx)
+                }
+            }
             RelayState::CaughtUp | RelayState::Overdue | RelayState::Refused | RelayState::Unsupported => {}
             // A full window holds the relay up. The client's next acknowledgement resumes the checks.
             RelayState::Running if !replay.window.has_room() => {}
@@ -429,7 +444,9 @@ impl Replays {
                 self.on_relay_unavailable(key, state, base, net)
             }
             RelayState::Requested if has_path && is_unanswered => {
-                self.on_relay_unavailable(key, unanswered_state(base.pacer, net), base, net);
+                let may_relay = net.parent_supports(Capability::ReplayRelay);
+                let state = if may_relay { RelayState::Overdue } else { RelayState::Unsupported };
+                self.on_relay_unavailable(key, state, base, net);
                 self.query_relay(key, base.pacer, net)
             }
             RelayState::Running if has_path && silence >= STALL_TIMEOUT => self.query_relay(key, base.pacer, net),

@@ -22,9 +22,6 @@ use std::time::Duration;
 /// If the replay brings nothing for this long or three round trips while a copy is held, it asks the leaves.
 const STALL_TIME: Duration = Duration::from_secs(2);
 
-/// A request waits this much longer for its answer than a link takes to time out.
-const ANSWER_TIME: Duration = Duration::from_secs(30);
-
 /// The request for a replay.
 #[derive(Debug)]
 pub(super) struct Request {
@@ -69,10 +66,6 @@ impl Retrieval {
             }
             (Phase::Due, _) if net.interest.has_old_parent() => self.end(clients, replays, base, net),
             (Phase::Idle | Phase::Due, _) => return false,
-            (_, Some(RelayState::Unsupported)) if let Some(until) = self.awaits_answer_until(net) => {
-                self.check_at(until, &mut net.cx);
-                return false;
-            }
             (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
             (Phase::Fetching, Some(RelayState::CaughtUp)) => {
                 if let Some(request) = &mut self.path.request {
@@ -88,12 +81,6 @@ impl Retrieval {
             _ => return false,
         }
         true
-    }
-
-    /// The time until which a silent core broker may be behind a dead link, rather than too old to answer.
-    fn awaits_answer_until(&self, net: &Network) -> Option<Time> {
-        let sent_at = self.path.request.as_ref()?.sent_at;
-        Some(sent_at + ANSWER_TIME + 3 * net.cx.config_ext.keep_alive).filter(|until| net.cx.now < *until)
     }
 
     fn take_outputs(

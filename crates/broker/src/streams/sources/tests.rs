@@ -1,5 +1,6 @@
 use super::leaf_fetch::LEGACY_TIMEOUT;
 use super::*;
+use crate::capabilities::{Capabilities, Capability};
 use crate::streams::fixtures::{PEER, at, event, network};
 use crate::streams::signals::{MAX_RESPONSE_SIZE, size_of_event};
 use enroute_filter::Filter;
@@ -97,4 +98,21 @@ fn a_retried_fetch_waits_for_the_pending_response_of_an_old_leaf() {
     };
     assert_eq!([fetches_after(0, 1, 7), fetches_after(1, 2, 7), fetches_after(2, 3, 8)], [1, 1, 2]);
     assert_eq!(fetches_after(LEGACY_TIMEOUT.as_secs(), 4, 7), 3);
+}
+
+#[test]
+fn a_response_of_a_leaf_that_lacks_its_first_message_is_not_passed_on() {
+    let passed_on = [7, 8].map(|previous| {
+        let (mut sources, mut around, net) = (Sources::default(), Surroundings::default(), &mut network());
+        net.cx.statements.set(PEER, Capabilities::NONE.with(Capability::Inquiries));
+        let origin = (PEER, Stream::Durable);
+        sources.start_proxy(origin, at(1), at(20), &mut around.outlets(), net);
+        let response = Response::new(net.cx.identity.id, origin, at(1), Some(Filter::always().into()), at(7));
+        sources.fetch_from_leaf(response, Duration::ZERO, &mut around.outlets(), net);
+        let empty = FetchResponse::of_downtime(net.cx.own_position(1), Duration::ZERO);
+        let part = FetchResponse { previous: at(previous), at: at(9), event: event(9).as_bytes().clone(), ..empty };
+        sources.on_leaf_response(origin, 1, part, &mut around.outlets(), net);
+        around.received
+    });
+    assert_eq!(passed_on, [vec![(FetchStatus::Continues, 9)], vec![]]);
 }
