@@ -157,14 +157,18 @@ impl Retrieval {
         if source == cx.identity.id || !is_retrievable(event) {
             return;
         } else if self.inbox.is_overtaken(id) {
-            if !clients.retrieving_for(event, latest).is_empty() {
+            // An age omits the time in transit, so a copy that has passed before a subscription can seem younger than that.
+            if !cx.has_seen_event(id) && !clients.retrieving_for(event, latest).is_empty() {
                 self.inbox.remember_id(id);
                 self.note_loss(cx);
             }
             return;
         }
-        let Some(request) = self.path.request.as_mut().filter(|_| !self.path.joined.contains(&source)) else { return };
-        request.active_at = cx.now;
+        let Some(request) = &mut self.path.request else { return };
+        // Even a joined source can have lost copies on another route, which only its next copy would show.
+        if !self.path.joined.contains(&source) {
+            request.active_at = cx.now;
+        }
         if request.continued.as_mut().is_some_and(|it| it.insert(source)) {
             self.inbox.skip_to(id);
         }
