@@ -258,11 +258,12 @@ fn an_event_that_both_sessions_receive_after_a_transfer_is_delivered_once() {
 }
 
 #[test]
-fn a_clean_start_after_a_transfer_counts_no_loss() {
+fn a_winner_that_stops_being_persistent_after_a_transfer_causes_no_loss() {
     let mut world = World::new();
     let [hub, van] = hub_with_session(&mut world);
     let other = supersede_from_elsewhere(&mut world, hub);
-    let holder = visit(&mut world, other, OpenMode::Clean, "x > 100");
+    let holder = Holder::resume(&mut world, other, "s");
+    holder.update(&mut world, change(|it| it.is_persistent = Some(false)));
     publish_all(&mut world, van, [1]);
-    assert_eq!((drain(&mut world, holder), totals(&mut world, &[hub, other])), (vec![], (1, 0)));
+    assert_eq!((drain(&mut world, holder), totals(&mut world, &[hub, other])), (vec![1], (1, 0)));
 }

@@ -381,7 +381,7 @@ fn a_burst_of_durable_subscriptions_at_a_leaf_shares_feed_requests_and_misses_no
 #[test]
 fn a_late_event_from_before_a_restore_reveals_the_loss() {
     // The reader has moved on to the new run before that event arrives, except in release 0.1.2.
-    assert_eq!(consumed_around_a_late_event(Site::new(LAYOUTS[0])), (vec![1, 3], 1));
+    assert_eq!(consumed_around_a_late_event(Site::of(Release::Current, LAYOUTS[0])), (vec![1, 3], 1));
     assert_eq!(consumed_around_a_late_event(Site::of(Release::V0_1_2, LAYOUTS[0])), (vec![1, 2, 3], 1));
 }
 
