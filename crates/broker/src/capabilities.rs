@@ -42,7 +42,8 @@ pub(crate) enum Capability {
     FeedStarts = 11,
     /// Feeds and relays that keep positions in the hubs' archives.
     Bookmarks = 17,
-    /// A leaf's questions about the sources that were unreachable, and the rechecks of its audits.
+    /// A leaf's questions about the sources that were unreachable, and the rechecks of its audits. Such a leaf also
+    /// accepts its parent's refusal of a relay, and forwards a forbidden event's position without the event.
     Inquiries = 19,
 }
 

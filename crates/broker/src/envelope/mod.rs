@@ -38,7 +38,7 @@ pub use retained::without_retained;
 pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
-pub(crate) use signal::{Inquiry, Missed, Recheck, Request, Signal};
+pub(crate) use signal::{Inquiry, Missed, Recheck, Reported, Request, Signal};
 pub(crate) use stream::{
     Age, FeedRequest, FeedStart, FetchResponse, FetchStatus, MAX_FEED_STARTS, Origin, Stream, StreamEnvelope,
     StreamMessage, chain_of_copy, encode_copy_for_leaf, is_durable_copy, is_packed, max_event_bytes,

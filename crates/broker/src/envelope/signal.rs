@@ -14,7 +14,7 @@
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
 //! | audited | id |
-//! | recheck | id, source, after, the number of received events, their positions; a filter may follow |
+//! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
 //! | witness | reader, length of the trail, prompt, the reader's position, the trail |
@@ -23,12 +23,11 @@
 //! | archive | none; an [`ArchiveMessage`] follows |
 
 use super::reserved::signal_kind::*;
-use super::stream::{FeedRequest, Numbers, micros};
+use super::stream::{FeedRequest, FeedStart, Numbers, micros};
 use super::{ArchiveMessage, content};
 use super::{RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
 use crate::{BrokerId, Position};
-use enroute_filter::Filter;
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +72,7 @@ impl Missed {
     }
 }
 
-/// A leaf broker lets its audit of one source continue after a position, under a new id.
+/// A leaf broker asks its core broker to continue the audit of one source after a position, under a new id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recheck {
     pub(crate) id: Position,
@@ -81,23 +80,35 @@ pub(crate) struct Recheck {
     pub(crate) after: Position,
     /// Later events that are no findings, in ascending order.
     pub(crate) received: Vec<Position>,
-    /// A part of the audit's filter, which replaces it.
-    pub(crate) filter: Option<Filter>,
+    /// Set if only the events count for which a plain subscriber needs a gap.
+pub(crate) narrow: Option<Reported>,
+/// The filters of those subscribers, unless an earlier recheck of this audit has brought them.
+pub(crate) starts: Vec<FeedStart>,
 }
 
-impl Recheck {
-    fn numbers(&self) -> impl Iterator<Item = u64> {
-        let Recheck { id, source, after, received, .. } = self;
-        let head = [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64];
-        head.into_iter().chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
-    }
+/// The last gap that a leaf has reported for a source. It covers the older events up to its end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Reported { pub(crate) until: Position, pub(crate) age: Duration, }
 
-    fn read(mut numbers: Numbers) -> Option<Recheck> {
-        let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
-        let received = (0..u8::try_from(numbers.number()?).ok()?).map(|_| numbers.position()).collect::<Option<_>>()?;
-        let filter = if numbers.rest.is_empty() { None } else { Some(Filter::from_bytes(&numbers.rest).ok()?) };
-        Some(Recheck { id, source, after, received, filter })
-    }
+impl Recheck {
+pub(crate) const MAX_RECEIVED: usize = 256;
+
+pub(crate) fn after(id: Position, source: BrokerId, after: Position) -> Recheck { Recheck { id, source, after, received: Vec::new(), narrow: None, starts: Vec::new() } }
+
+fn numbers(&self) -> impl Iterator<Item = u64> {
+ let Recheck { id, source, after, received, narrow, starts } = self;
+ [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64].into_iter().chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
+ .chain([starts.len() as u64, u64::from(narrow.is_some())]).chain(narrow.iter().flat_map(|it| [it.until.incarnation, it.until.number, micros(it.age)]))
+}
+
+fn read(mut numbers: Numbers) -> Option<Recheck> {
+ let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
+ let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
+ let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
+ let starts = numbers.number()?;
+ let narrow = match numbers.number()? { 0 => None, _ => Some(Reported { until: numbers.position()?, age: numbers.duration()? }) };
+ Some(Recheck { id, source, after, received, narrow, starts: FeedStart::read_all(starts, &mut numbers)? })
+}
 }
 
 /// A leaf broker asks to be notified when it has been sent the events of a source that was unreachable.
@@ -139,7 +150,7 @@ pub(crate) enum Signal {
     /// A leaf broker asks which events its plain subscriptions have missed while it had no path.
     Audit(FeedRequest),
     Recheck(Box<Recheck>),
-    /// The finding of a recheck with a filter.
+    /// The finding of a narrow recheck.
     NarrowMissed(Missed),
     Missed(Missed, Option<Arc<RunScope>>),
     Inquiry(Inquiry),

@@ -190,11 +190,24 @@ pub(crate) struct FeedRequest {
     pub(crate) starts: Vec<FeedStart>,
 }
 
-/// A filter of a feed, and the greatest age of the events that it wants.
+/// A filter of a feed or of a narrowed audit, and the greatest age of the events that it wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FeedStart {
     pub(crate) age: Duration,
     pub(crate) filter: Filter,
+}
+
+impl FeedStart {
+fn write_all(starts: &[FeedStart]) -> Vec<u8> { let mut bytes = Vec::new();
+ for FeedStart { age, filter } in starts { let filter = for_request(filter).to_bytes();
+  bytes.extend([micros(*age), filter.len() as u64].into_iter().flat_map(u64::to_le_bytes)); bytes.extend_from_slice(&filter); }
+ bytes }
+
+pub(super) fn read_all(count: u64, numbers: &mut Numbers) -> Option<Vec<FeedStart>> { let mut starts = Vec::new();
+ for _ in 0..Some(count).filter(|count| *count <= MAX_FEED_STARTS)? {
+  let (age, length) = (Duration::from_micros(numbers.fixed()?), usize::try_from(numbers.fixed()?).ok()?);
+  starts.push(FeedStart { age, filter: Filter::from_bytes(numbers.rest.get(..length)?).ok()? }); numbers.rest.advance(length); }
+ Some(starts) }
 }
 
 pub(crate) const MAX_FEED_STARTS: u64 = 12;
@@ -217,13 +230,8 @@ impl FeedRequest {
         for _ in 0..counts as u32 {
             after.push((BrokerId(numbers.number()?), numbers.position()?));
         }
-        let mut starts = Vec::new();
-        for _ in 0..Some(counts >> STARTS_SHIFT).filter(|count| *count <= MAX_FEED_STARTS)? {
-            let (age, length) = (Duration::from_micros(numbers.fixed()?), usize::try_from(numbers.fixed()?).ok()?);
-            starts.push(FeedStart { age, filter: Filter::from_bytes(numbers.rest.get(..length)?).ok()? });
-            numbers.rest.advance(length);
-        }
-        Some(FeedRequest { feed, since, after, starts, filter: Filter::from_bytes(&numbers.rest).ok()? })
+        let starts = FeedStart::read_all(counts >> STARTS_SHIFT, &mut numbers)?;
+Some(FeedRequest { feed, since, after, starts, filter: Filter::from_bytes(&numbers.rest).ok()? })
     }
 }
 
@@ -459,10 +467,8 @@ impl StreamMessage {
                     Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
                     Signal::Roster(message) => content::encode(message),
                     Signal::Archive(message) => content::encode(message),
-                    Signal::Recheck(it) => {
-                        it.filter.as_ref().map(|it| for_request(it).to_bytes().to_vec()).unwrap_or_default()
-                    }
-                    Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
+                    Signal::Recheck(request) => FeedStart::write_all(&request.starts),
+Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };
                 head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &rest)
@@ -627,13 +633,8 @@ impl Header {
     }
 
     fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {
-        let mut filters = Vec::new();
-        for FeedStart { age, filter } in &request.starts {
-            let filter = for_request(filter).to_bytes();
-            filters.extend([micros(*age), filter.len() as u64].into_iter().flat_map(u64::to_le_bytes));
-            filters.extend_from_slice(&filter);
-        }
-        filters.extend_from_slice(&for_request(&request.filter).to_bytes());
+        let mut filters = FeedStart::write_all(&request.starts);
+filters.extend_from_slice(&for_request(&request.filter).to_bytes());
         self.write(kind, &[], request.numbers(), &filters)
     }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::envelope::{Missed, Recheck, Request, Verdict, Witness};
+use crate::envelope::{Missed, Recheck, Reported, Request, Verdict, Witness};
 
 #[test]
 fn messages_round_trip_and_truncated_ones_are_rejected() {
@@ -59,15 +59,9 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Cancel(Request::Replay(a)),
         Signal::Credit(Request::Replay(a), 7),
         Signal::Hold(true),
-        Signal::Recheck(Box::new(Recheck { id: a, source: BrokerId(1), after: b, received: vec![c, a], filter: None })),
-        Signal::Recheck(Box::new(Recheck {
-            id: a,
-            source: BrokerId(1),
-            after: b,
-            received: Vec::new(),
-            filter: Some(request.filter.clone()),
-        })),
-        Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
+        Signal::Recheck(Box::new(Recheck { received: vec![c, a], ..Recheck::after(a, BrokerId(1), b) })),
+Signal::Recheck(Box::new(Recheck { narrow: Some(Reported { until: c, age: span }), starts: vec![FeedStart { age: span, filter: request.filter.clone() }], ..Recheck::after(a, BrokerId(1), b) })),
+Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
         Signal::Audit(request),
         Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }, None),
         Signal::Inquiry(crate::envelope::Inquiry { source: BrokerId(1), feed: None }),

@@ -9,6 +9,7 @@
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
 //! 6. A finding waits while this broker catches up with its source, because the leaf may still get that event.
 
+mod narrow;
 mod scope;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,8 @@ use crate::envelope::{
 };
 use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
-use enroute_filter::{Event, Filter};
+use enroute_filter::Event;
+use narrow::{Narrow, PlainFilters};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +82,7 @@ struct Progress {
     /// The number of its fetches, of its scans of the archive and of its entries in [`Auditor::held`].
     pending: usize,
     /// The covered sources that have to be asked, if the archive is searched.
-    suspects: Option<BTreeSet<BrokerId>>,
+    suspects: Option<BTreeSet<BrokerId>>, plain_filters: Option<Arc<PlainFilters>>,
 }
 
 /// A leaf's request.
@@ -111,9 +113,10 @@ impl Audit {
 #[derive(Clone, Debug)]
 struct AuditFetch {
     audit: Arc<Audit>,
-    /// The part of the audit's filter to which the leaf has narrowed it.
-    narrow_filter: Option<Arc<PeerFilter>>,
-    /// The events after `after` that the leaf has too.
+    narrow: Option<Narrow>,
+/// The source's downtime for the following events.
+downtime: Duration,
+/// The events after `after` that the leaf has too.
     received: Vec<Position>,
     origin: Origin,
     /// The leaf has the events up to here.
@@ -133,7 +136,7 @@ struct AuditFetch {
 
 impl AuditFetch {
     fn filter(&self) -> &PeerFilter {
-        self.narrow_filter.as_ref().unwrap_or(&self.audit.filter)
+        self.narrow.as_ref().map_or(&self.audit.filter, |it| &it.filters.cover)
     }
 
     fn new(audit: &Arc<Audit>, origin: Origin, readers: &Readers, cx: &Context) -> AuditFetch {
@@ -150,7 +153,7 @@ impl AuditFetch {
             lead,
             audit: audit.clone(),
             origin,
-            narrow_filter: None,
+            narrow: None, downtime: Duration::ZERO,
             received: Vec::new(),
             after,
             scanned: after,
@@ -221,7 +224,7 @@ impl Auditor {
         });
         self.latest.insert(
             (leaf, stream),
-            Progress { audit: audit.clone(), id: request.feed, pending: 1 + usize::from(archive.is_some()), suspects },
+            Progress { audit: audit.clone(), id: request.feed, pending: 1 + usize::from(archive.is_some()), suspects, plain_filters: None },
         );
         let register =
             |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, base.readers, &net.cx), base.readers);
@@ -273,28 +276,26 @@ impl Auditor {
         }
     }
 
-    /// Looks for the next match in one source after an event that the leaf has, if the audit has room for that.
+    /// Looks for the next match in one source after an event that the leaf has. Without room for that, it reports a gap.
     pub(super) fn continue_audit(
         &mut self,
         leaf: BrokerId,
         stream: Stream,
-        Recheck { id, source, after, received, filter }: Recheck,
+        Recheck { id, source, after, received, narrow, starts }: Recheck,
         base: &mut Base,
         net: &mut Network,
     ) {
         let (origin, cursors) = ((source, stream), base.readers.cursors());
-        let is_valid = (source == net.cx.identity.id || cursors.contains_key(&origin))
-            && !filter.iter().flat_map(Filter::conjunctions).any(has_reserved_constraint);
-        // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
-        let has_room = |it: &&mut Progress| it.pending <= 2 * cursors.len() + 3;
-        let Some(progress) = self.latest.get_mut(&(leaf, stream)).filter(|it| is_valid && has_room(it)) else { return };
-        progress.id = id;
-        let narrow_filter = filter.map(|filter| Arc::new(PeerFilter::new(Arc::new(filter))));
-        let fetch = AuditFetch::new(&progress.audit, origin, base.readers, &net.cx);
-        let fetch = AuditFetch { after, scanned: after, lead: None, received, narrow_filter, ..fetch };
-        let number = self.register_audit_fetch(fetch, base.readers);
-        self.send_audit_fetch(number, base, net);
-    }
+        let Some(progress) = self.latest.get_mut(&(leaf, stream)) else { return };
+progress.id = id;
+if !starts.is_empty() && !starts.iter().flat_map(|it| it.filter.conjunctions()).any(has_reserved_constraint) { progress.plain_filters = Some(Arc::new(PlainFilters::new(starts, net.cx.now))); }
+// Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
+let can_ask = progress.pending <= 2 * cursors.len() + 3 && (source == net.cx.identity.id || cursors.contains_key(&origin)) && (narrow.is_none() || progress.plain_filters.is_some());
+let narrow = narrow.zip(progress.plain_filters.clone()).map(|(reported, filters)| Narrow { filters, reported, received_at: net.cx.now });
+let fetch = AuditFetch::new(&progress.audit, origin, base.readers, &net.cx);
+let number = self.register_audit_fetch(AuditFetch { after, scanned: after, lead: None, received, narrow, ..fetch }, base.readers);
+if can_ask { self.send_audit_fetch(number, base, net) } else { self.report_missed(number, None, base, net) }
+}
 
     /// Reports the findings that have waited until this broker has caught up with a stream.
     pub(super) fn release_findings(&mut self, origin: Origin, base: &mut Base, net: &mut Network) {
@@ -397,7 +398,8 @@ impl Auditor {
     fn on_audit_response(&mut self, part: &FetchResponse, base: &mut Base, net: &mut Network) {
         let number = part.fetch_id.number;
         let Some(fetch) = self.fetches.get_mut(&number) else { return };
-        if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
+        fetch.downtime = part.downtime().unwrap_or(fetch.downtime);
+if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
             return;
         } else if part.previous > fetch.scanned {
             return self.repeat_audit_fetch(number, base, net);
@@ -405,7 +407,7 @@ impl Auditor {
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
         let is_match =
-            event.is_some_and(|event| fetch.filter().may_match(&event)) && !fetch.received.contains(&part.at);
+            event.filter(|_| !fetch.received.contains(&part.at)).is_some_and(|event| match &fetch.narrow { Some(narrow) => narrow.accepts(part.at, &event, part.age.saturating_add(fetch.downtime), net.cx.now), None => fetch.audit.filter.may_match(&event) });
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
         match part.status {
             FetchStatus::Gap if is_recent => {
@@ -442,7 +444,7 @@ impl Auditor {
     /// Replaces a fetch with one that continues after the position reached.
     pub(super) fn repeat_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
         if let Some(fetch) = self.fetches.get(&number).cloned() {
-            let next = self.register_audit_fetch(fetch, base.readers);
+            let next = self.register_audit_fetch(AuditFetch { downtime: Duration::ZERO, ..fetch }, base.readers);
             self.close_audit_fetch(number, base.pacer, net);
             self.send_audit_fetch(next, base, net);
         }
@@ -495,7 +497,7 @@ impl Auditor {
         let (first, age) = (first.unwrap_or_default(), net.cx.now.since(requested_at));
         let until = until.max(first).max(lost_until).max(loss.unwrap_or_default());
         let missed = Missed { source: origin.0, after, until, first, age };
-        let signal = match fetch.narrow_filter {
+        let signal = match fetch.narrow {
             Some(_) => Signal::NarrowMissed(missed),
             None => Signal::Missed(missed, scope::of_finding(leaf, origin, missed, base, net).map(Arc::new)),
         };

@@ -276,8 +276,7 @@ impl Streams {
                 self.auditor.continue_audit(from, stream, *request, base!(self), net)
             }
             Signal::ContinueAudit { id, source, after } if is_from_leaf => {
-                let request = Recheck { id, source, after, received: Vec::new(), filter: None };
-                self.auditor.continue_audit(from, stream, request, base!(self), net)
+                self.auditor.continue_audit(from, stream, Recheck::after(id, source, after), base!(self), net)
             }
             Signal::NarrowMissed(missed) if is_leaf => self.on_missed(stream, missed, Concerned::Plain, local, net),
             Signal::Missed(missed, scope) if is_leaf => {

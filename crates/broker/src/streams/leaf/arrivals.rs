@@ -4,16 +4,18 @@
 //! the last copy proves nothing about the events that should have taken another route.
 //!
 //! 1. The copies of one route form a **span**, in which no wanted event is missing.
-//! 2. That holds only once the source has the interest. Until an audit has shown that, each copy is a span of its own.
+//! 2. That holds only once the source has the interest. The earlier copies of a path are therefore listed singly.
 //! 3. The place before a new span is a **seam**. An audit starts before the seams that are as recent as its outage.
 
 use crate::envelope::is_same_run;
 use crate::{Position, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The most copies of a stream that rule 2 applies to on one path.
-pub(super) const MAX_SINGLE_COPIES: usize = 32;
-const MAX_SPANS: usize = 3 * MAX_SINGLE_COPIES;
+/// After an audit's request, this many further copies are listed. They may have been queued before the interest arrived.
+const QUEUED_COPIES: usize = 64;
+/// The most listed copies of a stream. A further one can cause a gap although it has arrived.
+const MAX_LISTED: usize = 4_096;
+const MAX_SPANS: usize = 16;
 
 /// The way that a copy has taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub(super) struct Arrival {
 pub(super) enum Trust {
     /// The source may have lacked the interest.
     Nothing,
+    /// The source has the interest, but may have sent this copy before.
+    Interest,
     /// No event is missing since the previous copy of the route.
     Route,
     /// An audit has also accounted for the events before this path.
@@ -51,6 +55,8 @@ struct Span {
     last: Position,
     arrived_at: Time,
     route: Route,
+    /// Whether only its listed copies are known to have arrived.
+    is_listed: bool,
 }
 
 /// The position before the lowest of some seams, and the time of the latest one.
@@ -70,12 +76,16 @@ pub(super) struct Arrivals {
     chain: Option<Position>,
     /// The end of the last gap on the current path.
     reported_until: Position,
-    single_copies: usize,
+    /// The end and the time of the last gap on any path.
+    pub(super) last_gap: (Position, Time),
+    listed: BTreeSet<Position>,
+    /// The copies with [`Trust::Interest`] on the current path.
+    queued_copies: usize,
 }
 
 impl Arrivals {
     pub(super) fn begin_path(&mut self) {
-        (self.single_copies, self.reported_until) = Default::default();
+        (self.queued_copies, self.reported_until) = Default::default();
     }
 
     /// Records a copy. Returns whether it is the first of a chain that may overtake earlier events.
@@ -83,31 +93,30 @@ impl Arrivals {
         let is_overtaking = route.chain.is_some_and(|it| self.chain.replace(it) != Some(it) && it.number > 0);
         let previous = self.spans.range_mut(..=at).next_back().map(|(_, span)| span);
         let (after, chain) = previous.as_ref().map(|span| (span.last, span.route.chain)).unwrap_or_default();
-        let may_extend = trust != Trust::Nothing || self.single_copies >= MAX_SINGLE_COPIES;
-        let span = Span { last: at, arrived_at: time, route };
-        match previous {
-            Some(_) if at <= after => {}
-            Some(previous) if may_extend && previous.route == route && is_same_run(after, at) => *previous = span,
-            _ => {
-                self.single_copies += usize::from(trust == Trust::Nothing);
-                self.insert(at, span);
-                let has_left_run = after != Position::default() && !is_same_run(after, at);
+        self.queued_copies += usize::from(trust == Trust::Interest);
+let is_listed = trust == Trust::Nothing || trust == Trust::Interest && self.queued_copies <= QUEUED_COPIES;
+let is_in_listed = previous.as_ref().filter(|_| at <= after).map_or(is_listed, |span| span.is_listed);
+if is_in_listed && self.listed.len() < MAX_LISTED { self.listed.insert(at); }
+let span = Span { last: at, arrived_at: time, route, is_listed };
+match previous { Some(_) if at <= after => {}
+Some(previous) if (previous.route, previous.is_listed) == (route, is_listed) && is_same_run(after, at) => *previous = span,
+_ => { self.insert(at, span);
+let has_left_run = after != Position::default() && !is_same_run(after, at);
                 let is_seamless = trust == Trust::Past && chain == route.chain && !has_left_run;
-                if !is_seamless && self.reported_until < at {
+                if !is_seamless { self.open_seam(after, at, time, horizon); } } }
+if is_listed && after < at { self.open_seam(after, at, time, horizon); }
+is_overtaking }
+
+fn open_seam(&mut self, after: Position, at: Position, time: Time, horizon: Time) { if self.reported_until < at {
                     let after = after.max(self.reported_until);
                     let earlier = self.seam.filter(|seam| seam.time >= horizon);
-                    self.seam = Some(Seam { after: earlier.map_or(after, |seam| seam.after.min(after)), time });
-                }
-            }
-        }
-        is_overtaking
-    }
+                    self.seam = Some(Seam { after: earlier.map_or(after, |seam| seam.after.min(after)), time }); } }
 
     fn insert(&mut self, first: Position, span: Span) {
         if self.spans.len() >= MAX_SPANS
-            && let Some((&oldest, _)) = self.spans.iter().min_by_key(|(_, span)| span.arrived_at)
+            && let Some((&oldest, &Span { last, .. })) = self.spans.iter().min_by_key(|(_, span)| span.arrived_at)
         {
-            self.spans.remove(&oldest);
+            self.spans.remove(&oldest); self.listed.retain(|at| !(oldest..=last).contains(at));
         }
         self.spans.insert(first, span);
     }
@@ -120,15 +129,13 @@ impl Arrivals {
         }
     }
 
-    /// The end of the span that includes a position.
-    pub(super) fn end_of_span(&self, at: Position) -> Option<Position> {
-        self.spans.range(..=at).next_back().map(|(_, span)| span.last).filter(|last| at <= *last)
-    }
+    /// The position up to which all wanted events have arrived, if the one at `at` has.
+pub(super) fn end_of_span(&self, at: Position) -> Option<Position> {
+ let (_, span) = self.spans.range(..=at).next_back().filter(|(_, span)| at <= span.last)?;
+ if span.is_listed { self.listed.get(&at).copied() } else { Some(span.last) }
+}
 
-    /// The copies after a position that are spans of their own.
-    pub(super) fn single_copies_after(&self, after: Position) -> impl Iterator<Item = Position> {
-        self.spans.iter().filter(move |(first, span)| **first == span.last && after < span.last).map(|(at, _)| *at)
-    }
+pub(super) fn listed_after(&self, after: Position) -> impl Iterator<Item = Position> { self.listed.range(after..).copied().filter(move |at| *at != after) }
 
     pub(super) fn highest(&self) -> Position {
         self.spans.values().next_back().map(|span| span.last).unwrap_or_default()
@@ -147,8 +154,7 @@ impl Arrivals {
     }
 
     /// Records a gap from the first missing event on, which makes the seams up to its end irrelevant.
-    pub(super) fn note_gap(&mut self, until: Position) {
-        let has_later_span = self.spans.keys().next_back().is_some_and(|first| until < *first);
+    pub(super) fn note_gap(&mut self, until: Position, time: Time) { self.last_gap = (until, time); let has_later_span = until < self.highest();
         self.seam = self.seam.filter(|_| has_later_span).map(|seam| Seam { after: until, ..seam });
         self.reported_until = until;
     }
@@ -178,12 +184,11 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_copies_of_an_unaudited_path_are_kept_singly() {
-        let mut arrivals = Arrivals::default();
-        for number in (2..=1_000).step_by(2) {
-            note(&mut arrivals, number, None, Trust::Nothing);
-        }
-        assert_eq!(arrivals.spans.len(), MAX_SINGLE_COPIES);
-        assert_eq!([3, 501].map(|number| arrivals.end_of_span(at(number))), [None, Some(at(1_000))]);
-    }
+    fn copies_prove_nothing_about_others_until_the_source_has_the_interest() {
+let mut arrivals = Arrivals::default();
+for number in (2..=2_000).step_by(2) { note(&mut arrivals, number, None, if number <= 1_000 { Trust::Nothing } else { Trust::Interest }); }
+let ends = [900, 901, 1_003, 1_500].map(|number| arrivals.end_of_span(at(number)));
+assert_eq!(ends, [Some(at(900)), None, None, Some(at(2_000))]);
+assert_eq!(arrivals.listed_after(at(1_000)).count(), QUEUED_COPIES);
+}
 }

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// An audit reaches back at least this much further than the oldest subscription.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+pub(super) const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// The audits of this leaf broker.
 #[derive(Debug, Default)]
@@ -43,8 +43,8 @@ pub(super) struct Audits {
     pub(super) continued: BTreeMap<Origin, Continued>,
     /// The filter of the last request for durable events.
     pub(super) filter: Option<Filter>,
-    /// The filter to which that audit was last narrowed.
-    pub(super) plain_filter: Option<Filter>,
+    /// The filters to which that audit was last narrowed, each with the creation of its oldest subscription.
+    pub(super) plain_filters: Vec<(Time, Filter)>,
     /// The last range that each reliable stream has had reported on this path. A repeated audit can find it again.
     pub(super) reported: BTreeMap<BrokerId, [Position; 2]>,
     /// The incarnation of the core broker that this leaf has last heard from.
@@ -95,14 +95,14 @@ impl LeafStreams {
             None => Trust::Past,
             Some(Phase::Audited) => Trust::Route,
             Some(_) if passage.from.is_some() => Trust::Route,
-            // An earlier core broker would need a round trip for each single copy.
+            // An earlier core broker would need a round trip for each listed copy.
             Some(Phase::Requested(_))
                 if !net.supports(core_of(net), Capability::Inquiries)
                     && net.supports(core_of(net), Capability::Lineage) =>
             {
                 Trust::Route
             }
-            Some(_) => Trust::Nothing,
+            Some(Phase::Requested(_)) => Trust::Interest, Some(_) => Trust::Nothing,
         };
         let horizon = outage.map_or_else(|| earliest_start(net), |outage| outage.audited_from(stream, net));
         let route = Route { path: passage.from.is_none().then_some(audits.path), chain: passage.chain };
@@ -212,7 +212,7 @@ impl LeafStreams {
             self.audits.continued.retain(|origin, _| origin.1 != stream);
             self.audits.requested_at[stream as usize] = net.cx.now;
             if stream == Stream::Durable {
-                self.audits.filter = Some(filter.clone());
+                (self.audits.filter, self.audits.plain_filters) = (Some(filter.clone()), Vec::new());
             }
             self.audits.last_request += 1;
             outage.phase = Phase::Requested(self.audits.last_request);
@@ -239,8 +239,7 @@ impl LeafStreams {
         outage.phase = Phase::Audited;
         // A path that cannot continue an audit would stop at the first event after a seam.
         let can_continue = net.supports(core_of(net), Capability::Lineage);
-        if can_continue {
-            outage.await_discovery(stream, net);
+        if can_continue && stream == Stream::Durable { outage.await_discovery(stream, net);
         }
         if !outage.is_provisional(net.cx.now) {
             let crossed = if can_continue { self.audits.requested_at[stream as usize] } else { net.cx.now };

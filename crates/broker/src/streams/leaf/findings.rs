@@ -3,21 +3,23 @@
 //! 1. A finding names the first matching event. If the leaf has received that one, the audit of its source continues
 //!    after the copies that have [arrived](super::arrivals), until it has passed the events that existed at its start.
 //! 2. One audit serves all clients. A finding may concern only those that retrieve missed events, or a subscription that
-//!    has ended since. The audit of that source then continues with the filter of the others before they get a gap.
+//!    did not exist at its time or has ended since. It may also have had its gap before. The audit of that source then
+//!    continues in a **narrow** form, which skips such events.
 
 use super::LeafStreams;
-use super::arrivals::MAX_SINGLE_COPIES;
+use super::audit::MIN_TRANSIT_MARGIN;
 use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::is_internal_client;
-use crate::envelope::{Missed, Origin, Recheck, Signal, Stream, StreamMessage};
+use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Reported, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
 use crate::subscribers::Clients;
 use crate::{EventId, Gap, Position, Time};
 use enroute_filter::Filter;
+use std::cmp::Reverse;
 
 /// The audit of a stream reports a gap instead of continuing more often than this.
 const MAX_CONTINUATIONS: u32 = 256;
@@ -38,9 +40,24 @@ pub(super) struct Continued {
     count: u32,
 }
 
+/// The filters of the clients that need gaps, in groups of similar age. Each has the time of its oldest subscription.
+fn plain_filters(clients: &Clients, latest: Time) -> Vec<(Time, Filter)> {
+let mut all: Vec<_> = clients.filters_of(latest, |it| !is_internal_client(it) && !clients.retrieves_all(it)).collect();
+all.sort_by_key(|(created, _)| *created);
+let pause_before = |index: &usize| all[*index].0.since(all[index - 1].0);
+let mut cuts: Vec<usize> = (1..all.len()).filter(|it| pause_before(it) > MIN_TRANSIT_MARGIN).collect();
+cuts.sort_by_key(|it| Reverse(pause_before(it)));
+cuts.truncate(MAX_FEED_STARTS as usize - 1);
+let max_bytes = MAX_COVER_BYTES / (cuts.len() + 1);
+cuts.extend([0, all.len()]);
+cuts.sort_unstable();
+let groups = cuts.windows(2).map(|ends| &all[ends[0]..ends[1]]);
+groups.filter_map(|it| Some((it.first()?.0, cover(it.iter().flat_map(|(_, it)| it.conjunctions()), max_bytes)))).collect()
+}
+
 impl LeafStreams {
     /// The gap for a report of missed events, and the latest time of their publication. Returns `None` if this leaf has
-    /// received them, or lets the audit continue.
+    /// received them, or has asked for the audit to continue.
     pub(crate) fn check_missed(
         &mut self,
         stream: Stream,
@@ -72,7 +89,7 @@ impl LeafStreams {
     /// Records that the clients have been given the gap of a finding.
     pub(crate) fn note_reported(&mut self, stream: Stream, missed: Missed, net: &Network) {
         if missed.first != Position::default() {
-            self.audits.arrivals_of((missed.source, stream), &net.cx).note_gap(missed.until);
+            self.audits.arrivals_of((missed.source, stream), &net.cx).note_gap(missed.until, net.cx.now);
         }
     }
 
@@ -85,18 +102,20 @@ impl LeafStreams {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> bool {
-        let filters =
-            clients.filters_of(latest, |client| !is_internal_client(client) && !clients.retrieves_all(client));
-        let plain = cover(filters.flat_map(Filter::conjunctions), MAX_COVER_BYTES);
-        let asks = !plain.conjunctions().is_empty()
-            && self.audits.filter.as_ref() != Some(&plain)
-            && net.supports(core_of(net), Capability::Inquiries);
-        if asks {
-            self.audits.plain_filter = Some(plain);
-            self.continue_audit((after.origin, Stream::Durable), after.into(), Concerned::Plain, pacer, net);
-        }
-        asks
-    }
+        let (audits, origin, plain) = (&mut self.audits, (after.origin, Stream::Durable), plain_filters(clients, latest));
+let may_repeat = audits.arrivals.get(&origin).is_some_and(|it| Position::from(after) < it.last_gap.0);
+let is_exact = matches!(&plain[..], [(_, only)] if audits.filter.as_ref() == Some(only)) && !may_repeat;
+if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) { return false; }
+let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
+if self.audits.plain_filters != plain {
+ let margin = net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN);
+ let to_start = |(created, filter)| FeedStart { age: net.cx.now.since(created) + margin, filter };
+ request.starts = plain.iter().cloned().map(to_start).collect();
+ self.audits.plain_filters = plain;
+}
+send(request, Stream::Durable, pacer, net);
+true
+}
 
     /// Applies rule 1 to the events after a received one. Returns false if they cannot be checked.
     fn check_after(
@@ -118,21 +137,14 @@ impl LeafStreams {
         continued.count += 1;
         let may_continue = continued.count <= MAX_CONTINUATIONS;
         if may_continue {
-            self.continue_audit(origin, after, concerned, pacer, net);
+            send(self.recheck(origin, after, concerned, net), origin.1, pacer, net);
         }
         may_continue
     }
 
-    /// Lets the audit of a stream continue after a position. The outage stays open until the answer.
-    fn continue_audit(
-        &mut self,
-        origin @ (source, stream): Origin,
-        after: Position,
-        concerned: Concerned,
-        pacer: &mut Pacer,
-        net: &mut Network,
-    ) {
-        let audits = &mut self.audits;
+    /// The request that continues the audit of a stream after a position. The outage stays open until its answer.
+fn recheck(&mut self, origin @ (source, stream): Origin, after: Position, concerned: Concerned, net: &Network) -> Recheck {
+let audits = &mut self.audits;
         audits.last_request += 1;
         if let Some(outage) = &mut audits.outages[stream as usize]
             && matches!(outage.phase, Phase::Requested(_) | Phase::Audited)
@@ -140,14 +152,13 @@ impl LeafStreams {
             outage.phase = Phase::Requested(audits.last_request);
         }
         let id = net.cx.own_position(audits.last_request);
-        let signal = if net.supports(core_of(net), Capability::Inquiries) {
-            let received = audits.arrivals.get(&origin).into_iter().flat_map(|it| it.single_copies_after(after));
-            let received = received.take(MAX_SINGLE_COPIES).collect();
-            let filter = audits.plain_filter.clone().filter(|_| concerned == Concerned::Plain);
-            Signal::Recheck(Box::new(Recheck { id, source, after, received, filter }))
-        } else {
-            Signal::ContinueAudit { id, source, after }
-        };
-        pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
-    }
+        let arrivals = audits.arrivals_of(origin, &net.cx);
+let (until, reported_at) = arrivals.last_gap;
+Recheck { received: arrivals.listed_after(after).take(Recheck::MAX_RECEIVED).collect(), narrow: (concerned == Concerned::Plain).then_some(Reported { until, age: net.cx.now.since(reported_at) }), ..Recheck::after(id, source, after) }
+}
+}
+
+fn send(request: Recheck, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+let signal = match net.supports(core_of(net), Capability::Inquiries) { true => Signal::Recheck(Box::new(request)), false => Signal::ContinueAudit { id: request.id, source: request.source, after: request.after } };
+pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
 }

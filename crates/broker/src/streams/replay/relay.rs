@@ -366,7 +366,7 @@ impl Replays {
             }
             Relayed::Status { is_caught_up } => {
                 if is_caught_up {
-                    (relay.state, relay.is_done) = (RelayState::CaughtUp, true);
+                    (relay.state, relay.is_done, relay.margin) = (RelayState::CaughtUp, true, Duration::ZERO);
                 }
                 self.check_caught_up(&key, base, net);
             }

@@ -143,3 +143,48 @@ fn a_later_best_effort_event_does_not_hide_a_missed_reliable_one() {
     world.advance(SETTLE_TIME);
     assert_eq!((&world.values(leaf, 1)[3..], world.gaps(leaf, 1).len()), (&[3][..], 1));
 }
+
+/// Cuts a leaf off while a source publishes some values.
+fn miss(world: &mut World, [leaf, hub]: [BrokerId; 2], source: BrokerId, values: &[i64]) {
+    world.cut(leaf, hub);
+    for value in values {
+        world.publish_in(Mode::Durable, source, *value);
+    }
+    world.advance(SECOND);
+    world.attach(leaf, hub);
+    world.advance(30 * SECOND);
+}
+
+/// A leaf whose last audit is provisional, because it has moved to the other hub.
+fn moved_leaf() -> (World, [BrokerId; 3], [BrokerId; 2]) {
+    let (mut world, sources @ [a, b, _], [site, _]) = network(Mode::Durable);
+    world.cut(site, a);
+    world.attach(site, b);
+    world.advance(SETTLE_TIME);
+    (world, sources, [site, b])
+}
+
+#[test]
+fn a_later_audit_reports_only_the_events_that_have_had_no_gap() {
+    for source in 0..3 {
+        let (mut world, sources, link @ [site, _]) = moved_leaf();
+        let counts = [&[2][..], &[], &[3]].map(|values| {
+            miss(&mut world, link, sources[source], values);
+            world.status(site).counters.gaps
+        });
+        assert_eq!(counts, [1, 1, 2], "source {source}");
+    }
+}
+
+#[test]
+fn an_audit_applies_a_filter_only_to_the_events_since_its_subscription() {
+    let (mut world, [source, ..], link @ [site, _]) = moved_leaf();
+    world.publish_in(Mode::Durable, source, -1);
+    world.advance(30 * SECOND);
+    world.await_subscribe(site, 2, "s", "x < 0");
+    let counts = [&[][..], &[-2]].map(|values| {
+        miss(&mut world, link, source, values);
+        world.status(site).counters.gaps
+    });
+    assert_eq!(counts, [0, 1]);
+}

@@ -1,0 +1,42 @@
+//! The test of a narrowed audit, which finds only the events for which a plain subscriber still needs a gap.
+
+use crate::common::{MAX_COVER_BYTES, PeerFilter, cover};
+use crate::envelope::{FeedStart, Reported};
+use crate::{Position, Time};
+use enroute_filter::Event;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The filters of a leaf's plain subscriptions, each with its age at the time `received_at`.
+#[derive(Debug)]
+pub(super) struct PlainFilters {
+    starts: Vec<(Duration, PeerFilter)>,
+    received_at: Time,
+    /// A cover of all of them, for the source.
+    pub(super) cover: PeerFilter,
+}
+
+impl PlainFilters {
+    pub(super) fn new(starts: Vec<FeedStart>, received_at: Time) -> PlainFilters {
+        let cover = PeerFilter::new(Arc::new(cover(starts.iter().flat_map(|it| it.filter.conjunctions()), MAX_COVER_BYTES)));
+        let starts = starts.into_iter().map(|it| (it.age, PeerFilter::new(Arc::new(it.filter)))).collect();
+        PlainFilters { starts, received_at, cover }
+    }
+}
+
+/// The test for one source.
+#[derive(Clone, Debug)]
+pub(super) struct Narrow {
+    pub(super) filters: Arc<PlainFilters>,
+    pub(super) reported: Reported,
+    pub(super) received_at: Time,
+}
+
+impl Narrow {
+    pub(super) fn accepts(&self, at: Position, event: &Event, age: Duration, now: Time) -> bool {
+        let age_at = |time| age.saturating_sub(now.since(time));
+        let PlainFilters { starts, received_at, .. } = &*self.filters;
+        let is_reported = at <= self.reported.until && self.reported.age < age_at(self.received_at);
+        !is_reported && starts.iter().any(|(start, filter)| age_at(*received_at) <= *start && filter.may_match(event))
+    }
+}
