@@ -3,7 +3,7 @@
 //! An acknowledged durable event must reach each subscriber whose subscription was active before it was published. The
 //! oracle accepts its absence only if a log really lost it, through retention, damage or a restore, and the subscriber
 //! was notified of a gap that covers it. A gap never excuses an event that the logs have always had,
-//! unless a clone of its source has run at the same time. Under the
+//! unless a clone of its source has run at the same time, or the source was retired during a backfill. Under the
 //! retention policy `refuse`, retention excuses nothing for a durable subscription of the same broker.
 //!
 //! # What no surviving process can know

@@ -67,7 +67,7 @@ impl World {
     pub(crate) fn retire(&mut self, client: usize, host: usize) {
         self.oracle.disturb();
         self.oracle.replays.retire(host);
-        self.oracle.durable.retired.insert(host, self.oracle.history.moment());
+        self.oracle.durable.retire(host, self.oracle.history.moment());
         self.oracle.gap_causes.retired.insert(host);
         let broker = self.hosts[host].id.to_string().into();
         self.ask_ext(client, PendingRequest::Retirement, CommandExt::RetireBroker { broker });

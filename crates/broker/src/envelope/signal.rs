@@ -81,34 +81,45 @@ pub(crate) struct Recheck {
     /// Later events that are no findings, in ascending order.
     pub(crate) received: Vec<Position>,
     /// Set if only the events count for which a plain subscriber needs a gap.
-pub(crate) narrow: Option<Reported>,
-/// The filters of those subscribers, unless an earlier recheck of this audit has brought them.
-pub(crate) starts: Vec<FeedStart>,
+    pub(crate) narrow: Option<Reported>,
+    /// The filters of those subscribers, unless an earlier recheck of this audit has brought them.
+    pub(crate) starts: Vec<FeedStart>,
 }
 
 /// The last gap that a leaf has reported for a source. It covers the older events up to its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reported { pub(crate) until: Position, pub(crate) age: Duration, }
+pub(crate) struct Reported {
+    pub(crate) until: Position,
+    pub(crate) age: Duration,
+}
 
 impl Recheck {
-pub(crate) const MAX_RECEIVED: usize = 256;
+    pub(crate) const MAX_RECEIVED: usize = 256;
 
-pub(crate) fn after(id: Position, source: BrokerId, after: Position) -> Recheck { Recheck { id, source, after, received: Vec::new(), narrow: None, starts: Vec::new() } }
+    pub(crate) fn after(id: Position, source: BrokerId, after: Position) -> Recheck {
+        Recheck { id, source, after, received: Vec::new(), narrow: None, starts: Vec::new() }
+    }
 
-fn numbers(&self) -> impl Iterator<Item = u64> {
- let Recheck { id, source, after, received, narrow, starts } = self;
- [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64].into_iter().chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
- .chain([starts.len() as u64, u64::from(narrow.is_some())]).chain(narrow.iter().flat_map(|it| [it.until.incarnation, it.until.number, micros(it.age)]))
-}
+    fn numbers(&self) -> impl Iterator<Item = u64> {
+        let Recheck { id, source, after, received, narrow, starts } = self;
+        [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64]
+            .into_iter()
+            .chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
+            .chain([starts.len() as u64, u64::from(narrow.is_some())])
+            .chain(narrow.iter().flat_map(|it| [it.until.incarnation, it.until.number, micros(it.age)]))
+    }
 
-fn read(mut numbers: Numbers) -> Option<Recheck> {
- let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
- let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
- let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
- let starts = numbers.number()?;
- let narrow = match numbers.number()? { 0 => None, _ => Some(Reported { until: numbers.position()?, age: numbers.duration()? }) };
- Some(Recheck { id, source, after, received, narrow, starts: FeedStart::read_all(starts, &mut numbers)? })
-}
+    fn read(mut numbers: Numbers) -> Option<Recheck> {
+        let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
+        let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
+        let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
+        let starts = numbers.number()?;
+        let narrow = match numbers.number()? {
+            0 => None,
+            _ => Some(Reported { until: numbers.position()?, age: numbers.duration()? }),
+        };
+        Some(Recheck { id, source, after, received, narrow, starts: FeedStart::read_all(starts, &mut numbers)? })
+    }
 }
 
 /// A leaf broker asks to be notified when it has been sent the events of a source that was unreachable.

@@ -66,6 +66,8 @@ struct Subscription {
     backfill: Option<u64>,
     /// The brokers that were retired then, each with the moment of its retirement.
     retired: BTreeMap<usize, u64>,
+    /// The same for the brokers that have been retired since.
+    retired_later: BTreeMap<usize, u64>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
     /// Whether it has been confirmed with any filter.
@@ -111,7 +113,7 @@ pub(crate) struct DurableOracle {
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<DurableId>,
     /// The retired brokers that have not rejoined a converged network, each with the moment of its retirement.
-    pub(crate) retired: BTreeMap<usize, u64>,
+    retired: BTreeMap<usize, u64>,
 }
 
 impl DurableOracle {
@@ -243,6 +245,14 @@ impl DurableOracle {
             subscription.answered.get_or_insert(moment);
             subscription.backfill = Some(moment);
             subscription.retired.clone_from(&self.retired);
+        }
+    }
+
+    /// Notes the request to retire a broker, for whose history no backfill waits any longer.
+    pub(crate) fn retire(&mut self, host: usize, moment: u64) {
+        self.retired.insert(host, moment);
+        for subscription in self.subscriptions.values_mut().filter(|it| it.backfill.is_some()) {
+            subscription.retired_later.insert(host, moment);
         }
     }
 
@@ -501,6 +511,7 @@ impl Subscription {
             gaps: Vec::new(),
             backfill: None,
             retired: BTreeMap::new(),
+            retired_later: BTreeMap::new(),
             is_adopted: false,
             is_placed: false,
             is_on_leaf,
@@ -602,7 +613,9 @@ impl Subscription {
         let lost_at: Vec<_> = logs.iter().filter(has_lost).map(|log| log.broker).collect();
         let is_reported =
             logs[home].reports(event, &lost_at, &self.gaps) || is_reported_by_archive(event, &self.gaps, logs);
-        let at_home = is_reported.then_some(Excuse::Reported);
+        let is_given_up = self.retired_later.get(&event.host).is_some_and(|moment| event.is_older(*moment))
+            && self.gaps.iter().any(|gap| !gap.is_unreachable() && event.is_in(gap));
+        let at_home = (is_reported || is_given_up).then_some(Excuse::Reported);
         // A backfill does not wait for a source that was retired before it began.
         let is_unexpected = self.retired.get(&event.host).is_some_and(|moment| event.is_older(*moment));
         at_home

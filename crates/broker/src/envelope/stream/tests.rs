@@ -60,8 +60,12 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         Signal::Credit(Request::Replay(a), 7),
         Signal::Hold(true),
         Signal::Recheck(Box::new(Recheck { received: vec![c, a], ..Recheck::after(a, BrokerId(1), b) })),
-Signal::Recheck(Box::new(Recheck { narrow: Some(Reported { until: c, age: span }), starts: vec![FeedStart { age: span, filter: request.filter.clone() }], ..Recheck::after(a, BrokerId(1), b) })),
-Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
+        Signal::Recheck(Box::new(Recheck {
+            narrow: Some(Reported { until: c, age: span }),
+            starts: vec![FeedStart { age: span, filter: request.filter.clone() }],
+            ..Recheck::after(a, BrokerId(1), b)
+        })),
+        Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
         Signal::Audit(request),
         Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }, None),
         Signal::Inquiry(crate::envelope::Inquiry { source: BrokerId(1), feed: None }),

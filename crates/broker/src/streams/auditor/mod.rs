@@ -82,7 +82,8 @@ struct Progress {
     /// The number of its fetches, of its scans of the archive and of its entries in [`Auditor::held`].
     pending: usize,
     /// The covered sources that have to be asked, if the archive is searched.
-    suspects: Option<BTreeSet<BrokerId>>, plain_filters: Option<Arc<PlainFilters>>,
+    suspects: Option<BTreeSet<BrokerId>>,
+    plain_filters: Option<Arc<PlainFilters>>,
 }
 
 /// A leaf's request.
@@ -114,9 +115,9 @@ impl Audit {
 struct AuditFetch {
     audit: Arc<Audit>,
     narrow: Option<Narrow>,
-/// The source's downtime for the following events.
-downtime: Duration,
-/// The events after `after` that the leaf has too.
+    /// The source's downtime for the following events.
+    downtime: Duration,
+    /// The events after `after` that the leaf has too.
     received: Vec<Position>,
     origin: Origin,
     /// The leaf has the events up to here.
@@ -153,7 +154,8 @@ impl AuditFetch {
             lead,
             audit: audit.clone(),
             origin,
-            narrow: None, downtime: Duration::ZERO,
+            narrow: None,
+            downtime: Duration::ZERO,
             received: Vec::new(),
             after,
             scanned: after,
@@ -224,7 +226,13 @@ impl Auditor {
         });
         self.latest.insert(
             (leaf, stream),
-            Progress { audit: audit.clone(), id: request.feed, pending: 1 + usize::from(archive.is_some()), suspects, plain_filters: None },
+            Progress {
+                audit: audit.clone(),
+                id: request.feed,
+                pending: 1 + usize::from(archive.is_some()),
+                suspects,
+                plain_filters: None,
+            },
         );
         let register =
             |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, base.readers, &net.cx), base.readers);
@@ -287,15 +295,26 @@ impl Auditor {
     ) {
         let (origin, cursors) = ((source, stream), base.readers.cursors());
         let Some(progress) = self.latest.get_mut(&(leaf, stream)) else { return };
-progress.id = id;
-if !starts.is_empty() && !starts.iter().flat_map(|it| it.filter.conjunctions()).any(has_reserved_constraint) { progress.plain_filters = Some(Arc::new(PlainFilters::new(starts, net.cx.now))); }
-// Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
-let can_ask = progress.pending <= 2 * cursors.len() + 3 && (source == net.cx.identity.id || cursors.contains_key(&origin)) && (narrow.is_none() || progress.plain_filters.is_some());
-let narrow = narrow.zip(progress.plain_filters.clone()).map(|(reported, filters)| Narrow { filters, reported, received_at: net.cx.now });
-let fetch = AuditFetch::new(&progress.audit, origin, base.readers, &net.cx);
-let number = self.register_audit_fetch(AuditFetch { after, scanned: after, lead: None, received, narrow, ..fetch }, base.readers);
-if can_ask { self.send_audit_fetch(number, base, net) } else { self.report_missed(number, None, base, net) }
-}
+        progress.id = id;
+        if !starts.is_empty() && !starts.iter().flat_map(|it| it.filter.conjunctions()).any(has_reserved_constraint) {
+            progress.plain_filters = Some(Arc::new(PlainFilters::new(starts, net.cx.now)));
+        }
+        // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
+        let can_ask = progress.pending <= 2 * cursors.len() + 3
+            && (source == net.cx.identity.id || cursors.contains_key(&origin))
+            && (narrow.is_none() || progress.plain_filters.is_some());
+        let narrow = narrow.zip(progress.plain_filters.clone()).map(|(reported, filters)| Narrow {
+            filters,
+            reported,
+            received_at: net.cx.now,
+        });
+        let fetch = AuditFetch::new(&progress.audit, origin, base.readers, &net.cx);
+        let number = self.register_audit_fetch(
+            AuditFetch { after, scanned: after, lead: None, received, narrow, ..fetch },
+            base.readers,
+        );
+        if can_ask { self.send_audit_fetch(number, base, net) } else { self.report_missed(number, None, base, net) }
+    }
 
     /// Reports the findings that have waited until this broker has caught up with a stream.
     pub(super) fn release_findings(&mut self, origin: Origin, base: &mut Base, net: &mut Network) {
@@ -399,15 +418,17 @@ if can_ask { self.send_audit_fetch(number, base, net) } else { self.report_misse
         let number = part.fetch_id.number;
         let Some(fetch) = self.fetches.get_mut(&number) else { return };
         fetch.downtime = part.downtime().unwrap_or(fetch.downtime);
-if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
+        if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
             return;
         } else if part.previous > fetch.scanned {
             return self.repeat_audit_fetch(number, base, net);
         }
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
-        let is_match =
-            event.filter(|_| !fetch.received.contains(&part.at)).is_some_and(|event| match &fetch.narrow { Some(narrow) => narrow.accepts(part.at, &event, part.age.saturating_add(fetch.downtime), net.cx.now), None => fetch.audit.filter.may_match(&event) });
+        let is_match = event.filter(|_| !fetch.received.contains(&part.at)).is_some_and(|event| match &fetch.narrow {
+            Some(narrow) => narrow.accepts(part.at, &event, part.age.saturating_add(fetch.downtime), net.cx.now),
+            None => fetch.audit.filter.may_match(&event),
+        });
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
         match part.status {
             FetchStatus::Gap if is_recent => {

@@ -118,10 +118,13 @@ impl Durables {
             let head = journal.archive().head(source);
             let is_archived =
                 |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
+            // The start of an incarnation does not show the base of its numbers.
+            let is_start = prompt.number == 0 && prompt.incarnation < from.incarnation;
+            let is_current =
+                |last: Position| is_same_run(last, prompt) || is_start && last.incarnation == prompt.incarnation;
             let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {
-                let stays = |last: &&Position| {
-                    is_same_run(**last, prompt) || it.details.backfill.is_some() && is_archived(**last)
-                };
+                let stays =
+                    |last: &&Position| is_current(**last) || it.details.backfill.is_some() && is_archived(**last);
                 let last = it.details.backfilled.get(&source).filter(stays)?;
                 Some(LogRecord::Backfilled { name: name.clone(), id: event_id(source, *last), age: Duration::ZERO })
             });

@@ -102,7 +102,8 @@ impl LeafStreams {
             {
                 Trust::Route
             }
-            Some(Phase::Requested(_)) => Trust::Interest, Some(_) => Trust::Nothing,
+            Some(Phase::Requested(_)) => Trust::Interest,
+            Some(_) => Trust::Nothing,
         };
         let horizon = outage.map_or_else(|| earliest_start(net), |outage| outage.audited_from(stream, net));
         let route = Route { path: passage.from.is_none().then_some(audits.path), chain: passage.chain };
@@ -239,7 +240,8 @@ impl LeafStreams {
         outage.phase = Phase::Audited;
         // A path that cannot continue an audit would stop at the first event after a seam.
         let can_continue = net.supports(core_of(net), Capability::Lineage);
-        if can_continue && stream == Stream::Durable { outage.await_discovery(stream, net);
+        if can_continue && stream == Stream::Durable {
+            outage.await_discovery(stream, net);
         }
         if !outage.is_provisional(net.cx.now) {
             let crossed = if can_continue { self.audits.requested_at[stream as usize] } else { net.cx.now };

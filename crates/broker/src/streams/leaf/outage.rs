@@ -83,8 +83,9 @@ impl Outage {
         if !self.has_same_core(net) {
             let (from, until) = (self.audited_from(stream, net), net.cx.now + DISCOVERY_TIME);
             // A leaf that keeps changing its core broker must not reach back ever further.
-let from = from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME));
-self.provisional = Some(Provisional { from, until }); (self.core, self.has_core_restarted) = (Some(core_of(net)), false);
+            let from = from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME));
+            self.provisional = Some(Provisional { from, until });
+            (self.core, self.has_core_restarted) = (Some(core_of(net)), false);
         }
     }
 }
