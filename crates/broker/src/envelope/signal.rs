@@ -13,7 +13,7 @@
 //! | missed | source, after, until, first, microseconds; a [`RunScope`] may follow |
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
-//! | audited | id |
+//! | audited | id; since 0.1.4, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
@@ -81,34 +81,45 @@ pub(crate) struct Recheck {
     /// Later events that are no findings, in ascending order.
     pub(crate) received: Vec<Position>,
     /// Set if only the events count for which a plain subscriber needs a gap.
-pub(crate) narrow: Option<Reported>,
-/// The filters of those subscribers, unless an earlier recheck of this audit has brought them.
-pub(crate) starts: Vec<FeedStart>,
+    pub(crate) narrow: Option<Reported>,
+    /// The filters of those subscribers, unless an earlier recheck of this audit has brought them.
+    pub(crate) starts: Vec<FeedStart>,
 }
 
 /// The last gap that a leaf has reported for a source. It covers the older events up to its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reported { pub(crate) until: Position, pub(crate) age: Duration, }
+pub(crate) struct Reported {
+    pub(crate) until: Position,
+    pub(crate) age: Duration,
+}
 
 impl Recheck {
-pub(crate) const MAX_RECEIVED: usize = 256;
+    pub(crate) const MAX_RECEIVED: usize = 256;
 
-pub(crate) fn after(id: Position, source: BrokerId, after: Position) -> Recheck { Recheck { id, source, after, received: Vec::new(), narrow: None, starts: Vec::new() } }
+    pub(crate) fn after(id: Position, source: BrokerId, after: Position) -> Recheck {
+        Recheck { id, source, after, received: Vec::new(), narrow: None, starts: Vec::new() }
+    }
 
-fn numbers(&self) -> impl Iterator<Item = u64> {
- let Recheck { id, source, after, received, narrow, starts } = self;
- [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64].into_iter().chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
- .chain([starts.len() as u64, u64::from(narrow.is_some())]).chain(narrow.iter().flat_map(|it| [it.until.incarnation, it.until.number, micros(it.age)]))
-}
+    fn numbers(&self) -> impl Iterator<Item = u64> {
+        let Recheck { id, source, after, received, narrow, starts } = self;
+        [id.incarnation, id.number, source.0, after.incarnation, after.number, received.len() as u64]
+            .into_iter()
+            .chain(received.iter().flat_map(|at| [at.incarnation, at.number]))
+            .chain([starts.len() as u64, u64::from(narrow.is_some())])
+            .chain(narrow.iter().flat_map(|it| [it.until.incarnation, it.until.number, micros(it.age)]))
+    }
 
-fn read(mut numbers: Numbers) -> Option<Recheck> {
- let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
- let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
- let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
- let starts = numbers.number()?;
- let narrow = match numbers.number()? { 0 => None, _ => Some(Reported { until: numbers.position()?, age: numbers.duration()? }) };
- Some(Recheck { id, source, after, received, narrow, starts: FeedStart::read_all(starts, &mut numbers)? })
-}
+    fn read(mut numbers: Numbers) -> Option<Recheck> {
+        let (id, source, after) = (numbers.position()?, BrokerId(numbers.number()?), numbers.position()?);
+        let count = numbers.number().filter(|count| *count <= Recheck::MAX_RECEIVED as u64)?;
+        let received = (0..count).map(|_| numbers.position()).collect::<Option<_>>()?;
+        let starts = numbers.number()?;
+        let narrow = match numbers.number()? {
+            0 => None,
+            _ => Some(Reported { until: numbers.position()?, age: numbers.duration()? }),
+        };
+        Some(Recheck { id, source, after, received, narrow, starts: FeedStart::read_all(starts, &mut numbers)? })
+    }
 }
 
 /// A leaf broker asks to be notified when it has been sent the events of a source that was unreachable.
@@ -166,8 +177,8 @@ pub(crate) enum Signal {
         source: BrokerId,
         after: Position,
     },
-    /// The audit with this id has reported everything.
-    Audited(Position),
+    /// The audit with this id has reported everything, this long after its request arrived.
+    Audited(Position, Option<Duration>),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
     Standby(u64),
     /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
@@ -228,7 +239,9 @@ impl Signal {
             Signal::ContinueAudit { id, source, after } => {
                 (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
             }
-            Signal::Audited(id) => (AUDITED, smallvec![id.incarnation, id.number]),
+            Signal::Audited(id, age) => {
+                (AUDITED, [id.incarnation, id.number].into_iter().chain(age.map(micros)).collect())
+            }
         }
     }
 
@@ -266,7 +279,7 @@ impl Signal {
                 source: BrokerId(numbers.number()?),
                 after: numbers.position()?,
             },
-            AUDITED => Signal::Audited(numbers.position()?),
+            AUDITED => Signal::Audited(numbers.position()?, numbers.duration()),
             _ => return None,
         })
     }

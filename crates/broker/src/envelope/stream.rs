@@ -198,16 +198,25 @@ pub(crate) struct FeedStart {
 }
 
 impl FeedStart {
-fn write_all(starts: &[FeedStart]) -> Vec<u8> { let mut bytes = Vec::new();
- for FeedStart { age, filter } in starts { let filter = for_request(filter).to_bytes();
-  bytes.extend([micros(*age), filter.len() as u64].into_iter().flat_map(u64::to_le_bytes)); bytes.extend_from_slice(&filter); }
- bytes }
+    fn write_all(starts: &[FeedStart]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for FeedStart { age, filter } in starts {
+            let filter = for_request(filter).to_bytes();
+            bytes.extend([micros(*age), filter.len() as u64].into_iter().flat_map(u64::to_le_bytes));
+            bytes.extend_from_slice(&filter);
+        }
+        bytes
+    }
 
-pub(super) fn read_all(count: u64, numbers: &mut Numbers) -> Option<Vec<FeedStart>> { let mut starts = Vec::new();
- for _ in 0..Some(count).filter(|count| *count <= MAX_FEED_STARTS)? {
-  let (age, length) = (Duration::from_micros(numbers.fixed()?), usize::try_from(numbers.fixed()?).ok()?);
-  starts.push(FeedStart { age, filter: Filter::from_bytes(numbers.rest.get(..length)?).ok()? }); numbers.rest.advance(length); }
- Some(starts) }
+    pub(super) fn read_all(count: u64, numbers: &mut Numbers) -> Option<Vec<FeedStart>> {
+        let mut starts = Vec::new();
+        for _ in 0..Some(count).filter(|count| *count <= MAX_FEED_STARTS)? {
+            let (age, length) = (Duration::from_micros(numbers.fixed()?), usize::try_from(numbers.fixed()?).ok()?);
+            starts.push(FeedStart { age, filter: Filter::from_bytes(numbers.rest.get(..length)?).ok()? });
+            numbers.rest.advance(length);
+        }
+        Some(starts)
+    }
 }
 
 pub(crate) const MAX_FEED_STARTS: u64 = 12;
@@ -231,7 +240,7 @@ impl FeedRequest {
             after.push((BrokerId(numbers.number()?), numbers.position()?));
         }
         let starts = FeedStart::read_all(counts >> STARTS_SHIFT, &mut numbers)?;
-Some(FeedRequest { feed, since, after, starts, filter: Filter::from_bytes(&numbers.rest).ok()? })
+        Some(FeedRequest { feed, since, after, starts, filter: Filter::from_bytes(&numbers.rest).ok()? })
     }
 }
 
@@ -468,7 +477,7 @@ impl StreamMessage {
                     Signal::Roster(message) => content::encode(message),
                     Signal::Archive(message) => content::encode(message),
                     Signal::Recheck(request) => FeedStart::write_all(&request.starts),
-Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
+                    Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),
                     _ => Vec::new(),
                 };
                 head.write(PROMPT, &[Position::default()], [kind].into_iter().chain(numbers), &rest)
@@ -634,7 +643,7 @@ impl Header {
 
     fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {
         let mut filters = FeedStart::write_all(&request.starts);
-filters.extend_from_slice(&for_request(&request.filter).to_bytes());
+        filters.extend_from_slice(&for_request(&request.filter).to_bytes());
         self.write(kind, &[], request.numbers(), &filters)
     }
 

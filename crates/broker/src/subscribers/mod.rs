@@ -101,7 +101,11 @@ impl Clients {
     }
 
     /// The filters of the plain subscriptions that some clients had at `latest`, each after its creation time.
-    pub(crate) fn filters_of(&self, latest: Time, selects: impl Fn(ClientId) -> bool) -> impl Iterator<Item = (Time, &Filter)> {
+    pub(crate) fn filters_of(
+        &self,
+        latest: Time,
+        selects: impl Fn(ClientId) -> bool,
+    ) -> impl Iterator<Item = (Time, &Filter)> {
         let selected = self.clients.iter().filter(move |(id, _)| selects(**id));
         let subscriptions = selected.flat_map(|(_, client)| client.subscriptions.slots()).map(|slot| &self.index[slot]);
         subscriptions.filter(move |it| it.created_at <= latest).map(|it| (it.created_at, &it.filter))

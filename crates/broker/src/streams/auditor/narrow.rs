@@ -18,7 +18,8 @@ pub(super) struct PlainFilters {
 
 impl PlainFilters {
     pub(super) fn new(starts: Vec<FeedStart>, received_at: Time) -> PlainFilters {
-        let cover = PeerFilter::new(Arc::new(cover(starts.iter().flat_map(|it| it.filter.conjunctions()), MAX_COVER_BYTES)));
+        let cover =
+            PeerFilter::new(Arc::new(cover(starts.iter().flat_map(|it| it.filter.conjunctions()), MAX_COVER_BYTES)));
         let starts = starts.into_iter().map(|it| (it.age, PeerFilter::new(Arc::new(it.filter)))).collect();
         PlainFilters { starts, received_at, cover }
     }

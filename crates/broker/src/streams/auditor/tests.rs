@@ -45,11 +45,11 @@ fn audit(filter: &str) -> Vec<Signal> {
 
 #[test]
 fn an_audit_ends_at_the_first_missed_event() {
-    let [Signal::Missed(missed, _), Signal::Audited(_)] = audit("n >= 4")[..] else { panic!("no single report") };
+    let [Signal::Missed(missed, _), Signal::Audited(..)] = audit("n >= 4")[..] else { panic!("no single report") };
     assert_eq!([missed.after, missed.first, missed.until], [3, 4, 5].map(at));
 }
 
 #[test]
 fn an_audit_ignores_the_events_that_the_leaf_has_received() {
-    assert!(matches!(audit("n <= 2")[..], [Signal::Audited(_)]));
+    assert!(matches!(audit("n <= 2")[..], [Signal::Audited(..)]));
 }

@@ -27,7 +27,7 @@ use super::sources::{Response, Sources};
 use super::statements::{on_statement_from_core, on_statement_from_peer};
 use crate::context::Timer;
 use crate::envelope::{
-    FetchResponse, Origin, Recheck, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
+    FetchResponse, Missed, Origin, Recheck, Request, Signal, Stream, StreamEnvelope, StreamMessage, Witness,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -278,6 +278,11 @@ impl Streams {
             Signal::ContinueAudit { id, source, after } if is_from_leaf => {
                 self.auditor.continue_audit(from, stream, Recheck::after(id, source, after), base!(self), net)
             }
+            Signal::Missed(Missed { age, .. }, _) | Signal::Audited(_, Some(age))
+                if is_leaf && self.leaf_streams.revoke_late_audit(stream, age, net) =>
+            {
+                self.request_audits(local, net)
+            }
             Signal::NarrowMissed(missed) if is_leaf => self.on_missed(stream, missed, Concerned::Plain, local, net),
             Signal::Missed(missed, scope) if is_leaf => {
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
@@ -288,7 +293,7 @@ impl Streams {
                 let supply = if is_lost { Supply::Lost } else { Supply::Complete };
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }
-            Signal::Audited(id) if is_leaf => self.leaf_streams.on_audited(stream, id, net),
+            Signal::Audited(id, _) if is_leaf => self.leaf_streams.on_audited(stream, id, net),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
             Signal::Capabilities { capabilities, .. } if is_leaf => {
@@ -327,7 +332,7 @@ impl Streams {
             | Signal::Missed(..)
             | Signal::Inquiry(_)
             | Signal::Outcome { .. }
-            | Signal::Audited(_)
+            | Signal::Audited(..)
             | Signal::NarrowMissed(_)
             | Signal::Witness(_) => net.cx.counters.strays += 1,
         }

@@ -7,9 +7,10 @@
 //! 2. That holds only once the source has the interest. The earlier copies of a path are therefore listed singly.
 //! 3. The place before a new span is a **seam**. An audit starts before the seams that are as recent as its outage.
 
-use crate::envelope::is_same_run;
+use crate::envelope::{Reported, is_same_run};
 use crate::{Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// After an audit's request, this many further copies are listed. They may have been queued before the interest arrived.
 const QUEUED_COPIES: usize = 64;
@@ -76,8 +77,8 @@ pub(super) struct Arrivals {
     chain: Option<Position>,
     /// The end of the last gap on the current path.
     reported_until: Position,
-    /// The end and the time of the last gap on any path.
-    pub(super) last_gap: (Position, Time),
+    /// The range from the first gap on any path to the end of the last one, and the time of that.
+    gaps: Option<(Range<Position>, Time)>,
     listed: BTreeSet<Position>,
     /// The copies with [`Trust::Interest`] on the current path.
     queued_copies: usize,
@@ -94,29 +95,46 @@ impl Arrivals {
         let previous = self.spans.range_mut(..=at).next_back().map(|(_, span)| span);
         let (after, chain) = previous.as_ref().map(|span| (span.last, span.route.chain)).unwrap_or_default();
         self.queued_copies += usize::from(trust == Trust::Interest);
-let is_listed = trust == Trust::Nothing || trust == Trust::Interest && self.queued_copies <= QUEUED_COPIES;
-let is_in_listed = previous.as_ref().filter(|_| at <= after).map_or(is_listed, |span| span.is_listed);
-if is_in_listed && self.listed.len() < MAX_LISTED { self.listed.insert(at); }
-let span = Span { last: at, arrived_at: time, route, is_listed };
-match previous { Some(_) if at <= after => {}
-Some(previous) if (previous.route, previous.is_listed) == (route, is_listed) && is_same_run(after, at) => *previous = span,
-_ => { self.insert(at, span);
-let has_left_run = after != Position::default() && !is_same_run(after, at);
+        let is_listed = trust == Trust::Nothing || trust == Trust::Interest && self.queued_copies <= QUEUED_COPIES;
+        let is_in_listed = previous.as_ref().filter(|_| at <= after).map_or(is_listed, |span| span.is_listed);
+        if is_in_listed && self.listed.len() < MAX_LISTED {
+            self.listed.insert(at);
+        }
+        let span = Span { last: at, arrived_at: time, route, is_listed };
+        match previous {
+            Some(_) if at <= after => {}
+            Some(previous) if (previous.route, previous.is_listed) == (route, is_listed) && is_same_run(after, at) => {
+                *previous = span
+            }
+            _ => {
+                self.insert(at, span);
+                let has_left_run = after != Position::default() && !is_same_run(after, at);
                 let is_seamless = trust == Trust::Past && chain == route.chain && !has_left_run;
-                if !is_seamless { self.open_seam(after, at, time, horizon); } } }
-if is_listed && after < at { self.open_seam(after, at, time, horizon); }
-is_overtaking }
+                if !is_seamless {
+                    self.open_seam(after, at, time, horizon);
+                }
+            }
+        }
+        if is_listed && after < at {
+            self.open_seam(after, at, time, horizon);
+        }
+        is_overtaking
+    }
 
-fn open_seam(&mut self, after: Position, at: Position, time: Time, horizon: Time) { if self.reported_until < at {
-                    let after = after.max(self.reported_until);
-                    let earlier = self.seam.filter(|seam| seam.time >= horizon);
-                    self.seam = Some(Seam { after: earlier.map_or(after, |seam| seam.after.min(after)), time }); } }
+    fn open_seam(&mut self, after: Position, at: Position, time: Time, horizon: Time) {
+        if self.reported_until < at {
+            let after = after.max(self.reported_until);
+            let earlier = self.seam.filter(|seam| seam.time >= horizon);
+            self.seam = Some(Seam { after: earlier.map_or(after, |seam| seam.after.min(after)), time });
+        }
+    }
 
     fn insert(&mut self, first: Position, span: Span) {
         if self.spans.len() >= MAX_SPANS
             && let Some((&oldest, &Span { last, .. })) = self.spans.iter().min_by_key(|(_, span)| span.arrived_at)
         {
-            self.spans.remove(&oldest); self.listed.retain(|at| !(oldest..=last).contains(at));
+            self.spans.remove(&oldest);
+            self.listed.retain(|at| !(oldest..=last).contains(at));
         }
         self.spans.insert(first, span);
     }
@@ -130,12 +148,14 @@ fn open_seam(&mut self, after: Position, at: Position, time: Time, horizon: Time
     }
 
     /// The position up to which all wanted events have arrived, if the one at `at` has.
-pub(super) fn end_of_span(&self, at: Position) -> Option<Position> {
- let (_, span) = self.spans.range(..=at).next_back().filter(|(_, span)| at <= span.last)?;
- if span.is_listed { self.listed.get(&at).copied() } else { Some(span.last) }
-}
+    pub(super) fn end_of_span(&self, at: Position) -> Option<Position> {
+        let (_, span) = self.spans.range(..=at).next_back().filter(|(_, span)| at <= span.last)?;
+        if span.is_listed { self.listed.get(&at).copied() } else { Some(span.last) }
+    }
 
-pub(super) fn listed_after(&self, after: Position) -> impl Iterator<Item = Position> { self.listed.range(after..).copied().filter(move |at| *at != after) }
+    pub(super) fn listed_after(&self, after: Position) -> impl Iterator<Item = Position> {
+        self.listed.range(after..).copied().filter(move |at| *at != after)
+    }
 
     pub(super) fn highest(&self) -> Position {
         self.spans.values().next_back().map(|span| span.last).unwrap_or_default()
@@ -153,8 +173,16 @@ pub(super) fn listed_after(&self, after: Position) -> impl Iterator<Item = Posit
         self.seam.take_if(|seam| seam.time <= time);
     }
 
+    /// The gaps that a finding after this position may repeat.
+    pub(super) fn reported(&self, after: Position, now: Time) -> Option<Reported> {
+        let (range, time) = self.gaps.as_ref().filter(|(range, _)| range.contains(&after))?;
+        Some(Reported { until: range.end, age: now.since(*time) })
+    }
+
     /// Records a gap from the first missing event on, which makes the seams up to its end irrelevant.
-    pub(super) fn note_gap(&mut self, until: Position, time: Time) { self.last_gap = (until, time); let has_later_span = until < self.highest();
+    pub(super) fn note_gap(&mut self, [after, until]: [Position; 2], time: Time) {
+        self.gaps = Some((self.gaps.as_ref().map_or(after, |(range, _)| range.start.min(after))..until, time));
+        let has_later_span = until < self.highest();
         self.seam = self.seam.filter(|_| has_later_span).map(|seam| Seam { after: until, ..seam });
         self.reported_until = until;
     }
@@ -185,10 +213,12 @@ mod tests {
 
     #[test]
     fn copies_prove_nothing_about_others_until_the_source_has_the_interest() {
-let mut arrivals = Arrivals::default();
-for number in (2..=2_000).step_by(2) { note(&mut arrivals, number, None, if number <= 1_000 { Trust::Nothing } else { Trust::Interest }); }
-let ends = [900, 901, 1_003, 1_500].map(|number| arrivals.end_of_span(at(number)));
-assert_eq!(ends, [Some(at(900)), None, None, Some(at(2_000))]);
-assert_eq!(arrivals.listed_after(at(1_000)).count(), QUEUED_COPIES);
-}
+        let mut arrivals = Arrivals::default();
+        for number in (2..=2_000).step_by(2) {
+            note(&mut arrivals, number, None, if number <= 1_000 { Trust::Nothing } else { Trust::Interest });
+        }
+        let ends = [900, 901, 1_003, 1_500].map(|number| arrivals.end_of_span(at(number)));
+        assert_eq!(ends, [Some(at(900)), None, None, Some(at(2_000))]);
+        assert_eq!(arrivals.listed_after(at(1_000)).count(), QUEUED_COPIES);
+    }
 }

@@ -10,7 +10,7 @@
 use super::LeafStreams;
 use super::arrivals::{Arrival, Arrivals, Route, Trust};
 use super::findings::Continued;
-use super::outage::{Outage, Phase, QUEUEING_MARGIN, earliest_start};
+use super::outage::{Outage, Phase, earliest_start};
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Context;
@@ -18,7 +18,7 @@ use crate::envelope::{FeedRequest, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{FOREVER, before, core_of, event_id};
+use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::streams::sources::Sources;
 use crate::subscribers::Passage;
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
@@ -40,6 +40,10 @@ pub(super) struct Audits {
     pub(super) last_request: u64,
     /// The time of the last request for each kind of stream.
     requested_at: [Time; 2],
+    /// How much further than necessary each of those requests reaches back, until its first answer.
+    margins: [Option<Duration>; 2],
+    /// Twice the time that the last late request and its answer have spent in transit on this path.
+    measured_margin: Duration,
     pub(super) continued: BTreeMap<Origin, Continued>,
     /// The filter of the last request for durable events.
     pub(super) filter: Option<Filter>,
@@ -75,8 +79,13 @@ impl Audits {
         self.arrivals.entry(origin).or_default()
     }
 
+    pub(super) fn margin(&self, net: &Network) -> Duration {
+        self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN))
+    }
+
     fn begin_path(&mut self) {
         self.path += 1;
+        self.measured_margin = Duration::ZERO;
         self.arrivals.values_mut().for_each(Arrivals::begin_path);
     }
 }
@@ -102,7 +111,8 @@ impl LeafStreams {
             {
                 Trust::Route
             }
-            Some(Phase::Requested(_)) => Trust::Interest, Some(_) => Trust::Nothing,
+            Some(Phase::Requested(_)) => Trust::Interest,
+            Some(_) => Trust::Nothing,
         };
         let horizon = outage.map_or_else(|| earliest_start(net), |outage| outage.audited_from(stream, net));
         let route = Route { path: passage.from.is_none().then_some(audits.path), chain: passage.chain };
@@ -188,6 +198,7 @@ impl LeafStreams {
         net: &mut Network,
     ) {
         for stream in Stream::ALL {
+            let margin = self.audits.margin(net);
             let slot = &mut self.audits.outages[stream as usize];
             let Some(outage) = slot else { continue };
             if !matches!(outage.phase, Phase::AwaitsInterest(version) if net.interest.parent_has_acked(version)) {
@@ -220,16 +231,31 @@ impl LeafStreams {
             let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
             let after = arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
             // The source measures from the arrival of its fetch.
-            let oldest = before(oldest, net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN));
             let (feed, since) = (net.cx.own_position(self.audits.last_request), net.cx.now.since(start.max(oldest)));
-            // An outage since the start has no margin yet. The longer it was, the more events are queued before the request.
-            let lacks_margin = outage.core.is_none() && oldest <= start;
-            let since = if lacks_margin { since + (since / 3).min(QUEUEING_MARGIN) } else { since };
+            // The start of a later outage includes a margin of its own.
+            let needs_margin = outage.core.is_none() || start < oldest;
+            self.audits.margins[stream as usize] = needs_margin.then_some(margin);
+            let since = if needs_margin { since + margin } else { since };
             let request = FeedRequest { feed, since, after, filter, starts: Vec::new() };
             // A core broker of release 0.1.1 above that parent ignores the request.
             let message = StreamMessage::Signal(Signal::Audit(request));
             pacer.send_message(core_of(net), net.cx.own_stream(stream), &message, net);
         }
+    }
+
+    /// Makes an audit due again if its request may have outlasted its margin, and returns whether it does. The core broker
+    /// has sent an answer when the audit had this age.
+    pub(crate) fn revoke_late_audit(&mut self, stream: Stream, age: Duration, net: &Network) -> bool {
+        let Audits { outages, requested_at, margins, measured_margin, .. } = &mut self.audits;
+        // A greater age shows the answer to an earlier request.
+        if let Some(transit) = net.cx.now.since(requested_at[stream as usize]).checked_sub(age)
+            && margins[stream as usize].take().is_some_and(|margin| transit > margin)
+            && let Some(Outage { phase: phase @ Phase::Requested(_), .. }) = &mut outages[stream as usize]
+        {
+            (*phase, *measured_margin) = (Phase::AwaitsInterest(net.interest.version()), 2 * transit);
+            return true;
+        }
+        false
     }
 
     pub(crate) fn on_audited(&mut self, stream: Stream, id: Position, net: &Network) {
@@ -239,7 +265,8 @@ impl LeafStreams {
         outage.phase = Phase::Audited;
         // A path that cannot continue an audit would stop at the first event after a seam.
         let can_continue = net.supports(core_of(net), Capability::Lineage);
-        if can_continue && stream == Stream::Durable { outage.await_discovery(stream, net);
+        if can_continue && stream == Stream::Durable {
+            outage.await_discovery(stream, net);
         }
         if !outage.is_provisional(net.cx.now) {
             let crossed = if can_continue { self.audits.requested_at[stream as usize] } else { net.cx.now };

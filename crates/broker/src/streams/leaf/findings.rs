@@ -12,7 +12,7 @@ use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::is_internal_client;
-use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Reported, Signal, Stream, StreamMessage};
+use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
@@ -42,17 +42,20 @@ pub(super) struct Continued {
 
 /// The filters of the clients that need gaps, in groups of similar age. Each has the time of its oldest subscription.
 fn plain_filters(clients: &Clients, latest: Time) -> Vec<(Time, Filter)> {
-let mut all: Vec<_> = clients.filters_of(latest, |it| !is_internal_client(it) && !clients.retrieves_all(it)).collect();
-all.sort_by_key(|(created, _)| *created);
-let pause_before = |index: &usize| all[*index].0.since(all[index - 1].0);
-let mut cuts: Vec<usize> = (1..all.len()).filter(|it| pause_before(it) > MIN_TRANSIT_MARGIN).collect();
-cuts.sort_by_key(|it| Reverse(pause_before(it)));
-cuts.truncate(MAX_FEED_STARTS as usize - 1);
-let max_bytes = MAX_COVER_BYTES / (cuts.len() + 1);
-cuts.extend([0, all.len()]);
-cuts.sort_unstable();
-let groups = cuts.windows(2).map(|ends| &all[ends[0]..ends[1]]);
-groups.filter_map(|it| Some((it.first()?.0, cover(it.iter().flat_map(|(_, it)| it.conjunctions()), max_bytes)))).collect()
+    let mut all: Vec<_> =
+        clients.filters_of(latest, |it| !is_internal_client(it) && !clients.retrieves_all(it)).collect();
+    all.sort_by_key(|(created, _)| *created);
+    let pause_before = |index: &usize| all[*index].0.since(all[index - 1].0);
+    let mut cuts: Vec<usize> = (1..all.len()).filter(|it| pause_before(it) > MIN_TRANSIT_MARGIN).collect();
+    cuts.sort_by_key(|it| Reverse(pause_before(it)));
+    cuts.truncate(MAX_FEED_STARTS as usize - 1);
+    let max_bytes = MAX_COVER_BYTES / (cuts.len() + 1);
+    cuts.extend([0, all.len()]);
+    cuts.sort_unstable();
+    let groups = cuts.windows(2).map(|ends| &all[ends[0]..ends[1]]);
+    groups
+        .filter_map(|it| Some((it.first()?.0, cover(it.iter().flat_map(|(_, it)| it.conjunctions()), max_bytes))))
+        .collect()
 }
 
 impl LeafStreams {
@@ -89,7 +92,9 @@ impl LeafStreams {
     /// Records that the clients have been given the gap of a finding.
     pub(crate) fn note_reported(&mut self, stream: Stream, missed: Missed, net: &Network) {
         if missed.first != Position::default() {
-            self.audits.arrivals_of((missed.source, stream), &net.cx).note_gap(missed.until, net.cx.now);
+            self.audits
+                .arrivals_of((missed.source, stream), &net.cx)
+                .note_gap([missed.after, missed.until], net.cx.now);
         }
     }
 
@@ -102,20 +107,23 @@ impl LeafStreams {
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> bool {
-        let (audits, origin, plain) = (&mut self.audits, (after.origin, Stream::Durable), plain_filters(clients, latest));
-let may_repeat = audits.arrivals.get(&origin).is_some_and(|it| Position::from(after) < it.last_gap.0);
-let is_exact = matches!(&plain[..], [(_, only)] if audits.filter.as_ref() == Some(only)) && !may_repeat;
-if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) { return false; }
-let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
-if self.audits.plain_filters != plain {
- let margin = net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN);
- let to_start = |(created, filter)| FeedStart { age: net.cx.now.since(created) + margin, filter };
- request.starts = plain.iter().cloned().map(to_start).collect();
- self.audits.plain_filters = plain;
-}
-send(request, Stream::Durable, pacer, net);
-true
-}
+        let (audits, origin, plain) =
+            (&mut self.audits, (after.origin, Stream::Durable), plain_filters(clients, latest));
+        let may_repeat = audits.arrivals.get(&origin).is_some_and(|it| it.reported(after.into(), net.cx.now).is_some());
+        let is_exact = matches!(&plain[..], [(_, only)] if audits.filter.as_ref() == Some(only)) && !may_repeat;
+        if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) {
+            return false;
+        }
+        let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
+        if self.audits.plain_filters != plain {
+            let margin = self.audits.margin(net);
+            let to_start = |(created, filter)| FeedStart { age: net.cx.now.since(created) + margin, filter };
+            request.starts = plain.iter().cloned().map(to_start).collect();
+            self.audits.plain_filters = plain;
+        }
+        send(request, Stream::Durable, pacer, net);
+        true
+    }
 
     /// Applies rule 1 to the events after a received one. Returns false if they cannot be checked.
     fn check_after(
@@ -143,8 +151,14 @@ true
     }
 
     /// The request that continues the audit of a stream after a position. The outage stays open until its answer.
-fn recheck(&mut self, origin @ (source, stream): Origin, after: Position, concerned: Concerned, net: &Network) -> Recheck {
-let audits = &mut self.audits;
+    fn recheck(
+        &mut self,
+        origin @ (source, stream): Origin,
+        after: Position,
+        concerned: Concerned,
+        net: &Network,
+    ) -> Recheck {
+        let audits = &mut self.audits;
         audits.last_request += 1;
         if let Some(outage) = &mut audits.outages[stream as usize]
             && matches!(outage.phase, Phase::Requested(_) | Phase::Audited)
@@ -153,12 +167,19 @@ let audits = &mut self.audits;
         }
         let id = net.cx.own_position(audits.last_request);
         let arrivals = audits.arrivals_of(origin, &net.cx);
-let (until, reported_at) = arrivals.last_gap;
-Recheck { received: arrivals.listed_after(after).take(Recheck::MAX_RECEIVED).collect(), narrow: (concerned == Concerned::Plain).then_some(Reported { until, age: net.cx.now.since(reported_at) }), ..Recheck::after(id, source, after) }
-}
+
+        Recheck {
+            received: arrivals.listed_after(after).take(Recheck::MAX_RECEIVED).collect(),
+            narrow: (concerned == Concerned::Plain).then(|| arrivals.reported(after, net.cx.now).unwrap_or_default()),
+            ..Recheck::after(id, source, after)
+        }
+    }
 }
 
 fn send(request: Recheck, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
-let signal = match net.supports(core_of(net), Capability::Inquiries) { true => Signal::Recheck(Box::new(request)), false => Signal::ContinueAudit { id: request.id, source: request.source, after: request.after } };
-pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
+    let signal = match net.supports(core_of(net), Capability::Inquiries) {
+        true => Signal::Recheck(Box::new(request)),
+        false => Signal::ContinueAudit { id: request.id, source: request.source, after: request.after },
+    };
+    pacer.send_message(core_of(net), net.cx.own_stream(stream), &StreamMessage::Signal(signal), net);
 }

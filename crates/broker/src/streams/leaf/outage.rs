@@ -7,7 +7,7 @@ use crate::{BrokerId, Time};
 use std::time::Duration;
 
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
-pub(super) const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
+const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
 /// The time for which the audit of a new or restarted core broker stays provisional.
 const DISCOVERY_TIME: Duration = Duration::from_secs(300);
 
@@ -83,8 +83,9 @@ impl Outage {
         if !self.has_same_core(net) {
             let (from, until) = (self.audited_from(stream, net), net.cx.now + DISCOVERY_TIME);
             // A leaf that keeps changing its core broker must not reach back ever further.
-let from = from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME));
-self.provisional = Some(Provisional { from, until }); (self.core, self.has_core_restarted) = (Some(core_of(net)), false);
+            let from = from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME));
+            self.provisional = Some(Provisional { from, until });
+            (self.core, self.has_core_restarted) = (Some(core_of(net)), false);
         }
     }
 }
