@@ -9,6 +9,7 @@ use crate::local::LocalBroker;
 use crate::membership::revocations::Revocations;
 use crate::problems::Problems;
 use crate::queues::long_filters::LongFilters;
+use crate::queues::outbox::Budget;
 use crate::security::access::Access;
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
@@ -42,6 +43,7 @@ pub(crate) struct Handles {
     refusals: Arc<Refusals>,
     health: Arc<HealthTracker>,
     long_filters: Arc<LongFilters>,
+    budget: Arc<Budget>,
 }
 
 impl Handles {
@@ -83,6 +85,7 @@ impl Handles {
             tasks: Arc::default(),
             lost_at_shutdown: Arc::default(),
             long_filters: Arc::default(),
+            budget: Arc::default(),
         }
     }
 
@@ -97,6 +100,7 @@ impl Handles {
             health: self.health.clone(),
             problems: self.problems.clone(),
             long_filters: self.long_filters.clone(),
+            budget: self.budget.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
             stopping: self.tasks.stopping.clone(),
         }
@@ -132,9 +136,9 @@ impl Handles {
             health: self.health.clone(),
             status: self.status.clone(),
             long_filters: self.long_filters.clone(),
+            budget: self.budget.clone(),
             max_clients,
             clients: AtomicUsize::new(0),
-            queued_bytes: Arc::default(),
             diagnostics_lock: tokio::sync::Mutex::default(),
         })
     }

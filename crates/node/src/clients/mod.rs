@@ -19,7 +19,7 @@ use crate::membership::expiry;
 use crate::membership::revocations::Revocations;
 use crate::queues::batches::MAX_PENDING_BATCHES;
 use crate::queues::long_filters::LongFilters;
-use crate::queues::outbox::{Outbox, WriteBatch};
+use crate::queues::outbox::{Budget, Outbox, WriteBatch};
 use crate::security::access::{Access, Principal};
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
@@ -68,8 +68,7 @@ pub(crate) struct ClientContext {
     pub(crate) max_clients: usize,
     /// The number of admitted clients.
     pub(crate) clients: AtomicUsize,
-    /// The approximate total size of all clients' queues.
-    pub(crate) queued_bytes: Arc<AtomicUsize>,
+    pub(crate) budget: Arc<Budget>,
     /// Held while a status or trace request is being answered.
     pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
 }
@@ -137,7 +136,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
     };
     let bytes = limits.bytes.unwrap_or(config.client_queue_bytes);
     let outbox = Outbox::new(version, policy, config.client_queue_events, bytes);
-    let outbox = outbox.with_shared_total(&context.queued_bytes);
+    let outbox = outbox.with_budget(&context.budget);
     let entry = Arc::new(ClientEntry::new(context.local.next_client(), outbox, peer_id, hello.software.to_string()));
     let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);

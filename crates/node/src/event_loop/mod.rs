@@ -16,6 +16,7 @@ use crate::local::LocalBroker;
 use crate::problems::Problems;
 use crate::queues::backlog::Backlog;
 use crate::queues::long_filters::LongFilters;
+use crate::queues::outbox::Budget;
 use crate::security::macs::MacKeys;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::Signer;
@@ -57,6 +58,9 @@ const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The longest time for which the clients' queues can grow beyond their budget.
+const MAX_REVIEW_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The handles that the event loop needs.
 pub(crate) struct LoopContext {
     pub(crate) local: Arc<LocalBroker>,
@@ -64,6 +68,7 @@ pub(crate) struct LoopContext {
     pub(crate) health: Arc<HealthTracker>,
     pub(crate) problems: Arc<Problems>,
     pub(crate) long_filters: Arc<LongFilters>,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     pub(crate) stopping: CancellationToken,
 }
@@ -109,6 +114,8 @@ pub(crate) struct EventLoop {
     interrupted: VecDeque<InterruptedSource>,
     /// The time at which publishers stop waiting for the disk's next commit.
     disk_deadline: Option<Instant>,
+    /// The earliest time for the next review of the clients' budget.
+    next_review: Instant,
     /// The position of the last commit.
     stored: Position,
 }
@@ -180,6 +187,7 @@ impl EventLoop {
             last_event: None,
             interrupted: VecDeque::new(),
             disk_deadline: None,
+            next_review: started,
             stored: Position::default(),
         };
         event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
@@ -215,6 +223,7 @@ impl EventLoop {
             self.release_held();
             let has_input = !(control.is_empty() && traffic.is_empty());
             self.flush_fan_out(has_input);
+            self.review_budget();
             let is_idle = !has_input && self.interrupted.is_empty();
             self.wake_for_receipts(is_idle).await;
             // Woken writers, and the polling of sockets, may be waiting for this thread.
@@ -408,6 +417,17 @@ impl EventLoop {
         match endpoint {
             Endpoint::Client(client) => Some(self.clients.get(&client)?.outbox.backlog()),
             Endpoint::Link(link) => Some(self.links.get(&link)?.events.backlog()),
+        }
+    }
+
+    /// Keeps the clients' queues within their budget. A review that takes longer is repeated less often.
+    fn review_budget(&mut self) {
+        if self.context.budget.needs_review()
+            && let now = Instant::now()
+            && now >= self.next_review
+        {
+            self.context.budget.review(self.clients.values().map(|entry| &entry.outbox));
+            self.next_review = now + (20 * now.elapsed()).clamp(WAKE_INTERVAL, MAX_REVIEW_INTERVAL);
         }
     }
 

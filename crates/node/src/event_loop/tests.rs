@@ -44,6 +44,7 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         health: Arc::new(HealthTracker::new()),
         problems: Arc::default(),
         long_filters: Arc::default(),
+        budget: Arc::default(),
         lost_at_shutdown: Arc::default(),
         stopping: CancellationToken::new(),
     };

@@ -104,9 +104,8 @@ impl Backlog {
             }
             SlowSubscriber::DropNewest => return Err(self.drop_new()),
             SlowSubscriber::Disconnect => {
-                self.dropped += 1 + self.queued().0 as u64;
-                self.close();
-                return Err(Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch });
+                self.dropped += 1;
+                return Err(self.disconnect());
             }
             // Events that were in flight when their sources were blocked are still accepted, up to twice the limit.
             SlowSubscriber::PushBack if self.exceeds(size, 4) => {
@@ -152,6 +151,13 @@ impl Backlog {
             (false, false) => WakeUp::NotNeeded,
         };
         Queued { outcome, wake_up }
+    }
+
+    /// Drops all events, because the receiver is too slow.
+    pub(crate) fn disconnect(&mut self) -> Queued {
+        self.dropped += self.queued().0 as u64;
+        self.close();
+        Queued { outcome: PushOutcome::Disconnect, wake_up: WakeUp::AfterBatch }
     }
 
     /// Counts a new event as dropped.

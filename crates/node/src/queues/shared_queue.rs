@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 /// The size of a delivery frame without its event and subscription names.
 const DELIVERY_HEADER_BYTES: usize = 30;
+/// The number of deliveries from which a queue estimates its savings.
+const SAMPLES: usize = 16;
 
 /// The deliveries and their total size. An empty queue holds no memory.
 #[derive(Default)]
@@ -34,6 +36,26 @@ impl SharedQueue {
 
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Estimates the part of [`SharedQueue::bytes`] that takes no memory, because other queues hold the same events.
+    pub(super) fn saved_bytes(&self) -> usize {
+        let (mut count, mut bytes, mut saved) = (0, 0, 0);
+        for SharedDelivery { event, size, .. } in self.deliveries.iter().step_by(self.len() / SAMPLES + 1) {
+            let length = event.1.as_bytes().len();
+            let memory = length / Arc::strong_count(event) + size_of::<SharedDelivery>();
+            (count, bytes, saved) = (count + 1, bytes + size, saved + length.saturating_sub(memory));
+        }
+        // A few large events can distort either ratio, so the lower one counts.
+        let scale = |whole: usize, sample: usize| saved as u64 * whole as u64 / sample.max(1) as u64;
+        scale(self.len(), count).min(scale(self.bytes, bytes)) as usize
+    }
+
+    /// Releases the space of dropped deliveries, once that is most of it.
+    pub(super) fn shrink(&mut self) {
+        if self.deliveries.capacity() > 3 * self.len() {
+            self.deliveries.shrink_to_fit();
+        }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &SharedDelivery> {

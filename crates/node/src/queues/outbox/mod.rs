@@ -1,5 +1,6 @@
 //! A client's outbound queues: replies, which are never dropped, and deliveries, which are bounded.
 
+mod budget;
 mod definitions;
 mod direct;
 mod replays;
@@ -8,6 +9,8 @@ mod replies;
 use crate::queues::backlog::{Backlog, PushOutcome, Queued, Room, WakeUp};
 use crate::queues::shared_queue::{SharedQueue, encode_shared, named_delivery_size, share, shared_delivery};
 use crate::security::access::Permit;
+pub(crate) use budget::Budget;
+use budget::{GUARANTEED_BYTES, Holding};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
 use enroute_broker::{Delivery, EventId, Gap, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
@@ -39,11 +42,6 @@ const MAX_REPLIES_FOR_GAPS: usize = 65_536;
 
 /// How long a client may block publishers. After that, its oldest deliveries are dropped until it has caught up.
 const MAX_BLOCK_TIME: Duration = Duration::from_secs(10);
-/// The limit on the total size of all clients' queues, or three times one client's limit if that is more. Above it, a
-/// queue grows only by the events that were in flight when their publishers were blocked.
-const MAX_TOTAL_BYTES: usize = 192 << 20;
-/// Each client may queue this much regardless of the total. It is also the granularity of the total.
-const GUARANTEED_BYTES: usize = 64 << 10;
 
 /// Filled by the event loop, emptied by the client's writer.
 pub(crate) struct Outbox {
@@ -52,8 +50,7 @@ pub(crate) struct Outbox {
     version: u16,
     /// The size limit of this queue while the total is below its limit.
     max_bytes: usize,
-    /// The approximate total size of all clients' queues.
-    total_bytes: Arc<AtomicUsize>,
+    budget: Arc<Budget>,
 }
 
 struct State {
@@ -133,12 +130,12 @@ impl Outbox {
             writer: None,
             inbox: None,
         };
-        Outbox { state: Mutex::new(state), version, max_bytes, total_bytes: Arc::default() }
+        Outbox { state: Mutex::new(state), version, max_bytes, budget: Arc::default() }
     }
 
     /// Makes this queue count towards the total of all clients.
-    pub(crate) fn with_shared_total(self, total_bytes: &Arc<AtomicUsize>) -> Outbox {
-        Outbox { total_bytes: Arc::clone(total_bytes), ..self }
+    pub(crate) fn with_budget(self, budget: &Arc<Budget>) -> Outbox {
+        Outbox { budget: Arc::clone(budget), ..self }
     }
 
     /// Queues the reply to a request, and returns whether to [wake](Outbox::wake) the writer. The client's request
@@ -291,7 +288,7 @@ impl Outbox {
 
     fn unlock_and_wake(&self, mut state: MutexGuard<'_, State>) {
         if direct::try_deliver(&mut state) {
-            state.after_take(&self.total_bytes);
+            state.after_take(&self.budget.total);
         } else if let Some(writer) = state.writer.take() {
             drop(state);
             writer.wake();
@@ -360,7 +357,7 @@ impl Outbox {
         let mut state = self.state.lock();
         if !state.deliveries.finished {
             state.deliveries.shared.append(deliveries);
-            state.update_total(&self.total_bytes);
+            state.update_total(&self.budget.total);
         }
         let room = self.room(&mut state);
         if wakes && state.credit > 0 {
@@ -450,16 +447,47 @@ impl Outbox {
             state.goodbye = Some(Goodbye::TooSlow);
             state.discard_replays();
         }
-        state.update_total(&self.total_bytes);
+        state.update_total(&self.budget.total);
     }
 
-    /// The current size limit. If the total of all clients is over its limit, this queue may not grow.
+    /// The current size limit. A queue above the ceiling may not grow, but keeps its events until it is shortened.
     fn max_bytes(&self, state: &State) -> usize {
-        let limit = MAX_TOTAL_BYTES.max(self.max_bytes.saturating_mul(3));
-        if self.total_bytes.load(Ordering::Relaxed) < limit {
-            return self.max_bytes;
+        match self.budget.ceiling() {
+            ceiling if ceiling >= self.max_bytes => self.max_bytes,
+            ceiling => state.deliveries.queued().1.clamp(ceiling, self.max_bytes),
         }
-        state.deliveries.queued().1.max(GUARANTEED_BYTES).min(self.max_bytes)
+    }
+
+    fn holding(&self) -> Holding {
+        let deliveries = self.backlog();
+        let bytes = deliveries.queued().1;
+        Holding { bytes, memory: bytes - deliveries.shared.saved_bytes() }
+    }
+
+    /// Makes room for other clients, as far as the policy allows. Returns the size of the remaining events.
+    fn shorten(&self, ceiling: usize) -> usize {
+        let mut state = self.state.lock();
+        let (events, bytes) = state.deliveries.queued();
+        let is_blocking = state.backpressure.is_none_or(|since| since.elapsed() < MAX_BLOCK_TIME);
+        match state.deliveries.policy {
+            // An empty queue accepts an event of any size.
+            _ if events <= 1 || bytes <= ceiling => return bytes,
+            SlowSubscriber::PushBack if is_blocking => return bytes,
+            SlowSubscriber::Disconnect => {
+                tracing::warn!("disconnected a slow client, because the queues of all clients together are full");
+                let queued = state.deliveries.disconnect();
+                self.conclude(&mut state, queued);
+            }
+            SlowSubscriber::PushBack | SlowSubscriber::DropOldest | SlowSubscriber::DropNewest => {
+                state.deliveries.max_bytes = ceiling;
+                state.make_room(0);
+                state.deliveries.shared.shrink();
+                state.update_total(&self.budget.total);
+            }
+        }
+        let left = state.deliveries.queued().1;
+        self.unlock_and_wake(state);
+        left
     }
 
     /// Locks the queue of deliveries.
@@ -491,7 +519,7 @@ impl Outbox {
         state.replies = ReplyQueue::default();
         state.deliveries.close();
         state.discard_replays();
-        state.update_total(&self.total_bytes);
+        state.update_total(&self.budget.total);
         self.unlock_and_wake(state);
     }
 
@@ -511,7 +539,7 @@ impl Outbox {
             state.report_drops();
         }
         let batch = state.take_batch()?;
-        state.after_take(&self.total_bytes);
+        state.after_take(&self.budget.total);
         if batch.is_some() || (state.deliveries.finished && state.goodbye.is_none()) {
             return Poll::Ready(Ok(batch));
         }

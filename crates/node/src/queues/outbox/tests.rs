@@ -92,34 +92,77 @@ fn a_client_that_blocks_too_long_loses_its_oldest_events() {
     assert_eq!(outcomes, [PushOutcome::Done, PushOutcome::Done, PushOutcome::PushBack], "it has caught up");
 }
 
-#[test]
-fn no_queue_grows_above_the_total_limit() {
-    let total_bytes = Arc::new(AtomicUsize::new(0));
-    let outbox = Outbox::new(1, SlowSubscriber::DropOldest, usize::MAX, 1 << 20).with_shared_total(&total_bytes);
-    let deliver = |count: u64| {
-        for sequence in 0..count {
-            let _ = outbox.deliver(&delivery(sequence));
-        }
-    };
-    deliver(2_000);
-    let waiting = outbox.counts().waiting_bytes;
-    assert!(total_bytes.load(Ordering::Relaxed) > waiting - GUARANTEED_BYTES, "{waiting}");
-    total_bytes.fetch_add(MAX_TOTAL_BYTES, Ordering::Relaxed);
-    deliver(2_000);
-    let counts = outbox.counts();
-    assert!(counts.waiting_bytes <= waiting && counts.waiting_bytes > waiting / 2 && counts.dropped > 1_900);
-    outbox.close();
-    assert_eq!(total_bytes.load(Ordering::Relaxed), MAX_TOTAL_BYTES, "what is gone does not count");
+const MIB: usize = 1 << 20;
+
+/// Outboxes of 1 MiB each, with 3 MiB for all.
+fn with_budget<const N: usize>(policy: SlowSubscriber) -> (Arc<Budget>, [Outbox; N]) {
+    let budget = Arc::new(Budget::new(3 * MIB));
+    let outboxes = [(); N].map(|()| Outbox::new(2, policy, usize::MAX, MIB).with_budget(&budget));
+    (budget, outboxes)
+}
+
+fn fill(outbox: &Outbox, bytes: usize) {
+    for sequence in 0..bytes / frame_size(&delivery(0)) {
+        let _ = outbox.deliver(&delivery(sequence as u64));
+    }
+}
+
+fn waiting_bytes(outboxes: &[Outbox]) -> usize {
+    outboxes.iter().map(|it| it.counts().waiting_bytes).sum()
 }
 
 #[test]
-fn writers_are_woken_earlier_above_the_total_limit() {
-    let outbox = Outbox::new(1, SlowSubscriber::DropNewest, usize::MAX, 1 << 20);
-    outbox.total_bytes.store(MAX_TOTAL_BYTES, Ordering::Relaxed);
+fn the_longest_queues_make_room_for_one_within_its_share() {
+    for policy in [SlowSubscriber::DropOldest, SlowSubscriber::DropNewest, SlowSubscriber::Disconnect] {
+        let (budget, outboxes) = with_budget::<6>(policy);
+        for (outbox, bytes) in outboxes.iter().zip([MIB, MIB, MIB, MIB, MIB, MIB / 2]) {
+            fill(outbox, bytes);
+            budget.review(outboxes.iter());
+            assert!(waiting_bytes(&outboxes) <= 3 * MIB, "{policy:?}");
+        }
+        assert_eq!(outboxes[5].counts().dropped, 0, "{policy:?}");
+        assert!(waiting_bytes(&outboxes) > 2 * MIB, "{policy:?} drops more than it must");
+        outboxes.iter().for_each(Outbox::close);
+        budget.review(outboxes.iter());
+        assert!(!budget.needs_review());
+    }
+}
+
+#[test]
+fn a_shared_event_counts_once() {
+    let (budget, outboxes) = with_budget::<20>(SlowSubscriber::DropOldest);
+    let event = Event::builder().payload(vec![0; 10_000]).build().unwrap();
+    for sequence in 0..100 {
+        let event = share(delivery(sequence).id, &event);
+        for outbox in &outboxes {
+            let _ = outbox.deliver_shared(shared_delivery(event.clone(), MatchedSubscriptions::Names([].into())));
+        }
+        budget.review(outboxes.iter());
+    }
+    assert_eq!(outboxes.map(|it| it.counts().waiting), [100; 20]);
+}
+
+#[test]
+fn a_blocking_client_above_the_ceiling_keeps_its_events_while_it_may_block() {
+    let (budget, outboxes) = with_budget::<5>(SlowSubscriber::PushBack);
+    outboxes.iter().for_each(|it| fill(it, MIB * 9 / 10));
+    budget.review(outboxes.iter());
+    assert_eq!(outboxes[0].deliver(&delivery(0)).outcome, PushOutcome::PushBack);
+    outboxes[1].state.lock().backpressure = Instant::now().checked_sub(MAX_BLOCK_TIME);
+    budget.review(outboxes.iter());
+    assert_eq!(outboxes.map(|it| it.counts().dropped > 0), [false, true, false, false, false]);
+}
+
+#[test]
+fn writers_are_woken_earlier_under_a_ceiling() {
+    let (budget, [outbox, stalled @ ..]) = with_budget::<7>(SlowSubscriber::DropNewest);
+    stalled.iter().for_each(|it| fill(it, MIB));
+    assert!(budget.needs_review());
+    budget.review(stalled.iter());
     outbox.add_credit(1_000);
-    assert!((1..1_000).any(|sequence| outbox.deliver(&delivery(sequence)).wake_up == WakeUp::Immediately));
+    assert!((1..10_000).any(|sequence| outbox.deliver(&delivery(sequence)).wake_up == WakeUp::Immediately));
     let counts = outbox.counts();
-    assert!(counts.dropped == 0 && counts.waiting_bytes.abs_diff(GUARANTEED_BYTES / 2) < 200, "{counts:?}");
+    assert!(counts.dropped == 0 && counts.waiting_bytes.abs_diff(MIB / 4) < 200, "{counts:?}");
 }
 
 #[test]
