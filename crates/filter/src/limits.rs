@@ -49,8 +49,8 @@ impl Limit {
     /// Returns the default maximum, which is also the highest that can be configured.
     pub const fn default_maximum(self) -> usize {
         match self {
-            Limit::FilterText => 16 * 1024,
-            Limit::Tokens => 1_000,
+            Limit::FilterText => 256 * 1024,
+            Limit::Tokens => 10_000,
             Limit::Nesting => 64,
             Limit::InValues => 1_000,
             Limit::Conjunctions => 256,

@@ -208,12 +208,12 @@ fn a_filter_error_has_a_caret_under_its_place() {
 
 #[test]
 fn limits_are_named() {
-    let parentheses = "(".repeat(100_000);
+    let parentheses = "(".repeat(300_000);
     let identifier = "a".repeat(1 << 20);
     for text in [parentheses, identifier] {
         let ended = run(&["filter", "explain", "-"], text);
         assert_eq!(ended.code, Some(2));
-        assert!(ended.stderr.contains("16384"), "{}", ended.stderr);
+        assert!(ended.stderr.contains("262144"), "{}", ended.stderr);
         assert!(ended.stderr.len() < 4096);
     }
     let ended = run(&["filter", "explain", &"(".repeat(900)], "");

@@ -7,13 +7,16 @@
 //!                   | 64 index: attribute, count, pairs of a position and an attribute of the element
 //!                   | 65 SIZE: attribute | 66 ANY, 67 ALL: attribute, count, conjunctions
 //!                   | 68 EXISTS name.*: name | 69 MATCHES, 70 IN_CIDR, 71 IN_POLYGON: the literal as a string
+//!   from version 4  | 72 CONTAINS WORD: the sorted terms as one string, with line feeds between them
 //! ```
 //!
 //! A test that stands alone has the version in front.
 
-use super::{DecodeError, NOT_CANONICAL, Reader, VERSION_WITH_ARRAYS, VERSION_WITH_FORMULAS, Writer};
+use super::{
+    DecodeError, NOT_CANONICAL, Reader, VERSION_WITH_ARRAYS, VERSION_WITH_FORMULAS, VERSION_WITH_WORDS, Writer,
+};
 use crate::formula::{Check, CheckKind, Constant, Formula, Index, Operation, Quantifier, Quantity, Step};
-use crate::formula::{MAX_ARRAY_DEPTH, MAX_REGEXES, array_name};
+use crate::formula::{Checks, MAX_ARRAY_DEPTH, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, array_name};
 use crate::{Conjunction, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef};
 use std::sync::Arc;
 
@@ -37,8 +40,11 @@ const CHECK: u8 = 69;
 impl FormulaTest {
     /// Encodes the test in a versioned binary format. Equal tests produce equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let is_new = self.formula().needs_encoding_3();
-        let mut writer = Writer::new(if is_new { VERSION_WITH_ARRAYS } else { VERSION_WITH_FORMULAS });
+        let mut writer = Writer::new(match self.formula().needs_encoding_3() {
+            true if Checks::of([self]).need_encoding_4() => VERSION_WITH_WORDS,
+            true => VERSION_WITH_ARRAYS,
+            false => VERSION_WITH_FORMULAS,
+        });
         writer.formula_test(self);
         writer.0
     }
@@ -127,7 +133,7 @@ impl Reader<'_> {
 
     fn count_steps(&mut self, count: usize) -> Result<(), DecodeError> {
         self.steps += count;
-        if self.steps > Limit::Tokens.default_maximum() { Err(DecodeError("formulas are too long")) } else { Ok(()) }
+        if self.steps > MAX_STEPS { Err(DecodeError("formulas are too long")) } else { Ok(()) }
     }
 
     fn step(&mut self) -> Result<Step, DecodeError> {
@@ -186,17 +192,15 @@ impl Reader<'_> {
     fn check(&mut self, kind: CheckKind) -> Result<Arc<Check>, DecodeError> {
         let text = self.string()?;
         let compile = |problem| Check::new(kind, text).map(Arc::new).map_err(|_| DecodeError(problem));
-        if kind != CheckKind::Matches {
-            return compile("an address block or a polygon is invalid");
-        }
-        if let Some(known) = self.regexes.iter().find(|known| *known.text == *text) {
-            return Ok(Arc::clone(known));
-        }
-        if self.regexes.len() == MAX_REGEXES {
+        let regex = match kind {
+            CheckKind::InCidr | CheckKind::InPolygon => return compile("an address block or a polygon is invalid"),
+            CheckKind::Words => return compile("a list of words is invalid"),
+            CheckKind::Matches => self.regexes.compile(text),
+        };
+        let regex = regex.map_err(|_| DecodeError("a regular expression is invalid or too large"))?;
+        if self.regexes.len() > MAX_REGEXES || self.regexes.compiled_bytes > MAX_COMPILED_BYTES {
             return Err(DecodeError("too many regular expressions"));
         }
-        let regex = compile("a regular expression is invalid or too large")?;
-        self.regexes.push(Arc::clone(&regex));
         Ok(regex)
     }
 }

@@ -20,7 +20,8 @@
 //! ```
 //!
 //! A filter takes the oldest version that can represent it: 1 without formulas, 2 with formulas on numbers and strings,
-//! and 3 with the steps that version 0.1.2 added, such as tests of arrays. See also [`differences`].
+//! 3 with the steps that version 0.1.2 added, such as tests of arrays, and 4 with words, or with more or larger regular
+//! expressions than version 0.1.3 reads. See also [`differences`].
 //!
 //! Integers are zigzag varints and floats are eight little-endian bytes. A filter has exactly one encoding: the decoder
 //! re-encodes its result and rejects the input if the bytes differ. Only quantifiers nest. The decoder checks their
@@ -29,7 +30,7 @@
 mod differences;
 mod formula;
 
-use crate::formula::Check;
+use crate::formula::{Checks, RegexPool};
 use crate::pattern::{Like, Pattern};
 use crate::pool::SharedConstraint;
 use crate::set::{
@@ -38,7 +39,6 @@ use crate::set::{
 use crate::{Conjunction, Constraint, Filter, Limit, Number, Test, Timestamp, ValueRef, ValueSet};
 use enroute_tables::Order;
 use std::borrow::Cow;
-use std::sync::Arc;
 
 /// The layout version for filters without formulas.
 const VERSION: u8 = 1;
@@ -46,6 +46,8 @@ const VERSION: u8 = 1;
 const VERSION_WITH_FORMULAS: u8 = 2;
 /// The layout version that adds further kinds of steps to formulas.
 const VERSION_WITH_ARRAYS: u8 = 3;
+/// The layout version that adds the test for words, and raises the limits on regular expressions.
+const VERSION_WITH_WORDS: u8 = 4;
 
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
@@ -87,7 +89,7 @@ impl Filter {
     }
 
     /// Returns the version of the encoding that [`Filter::to_bytes`] uses: 1 without expressions, 2 with expressions
-    /// that version 0.1.1 reads, and otherwise 3.
+    /// that version 0.1.1 reads, 3 with those that version 0.1.3 reads, and otherwise 4.
     pub fn encoding(&self) -> u8 {
         layout(self.conjunctions()).0
     }
@@ -176,6 +178,8 @@ fn layout(conjunctions: &[Conjunction]) -> (u8, Cow<'_, [Conjunction]>) {
     let formulas = || conjunctions.iter().flat_map(Conjunction::formulas).map(|test| test.formula());
     let version = if formulas().next().is_none() {
         VERSION
+    } else if Checks::of(conjunctions.iter().flat_map(Conjunction::formulas)).need_encoding_4() {
+        VERSION_WITH_WORDS
     } else if formulas().any(|formula| formula.needs_encoding_3()) {
         VERSION_WITH_ARRAYS
     } else if !formulas().any(|formula| formula.subtracts_attributes()) {
@@ -323,8 +327,7 @@ struct Reader<'a> {
     steps: usize,
     /// The number of quantifiers around the current position.
     depth: usize,
-    /// The distinct regular expressions read so far, so that each is compiled once.
-    regexes: Vec<Arc<Check>>,
+    regexes: RegexPool,
 }
 
 impl<'a> Reader<'a> {
@@ -333,9 +336,10 @@ impl<'a> Reader<'a> {
         if bytes.len() > Limit::FilterBytes.default_maximum() {
             return Err(DecodeError("too long"));
         }
-        let mut reader = Reader { rest: bytes, version: 0, patterns: 0, steps: 0, depth: 0, regexes: Vec::new() };
+        let mut reader =
+            Reader { rest: bytes, version: 0, patterns: 0, steps: 0, depth: 0, regexes: RegexPool::default() };
         reader.version = reader.byte()?;
-        let is_known = (VERSION..=VERSION_WITH_ARRAYS).contains(&reader.version);
+        let is_known = (VERSION..=VERSION_WITH_WORDS).contains(&reader.version);
         if is_known { Ok(reader) } else { Err(DecodeError("unknown version")) }
     }
 

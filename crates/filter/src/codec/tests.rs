@@ -85,7 +85,7 @@ fn refuses() {
     assert!(Filter::from_bytes(&number(&[1, INT | SAME << 4, 2])).is_ok());
     for (bytes, reason) in [
         (vec![], "cut short"),
-        (vec![4, 0], "unknown version"),
+        (vec![5, 0], "unknown version"),
         (vec![VERSION_WITH_ARRAYS, 0], "not in canonical form"),
         (vec![VERSION_WITH_FORMULAS, 0], "not in canonical form"),
         (vec![VERSION, 0, 0], "bytes are left over"),
@@ -197,8 +197,8 @@ fn nesting_and_regular_expressions_are_limited() {
     let nested = [vec![VERSION_WITH_ARRAYS, 1], [0, 1, 1, 66, 3, b'x', b'[', b']', 1].repeat(7_000)].concat();
     assert_eq!(Filter::from_bytes(&nested), Err(DecodeError("quantifiers are nested too deeply")));
     let regex = |pattern: &[u8]| [&[2, 0, 1, b'a', 69, pattern.len() as u8], pattern, &[HAS_TRUE]].concat();
-    let many =
-        [vec![VERSION_WITH_ARRAYS, 1, 0, 17], (b'a'..).take(17).flat_map(|one| regex(&[one])).collect()].concat();
+    let many = [vec![VERSION_WITH_WORDS, 1, 0, 65], (0..65).flat_map(|it| regex(it.to_string().as_bytes())).collect()]
+        .concat();
     assert_eq!(Filter::from_bytes(&many), Err(DecodeError("too many regular expressions")));
     let large = [vec![VERSION_WITH_ARRAYS, 1, 0, 1], regex(b"((a{999}){999}){999}")].concat();
     assert_eq!(Filter::from_bytes(&large), Err(DecodeError("a regular expression is invalid or too large")));

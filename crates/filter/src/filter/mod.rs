@@ -12,12 +12,11 @@ pub use builder::FilterBuilder;
 pub use conjunction::Conjunction;
 pub use constraint::{Constraint, Test};
 
-use crate::formula::MAX_REGEXES;
+use crate::formula::{Checks, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS};
 use crate::inline_vec::InlineVec;
 use crate::{ArrayCache, Event, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
 use enroute_tables::Order;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A condition over an event's attributes, stored as an OR of [`Conjunction`]s in canonical form. A filter without
@@ -184,7 +183,7 @@ impl<'a> Union<'a> {
         self.conjunctions.push(conjunction);
         let maximum = |limit| self.limits.maximum(limit);
         let is_large = self.weight > 2 * (maximum(Limit::Conjunctions) + maximum(Limit::Patterns))
-            || self.cost > 2 * maximum(Limit::Tokens)
+            || self.cost > 2 * maximum(Limit::Tokens).min(MAX_STEPS)
             || self.bytes > 4 * maximum(Limit::FilterBytes);
         if is_large { self.normalise() } else { Ok(()) }
     }
@@ -193,8 +192,12 @@ impl<'a> Union<'a> {
     fn normalise(&mut self) -> Result<(), LimitExceeded> {
         let mut conjunctions = std::mem::take(&mut self.conjunctions);
         conjunctions.order();
-        for conjunction in conjunctions {
-            insert(&mut self.conjunctions, conjunction);
+        // Merging a list one item at a time would give the same result, but compare all its patterns for each item.
+        for run in conjunctions.chunk_by(are_in_one_list) {
+            match (run.len() > 1).then(|| Conjunction::union(&Vec::from_iter(run))).flatten() {
+                Some(list) => insert(&mut self.conjunctions, list),
+                None => run.iter().for_each(|conjunction| insert(&mut self.conjunctions, conjunction.clone())),
+            }
         }
         self.conjunctions.order();
         let patterns = self.conjunctions.iter().map(Conjunction::pattern_count).sum();
@@ -204,21 +207,37 @@ impl<'a> Union<'a> {
         self.bytes = 2 + self.conjunctions.iter().map(Conjunction::max_encoded_len).sum::<usize>();
         self.limits.check(Limit::Conjunctions, self.conjunctions.len())?;
         self.limits.check(Limit::Patterns, patterns)?;
-        let mut regexes = BTreeSet::new();
-        for test in self.conjunctions.iter().flat_map(Conjunction::formulas) {
-            test.collect_regexes(&mut regexes);
+        let checks = Checks::of(self.conjunctions.iter().flat_map(Conjunction::formulas));
+        for (limit, found, maximum) in [
+            (Limit::Patterns, checks.regex_count(), MAX_REGEXES),
+            (Limit::FilterBytes, checks.compiled_bytes(), MAX_COMPILED_BYTES),
+            // An event may have to be evaluated against every formula, so their total size is limited too.
+            (Limit::Tokens, self.cost, self.limits.maximum(Limit::Tokens).min(MAX_STEPS)),
+        ] {
+            if found > maximum {
+                return Err(LimitExceeded { limit, found, maximum });
+            }
         }
-        if regexes.len() > MAX_REGEXES {
-            return Err(LimitExceeded { limit: Limit::Patterns, found: regexes.len(), maximum: MAX_REGEXES });
-        }
-        // An event may have to be evaluated against every formula, so their total size is limited too.
-        self.limits.check(Limit::Tokens, self.cost)?;
         self.limits.check(Limit::FilterBytes, self.bytes)
     }
 
     fn finish(mut self) -> Result<Filter, LimitExceeded> {
         self.normalise()?;
         Ok(Filter { conjunctions: self.conjunctions.into() })
+    }
+}
+
+/// Returns whether both conjunctions only list values or patterns for the same attribute or expression.
+fn are_in_one_list(one: &Conjunction, next: &Conjunction) -> bool {
+    let ([mine], [theirs]) = (one.constraints(), next.constraints()) else { return false };
+    let is_list = |test: &Test| matches!(test, Test::In(set) if set.strings().is_list());
+    match (one.formulas(), next.formulas()) {
+        ([], []) => mine.attribute() == theirs.attribute() && is_list(mine.test()) && is_list(theirs.test()),
+        ([one], [next]) => {
+            let are_lists = one.values().strings().is_list() && next.values().strings().is_list();
+            are_lists && one.formula() == next.formula() && mine == theirs && mine.test().is_any()
+        }
+        _ => false,
     }
 }
 

@@ -5,8 +5,8 @@
 
 use super::array::{ARRAY_SUFFIX, ELEMENT, Quantifier, Quantity};
 use super::check::{Check, Compiled};
-use super::distance::{latitude_reach, longitude_reach};
-use super::regex_patterns::Widened;
+use super::distance::{latitude_reach, longitude_reach, wrapped};
+use super::regex::{Widened, widen};
 use super::{Constant, Formula, FormulaTest, Operation, Step, address};
 use crate::keys::string_literals;
 use crate::{Conjunction, Constraint, Filter, Limit, Test, ValueRef, ValueSet};
@@ -89,7 +89,7 @@ impl FormulaTest {
         self.all_bounds().into_iter().filter_map(derived).collect()
     }
 
-    /// Returns those among this test and its derived bounds that are on a *simple value*: an array element, or a text
+    /// Returns those among this test and its derived bounds that are on a *simple value*: an array element, or a value
     /// that one function computes from an attribute or an element. Its cost is linear in the size of the attribute.
     ///
     /// This method is internal to Enroute. Its results must not be encoded.
@@ -104,10 +104,11 @@ impl FormulaTest {
     /// See [`FormulaTest::simple_bounds`]. This method is internal to Enroute.
     #[doc(hidden)]
     pub fn is_on_simple_value(&self) -> bool {
-        use Operation::{Address, Casefold, Lower, Upper};
+        use Operation::{Address, Casefold, Longitude, Lower, Upper};
         matches!(
             self.formula().steps(),
-            [Step::Index(_)] | [Step::Attribute(_) | Step::Index(_), Step::Apply(Address | Casefold | Lower | Upper)]
+            [Step::Index(_)]
+                | [Step::Attribute(_) | Step::Index(_), Step::Apply(Address | Casefold | Longitude | Lower | Upper)]
         )
     }
 
@@ -130,7 +131,14 @@ impl FormulaTest {
         };
         let (north, reach) = (north.to_f64_rounded(), latitude_reach(self.max_distance()?)?);
         let mut bounds = vec![(latitude.to_vec(), Test::between(north - reach, north + reach))];
-        bounds.extend(longitudes(north, east.to_f64_rounded(), reach).map(|test| (longitude.to_vec(), test)));
+        let east = east.to_f64_rounded();
+        if let Some(width) = longitude_reach(north, reach).filter(|_| east.abs() <= 360.0) {
+            let (west, east) = (wrapped(east) - width, wrapped(east) + width);
+            if let [Step::Attribute(_)] = longitude {
+                bounds.push((longitude.to_vec(), longitudes(west, east)?));
+            }
+            bounds.push(([longitude, &[Step::Apply(Operation::Longitude)]].concat(), wrapped_longitudes(west, east)));
+        }
         Some(bounds)
     }
 
@@ -156,8 +164,8 @@ pub(crate) fn operands(steps: &[Step]) -> Vec<&[Step]> {
 fn check_bounds(check: &Check, steps: &[Step]) -> Option<Vec<Bound>> {
     let applied = |operation| [steps, &[Step::Apply(operation)]].concat();
     match &check.compiled {
-        Compiled::Regex { widened, .. } => {
-            let Widened { strings, is_folded } = widened.clone()?;
+        Compiled::Regex(_) => {
+            let Widened { strings, is_folded } = widen(&check.text)?;
             let source = if is_folded { applied(Operation::Casefold) } else { steps.to_vec() };
             Some(vec![(source, Test::In(strings.into()))])
         }
@@ -174,7 +182,7 @@ fn check_bounds(check: &Check, steps: &[Step]) -> Option<Vec<Bound>> {
             }
             Some(bounds)
         }
-        Compiled::Area(_) => None,
+        Compiled::Area(_) | Compiled::Words(_) => None,
         Compiled::Polygon(polygon) => {
             let [latitude, longitude] = operands(steps)[..] else { return None };
             let side = |axis: usize| Test::between(polygon.least[axis], polygon.greatest[axis]);
@@ -214,18 +222,27 @@ fn string_parts(body: &Filter) -> Option<Vec<String>> {
     (all.len() <= MAX_NEEDLES).then_some(all)
 }
 
-/// Returns the longitudes of a circle with a radius of `reach` degrees, or `None` if it may have any.
+/// Returns the longitudes of a circle that extends from `west` to `east`.
 ///
 /// Longitudes repeat every 360 degrees and events may use any of the equivalent values, so the test admits everything
 /// from the previous and from the next repetition outwards. That also covers a circle across the antimeridian.
-fn longitudes(latitude: f64, longitude: f64, reach: f64) -> Option<Test> {
-    let width = longitude_reach(latitude, reach).filter(|_| longitude.abs() <= 360.0)?;
-    let centre = if longitude.abs() > 180.0 { longitude - 360.0_f64.copysign(longitude) } else { longitude };
+fn longitudes(west: f64, east: f64) -> Option<Test> {
     Test::union_of(&[
-        &Test::between(f64::NEG_INFINITY, centre + width - 360.0),
-        &Test::between(centre - width, centre + width),
-        &Test::between(centre - width + 360.0, f64::INFINITY),
+        &Test::between(f64::NEG_INFINITY, east - 360.0),
+        &Test::between(west, east),
+        &Test::between(west + 360.0, f64::INFINITY),
     ])
+}
+
+/// Like [`longitudes`], for values from -180 to 180. Away from the antimeridian, this is one range and so can be a key.
+fn wrapped_longitudes(west: f64, east: f64) -> Test {
+    if west <= -180.0 {
+        Test::not_between(east, west + 360.0)
+    } else if east >= 180.0 {
+        Test::not_between(east - 360.0, west)
+    } else {
+        Test::between(west, east)
+    }
 }
 
 /// Returns substrings of which the compact JSON of an element has at least one if the element matches `body`.

@@ -1,24 +1,17 @@
-//! Tests whose last argument is a literal that has to be compiled: `MATCHES`, `IN_CIDR` and `IN_POLYGON`.
+//! Tests whose last argument is a literal that has to be compiled: `MATCHES`, `CONTAINS WORD`, `IN_CIDR` and
+//! `IN_POLYGON`.
 
 use super::area::Area;
 use super::eval::StackValue;
-use super::regex_patterns::{Widened, widen};
-use super::regex_window::Window;
+use super::regex::Regex;
+use super::words::Words;
 use crate::Class;
-use regex_lite::RegexBuilder;
+use crate::keys::Needed;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 
-/// Maximum number of distinct regular expressions in a filter.
-pub(crate) const MAX_REGEXES: usize = 16;
-/// Maximum length of a regular expression.
-const MAX_REGEX_BYTES: usize = 256;
-/// The sizes, in bytes, in which compiling a regular expression is attempted. The library does not report a size, so
-/// the first that suffices serves as the estimate. The last is the limit.
-const COMPILED_REGEX_BYTES: [usize; 3] = [1024, 4 * 1024, 16 * 1024];
 /// Maximum number of points in a polygon, including the one that closes it.
 pub(super) const MAX_POLYGON_POINTS: usize = 256;
 /// Maximum magnitude of a polygon's coordinates. Integers up to this are exact as floats.
@@ -27,24 +20,25 @@ const MAX_COORDINATE: f64 = 1e15;
 pub(super) const EXPECTED_POLYGON: &str =
     "a POLYGON or MULTIPOLYGON with longitude before latitude, such as 'POLYGON((0 0, 10 0, 10 4, 0 0))'";
 pub(super) const EXPECTED_RING: &str = "a polygon with at least three corners, whose last point repeats the first";
-const WITHOUT_UNICODE_CLASSES: &str = "a regular expression without \\p (list the letters, as in [A-Za-zА-яЁё], or \
-    write [[:alpha:][:^ascii:]] for ASCII letters and all characters beyond ASCII)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum CheckKind {
     Matches,
     InCidr,
     InPolygon,
+    Words,
 }
 
 impl CheckKind {
-    pub(crate) const ALL: [CheckKind; 3] = [CheckKind::Matches, CheckKind::InCidr, CheckKind::InPolygon];
+    pub(crate) const ALL: [CheckKind; 4] =
+        [CheckKind::Matches, CheckKind::InCidr, CheckKind::InPolygon, CheckKind::Words];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             CheckKind::Matches => "MATCHES",
             CheckKind::InCidr => "IN_CIDR",
             CheckKind::InPolygon => "IN_POLYGON",
+            CheckKind::Words => "CONTAINS WORD",
         }
     }
 
@@ -65,16 +59,9 @@ pub(crate) struct Check {
     pub(super) compiled: Compiled,
 }
 
-/// A regular expression's search. The closure hides the library's scratch space, which would otherwise make Clippy
-/// report every map with filters as keys for interior mutability.
-type Search = Box<dyn Fn(&str) -> bool + Send + Sync + UnwindSafe + RefUnwindSafe>;
-
 pub(super) enum Compiled {
-    Regex {
-        is_match: Search,
-        bytes: usize,
-        widened: Option<Widened>,
-    },
+    Regex(Regex),
+    Words(Words),
     Block {
         address: IpAddr,
         prefix_bits: u32,
@@ -88,7 +75,8 @@ impl Check {
     /// Compiles a literal. The error describes a valid one, phrased to follow the word "expected".
     pub(crate) fn new(kind: CheckKind, text: &str) -> Result<Check, String> {
         let compiled = match kind {
-            CheckKind::Matches => regex(text)?,
+            CheckKind::Matches => Compiled::Regex(Regex::new(text)?),
+            CheckKind::Words => Compiled::Words(Words::new(text)?),
             CheckKind::InCidr => block(text).ok_or("an address block such as '10.0.0.0/8' or '2001:db8::/32'")?,
             CheckKind::InPolygon => Compiled::Polygon(Polygon::parse(text)?),
         };
@@ -99,8 +87,30 @@ impl Check {
     pub(crate) fn parse(kind: CheckKind, text: &str) -> Result<Check, String> {
         Check::new(kind, text).or_else(|expected| match kind {
             CheckKind::InPolygon => Ok(Check { kind, text: text.into(), compiled: Compiled::Area(Area::parse(text)?) }),
-            CheckKind::Matches | CheckKind::InCidr => Err(expected),
+            CheckKind::Matches | CheckKind::InCidr | CheckKind::Words => Err(expected),
         })
+    }
+
+    /// Returns the literals that a string needs to pass, if they are known.
+    pub(crate) fn literals(&self) -> Option<Needed> {
+        match &self.compiled {
+            Compiled::Regex(regex) => regex.literals.clone(),
+            Compiled::Words(words) => Some(words.literals()),
+            Compiled::Block { .. } | Compiled::Polygon(_) | Compiled::Area(_) => None,
+        }
+    }
+
+    /// Returns an upper bound on the size of a regular expression, or 0 for another check.
+    pub(crate) fn compiled_bytes(&self) -> usize {
+        if let Compiled::Regex(regex) = &self.compiled { regex.bytes } else { 0 }
+    }
+
+    pub(crate) fn needs_encoding_4(&self) -> bool {
+        match &self.compiled {
+            Compiled::Regex(regex) => !regex.is_small,
+            Compiled::Words(_) => true,
+            Compiled::Block { .. } | Compiled::Polygon(_) | Compiled::Area(_) => false,
+        }
     }
 
     pub(crate) fn as_area(&self) -> Option<&Area> {
@@ -112,14 +122,15 @@ impl Check {
         match &self.compiled {
             Compiled::Polygon(polygon) => polygon.points.clone(),
             Compiled::Area(area) => area.polygons.iter().flatten().flatten().flat_map(|it| it.ring.points()).collect(),
-            Compiled::Regex { .. } | Compiled::Block { .. } => Vec::new(),
+            Compiled::Regex(_) | Compiled::Words(_) | Compiled::Block { .. } => Vec::new(),
         }
     }
 
     /// Applies the test to its operands. Returns `None` if the result is unknown.
     pub(super) fn apply(&self, operands: &[StackValue<'_>]) -> Option<bool> {
         Some(match &self.compiled {
-            Compiled::Regex { is_match, .. } => is_match(operands[0].string()?),
+            Compiled::Regex(regex) => regex.is_match(&self.text, operands[0].string()?),
+            Compiled::Words(words) => words.are_in(operands[0].string()?),
             Compiled::Block { address, prefix_bits } => match (operands[0].string()?.parse().ok()?, address) {
                 (IpAddr::V4(one), IpAddr::V4(other)) => {
                     (one.to_bits() ^ other.to_bits()).leading_zeros() >= *prefix_bits
@@ -139,44 +150,6 @@ impl Check {
     fn key(&self) -> (CheckKind, &str) {
         (self.kind, &self.text)
     }
-}
-
-fn regex(pattern: &str) -> Result<Compiled, String> {
-    if pattern.len() > MAX_REGEX_BYTES {
-        return Err(format!(
-            "a regular expression of at most {MAX_REGEX_BYTES} bytes, not {} (join several with OR)",
-            pattern.len()
-        ));
-    }
-    let [.., limit] = COMPILED_REGEX_BYTES;
-    let too_large = || {
-        let advice = "replace a large repetition with + or *, and limit the size with LENGTH(name) <= n";
-        format!("a regular expression that compiles to at most {limit} bytes ({advice})")
-    };
-    // The pattern must be valid on its own, or `a)|(b` would escape from the anchors. That takes a parenthesis.
-    if !pattern.contains(')')
-        && let Some(compiled) = anchored(pattern, "")
-    {
-        return Ok(compiled);
-    }
-    if let Err(error) = RegexBuilder::new(pattern).size_limit(limit).build() {
-        return Err(match error.to_string() {
-            error if error.contains("size limit") => too_large(),
-            error if error.contains("Unicode character classes") => WITHOUT_UNICODE_CLASSES.to_owned(),
-            error => format!("a valid regular expression ({error})"),
-        });
-    }
-    // With the flag `x`, a comment at the end of the pattern needs a line break, which that flag then ignores.
-    anchored(pattern, "").or_else(|| anchored(pattern, "\n")).ok_or_else(too_large)
-}
-
-fn anchored(pattern: &str, end: &str) -> Option<Compiled> {
-    let text = format!(r"\A(?:{pattern}{end})\z");
-    let build = |bytes| Some((RegexBuilder::new(&text).size_limit(bytes).build().ok()?, bytes));
-    let (regex, bytes) = COMPILED_REGEX_BYTES.into_iter().find_map(build)?;
-    let window = Window::of(pattern);
-    let is_match = Box::new(move |text: &str| window.cut(text).is_some_and(|part| regex.is_match(part)));
-    Some(Compiled::Regex { is_match, bytes, widened: widen(pattern) })
 }
 
 /// Parses CIDR notation (RFC 4632). An address without a prefix length is a block of its own.

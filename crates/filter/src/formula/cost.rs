@@ -7,12 +7,15 @@ use crate::{Class, Conjunction, Test};
 
 /// The most elements that a KiB of an array can hold, as in `[0,0,0]`.
 const MAX_ELEMENTS_PER_KIB: u64 = 512;
-/// The approximate size of one state of a compiled regular expression. Each state may be visited for each byte.
-const REGEX_STATE_BYTES: u64 = 32;
+/// The bytes of a compiled regular expression for which building its automaton takes one step.
+const REGEX_BYTES_PER_STEP: u64 = 4;
+/// The steps for adding a state to an automaton, apart from its width. Each byte of text may need a new one.
+const NEW_STATE: u64 = 12;
 
 // Steps per KiB of attribute data.
 const READ_STRING: u64 = 8;
 const SCAN_STRING: u64 = 256;
+const FIND_WORDS: u64 = 4_000;
 const SPLIT_ARRAY: u64 = 2_000;
 const FLATTEN_ARRAY: u64 = 10_000;
 
@@ -61,10 +64,10 @@ fn of_step(step: &Step) -> Cost {
         Step::Apply(Operation::Lower | Operation::Upper | Operation::Casefold) | Step::Below(_) => (4, SCAN_STRING),
         Step::Attribute(_) | Step::Constant(_) | Step::Apply(_) => (1, 0),
         Step::Check(check) => match &check.compiled {
-            Compiled::Regex { bytes, .. } => {
-                let states = *bytes as u64 / REGEX_STATE_BYTES;
-                (states, states * 1024)
+            Compiled::Regex(regex) => {
+                (regex.bytes as u64 / REGEX_BYTES_PER_STEP, (NEW_STATE + regex.width as u64) * 1024)
             }
+            Compiled::Words(_) => (10 + check.text.len() as u64 / 8, FIND_WORDS),
             Compiled::Block { .. } => (4, 0),
             Compiled::Area(_) => (check.points().len() as u64, 0),
             Compiled::Polygon(polygon) => (polygon.points.len() as u64, 0),

@@ -1,7 +1,7 @@
 //! Great-circle distance between two points on Earth.
 
 // `libm` instead of the system's functions: all brokers round identically, and small ones need no maths library.
-use libm::{asin, cos, sin};
+use libm::{asin, cos, fmod, sin};
 
 /// The mean radius of the Earth in kilometres.
 pub(super) const EARTH_RADIUS_KM: f64 = 6_371.0;
@@ -13,12 +13,21 @@ pub(super) fn distance([latitude, longitude, other_latitude, other_longitude]: [
     if !is_latitude(latitude) || !is_latitude(other_latitude) || !(other_longitude - longitude).is_finite() {
         return None;
     }
+    // The difference from a huge longitude would consist of rounding errors.
+    let [longitude, other_longitude] =
+        [longitude, other_longitude].map(|it| if it.abs() > 1e6 { wrapped(it) } else { it });
     let half_sine = |degrees: f64| sin(degrees.to_radians() / 2.0);
     let (north, east) = (half_sine(other_latitude - latitude), half_sine(other_longitude - longitude));
     let cosines = cos(latitude.to_radians()) * cos(other_latitude.to_radians());
     // Rounding can push antipodal points above 1, where the arcsine is undefined.
     let haversine = (north * north + cosines * east * east).min(1.0);
     Some(2.0 * EARTH_RADIUS_KM * asin(haversine.sqrt()))
+}
+
+/// Returns the equivalent longitude from -180 to 180 degrees, without rounding. It is NaN for an infinite one.
+pub(super) fn wrapped(longitude: f64) -> f64 {
+    let rest = fmod(longitude, 360.0);
+    if rest.abs() > 180.0 { rest - 360.0_f64.copysign(rest) } else { rest }
 }
 
 /// Converts a distance to degrees of latitude, with a margin for rounding errors. Returns `None` from 90 degrees.

@@ -1,7 +1,7 @@
 //! Evaluation of a formula for an event.
 
 use super::array::{self, ArrayCache};
-use super::distance::distance;
+use super::distance::{distance, wrapped};
 use super::{Formula, MAX_STACK_DEPTH, Operation, Step, address};
 use crate::{Event, Number, Timestamp, Value, ValueRef};
 use std::borrow::Cow;
@@ -140,6 +140,9 @@ impl Operation {
             })),
             Operation::Address => {
                 Some(StackValue::String(address::canonical(values[0].string()?.parse().ok()?).into()))
+            }
+            Operation::Longitude => {
+                Number::from_f64(wrapped(values[0].number()?.to_f64_rounded())).map(StackValue::Number)
             }
             Operation::Coalesce => values.iter().find(|value| **value != StackValue::Unknown).cloned(),
             Operation::Same => Some(StackValue::Bool(values[0] == values[1])),

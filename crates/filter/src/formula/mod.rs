@@ -16,8 +16,9 @@ mod fold;
 mod order;
 mod outline;
 mod predicate;
-mod regex_patterns;
-mod regex_window;
+mod regex;
+mod regex_pool;
+pub(crate) mod words;
 
 use crate::{Class, Limit, LimitExceeded, Number, Timestamp, Value, ValueRef};
 pub(crate) use area::{Area, Band};
@@ -26,14 +27,19 @@ pub(crate) use array::{
     ARRAY_SUFFIX, ELEMENT, Index, MAX_ARRAY_DEPTH, Quantifier, Quantity, after_variable, array_name,
 };
 pub(crate) use bounds::{operands, points};
-pub(crate) use check::{Check, CheckKind, MAX_REGEXES};
+pub(crate) use check::{Check, CheckKind};
 pub(crate) use eval::casefold;
 pub(crate) use fold::Folded;
 pub(crate) use order::contradict_each_other;
 pub use outline::{Constants, Outline, OutlineScratch};
 pub use predicate::FormulaTest;
-pub(crate) use predicate::number_or_time;
+pub(crate) use predicate::{Checks, number_or_time};
+pub(crate) use regex::{MAX_COMPILED_BYTES, MAX_REGEX_BYTES, MAX_REGEXES};
+pub(crate) use regex_pool::RegexPool;
 use std::sync::Arc;
+
+/// Maximum number of steps in all formulas of a filter.
+pub(crate) const MAX_STEPS: usize = 1_000;
 
 /// Maximum number of intermediate results on the evaluation stack. `(a + b) * (c + d)` needs three.
 pub(crate) const MAX_STACK_DEPTH: usize = 16;
@@ -102,10 +108,12 @@ pub(crate) enum Operation {
     /// The [canonical text](address::canonical) of an IP address. It occurs only in
     /// [derived bounds](FormulaTest::derived_bounds), and has no syntax and no encoding.
     Address,
+    /// The equivalent longitude from -180 to 180 degrees. It too occurs only in derived bounds.
+    Longitude,
 }
 
 use Operation::{Abs, Add, Distance, Divide, Equal, Length, Less, Lower, Multiply, Negate, Remainder, Subtract, Upper};
-use Operation::{Address, Casefold, Coalesce, Missing, Same};
+use Operation::{Address, Casefold, Coalesce, Longitude, Missing, Same};
 
 impl Operation {
     /// The operations that have an encoding, in the order of their tags.
@@ -117,7 +125,7 @@ impl Operation {
     /// Returns the number of operands.
     pub(crate) fn arity(self) -> usize {
         match self {
-            Negate | Abs | Length | Lower | Upper | Casefold | Missing | Address => 1,
+            Negate | Abs | Length | Lower | Upper | Casefold | Missing | Address | Longitude => 1,
             Distance => 4,
             Add | Subtract | Multiply | Divide | Remainder | Equal | Less | Coalesce | Same => 2,
         }
@@ -133,7 +141,9 @@ impl Operation {
         match self {
             Lower | Upper | Casefold | Address => Some(Class::String),
             Equal | Less | Same | Missing => Some(Class::Bool),
-            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance => Some(Class::Number),
+            Add | Subtract | Multiply | Divide | Remainder | Negate | Abs | Length | Distance | Longitude => {
+                Some(Class::Number)
+            }
             Coalesce => None,
         }
     }
@@ -148,6 +158,7 @@ impl Operation {
             Distance => Some("DISTANCE"),
             Casefold => Some("CASEFOLD"),
             Address => Some("ADDRESS"),
+            Longitude => Some("LONGITUDE"),
             Coalesce => Some("COALESCE"),
             Add | Subtract | Multiply | Divide | Remainder | Negate | Equal | Less | Same | Missing => None,
         }
@@ -180,7 +191,9 @@ impl Step {
     pub(crate) fn operand_class(&self, known: Option<Class>) -> Option<Class> {
         match self {
             Step::Apply(Length | Lower | Upper | Casefold | Address) => Some(Class::String),
-            Step::Apply(Add | Multiply | Divide | Remainder | Negate | Abs | Distance) => Some(Class::Number),
+            Step::Apply(Add | Multiply | Divide | Remainder | Negate | Abs | Distance | Longitude) => {
+                Some(Class::Number)
+            }
             Step::Apply(Subtract) => known.map(|class| if class == Class::Time { class } else { Class::Number }),
             Step::Apply(Equal | Less) => known,
             Step::Check(check) => Some(check.kind.operand_class()),

@@ -1,7 +1,8 @@
 //! The test that a conjunction applies to a formula.
 
 use super::distance::latitude_reach;
-use super::{ArrayCache, CheckKind, Constant, Formula, Operation, Step};
+use super::regex::MAX_SMALL_REGEXES;
+use super::{ArrayCache, Check, CheckKind, Constant, Formula, Operation, Step};
 use crate::{Class, Conjunction, Constraint, Event, Test, ValueSet};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -130,17 +131,41 @@ impl FormulaTest {
     pub(crate) fn pattern_count(&self) -> usize {
         self.values.strings().pattern_count() + self.body().iter().map(Conjunction::pattern_count).sum::<usize>()
     }
+}
 
-    /// Adds the regular expressions, including those in a body, to `found`.
-    pub(crate) fn collect_regexes<'a>(&'a self, found: &mut BTreeSet<&'a str>) {
-        if let Some(Step::Check(check)) = self.formula.steps().last()
-            && check.kind == CheckKind::Matches
+/// The distinct regular expressions and lists of words in some tests, including those in the bodies of quantifiers.
+pub(crate) struct Checks<'a>(BTreeSet<&'a Check>);
+
+impl<'a> Checks<'a> {
+    pub(crate) fn of(tests: impl IntoIterator<Item = &'a FormulaTest>) -> Checks<'a> {
+        let mut checks = Checks(BTreeSet::new());
+        for test in tests {
+            checks.add(test);
+        }
+        checks
+    }
+
+    fn add(&mut self, test: &'a FormulaTest) {
+        if let Some(Step::Check(check)) = test.formula.steps().last()
+            && matches!(check.kind, CheckKind::Matches | CheckKind::Words)
         {
-            found.insert(&check.text);
+            self.0.insert(check);
         }
-        for test in self.body().iter().flat_map(Conjunction::formulas) {
-            test.collect_regexes(found);
+        for inner in test.body().iter().flat_map(Conjunction::formulas) {
+            self.add(inner);
         }
+    }
+
+    pub(crate) fn regex_count(&self) -> usize {
+        self.0.iter().filter(|check| check.kind == CheckKind::Matches).count()
+    }
+
+    pub(crate) fn compiled_bytes(&self) -> usize {
+        self.0.iter().map(|check| check.compiled_bytes()).sum()
+    }
+
+    pub(crate) fn need_encoding_4(&self) -> bool {
+        self.regex_count() > MAX_SMALL_REGEXES || self.0.iter().any(|check| check.needs_encoding_4())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The conditions of a conjunction that can serve as its key.
 
-use super::{cells, literals};
+use super::{cells, literals, searches};
 use crate::formula::{number_or_time, points};
 use crate::{Class, Conjunction, Constraint, FormulaTest, Test};
 use std::fmt::Display;
@@ -26,7 +26,7 @@ fn any_key(conjunction: &Conjunction, accept: &mut dyn FnMut(&dyn Display) -> bo
     let is_key = |constraint: &&Constraint| is_selective(constraint.test());
     conjunction.constraints().iter().filter(is_key).any(|key| accept(key))
         || conjunction.formulas().iter().any(|test| {
-            if test.membership().is_some() || is_on_shared_value(test) {
+            if test.membership().is_some() || is_on_shared_value(test) || !searches([test]).0.is_empty() {
                 return accept(test);
             }
             test.bounds().iter().filter(is_key).any(|key| accept(key))
@@ -68,7 +68,7 @@ mod tests {
             ("'x' IN tags", &["'x' IN tags"], false),
             ("a ILIKE '%Word%'", &["CASEFOLD(a) CONTAINS 'word'"], false),
             ("a NOT ILIKE '%Word%'", &[], true),
-            (r"a MATCHES '.*\bword\b.*'", &["a CONTAINS 'word'"], false),
+            (r"a MATCHES '.*\bword\b.*'", &[r"a MATCHES '.*\bword\b.*'"], false),
             ("a MATCHES '[0-9]+'", &[], true),
             (
                 "IN_POLYGON(y, p[0], 'POLYGON((1 0, 9 0, 9 4, 1 0))')",

@@ -44,6 +44,6 @@ fn term_literals(term: &StringTerm) -> Option<Vec<String>> {
 }
 
 /// Returns the prefix that the strings of an interval share, unless it is empty.
-fn prefix<'a>(first: &'a str, end: Option<&str>) -> Option<&'a str> {
+pub(super) fn prefix<'a>(first: &'a str, end: Option<&str>) -> Option<&'a str> {
     Some(&first[..first.floor_char_boundary(shared_bytes(first, end?))]).filter(|prefix| !prefix.is_empty())
 }

@@ -3,18 +3,25 @@
 //! Every value of a set has one of the set's keys. Other values may have one too, so an index verifies what it finds.
 //!
 //! - `cells` serve single values, lists, narrow ranges and prefixes.
-//! - `literals` serve patterns.
+//! - `literals` serve patterns in the covering forest.
+//! - `searches` serve patterns, regular expressions and words in the matcher.
 //!
-//! A test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
+//! Any other test on an expression gets its keys from its [bounds](crate::FormulaTest::bounds).
 
 mod cells;
 mod conditions;
 mod literals;
+mod search;
+mod tree;
 
 pub use cells::{Cell, Grid, Grids, cells};
 pub use conditions::{describe_keys, is_scanned};
 pub(crate) use literals::string_literals;
 pub use literals::{literals, pattern_literals};
+pub(crate) use search::Needed;
+pub use search::{Form, Search, Searched, searches};
+pub(crate) use tree::{END, START};
+pub use tree::{Literal, Tree};
 
 /// Returns the length of a prefix that all strings from `first` up to the exclusive `end` share. It may end inside a
 /// character.

@@ -31,6 +31,15 @@ pub(super) enum Condition {
 }
 
 impl Condition {
+    /// Returns the number of tests, apart from those that combine others.
+    pub(super) fn leaf_count(&self) -> usize {
+        match self {
+            Condition::Not(inner) | Condition::Quantified { body: inner, .. } => inner.leaf_count(),
+            Condition::And(parts) | Condition::Or(parts) => parts.iter().map(Condition::leaf_count).sum(),
+            _ => 1,
+        }
+    }
+
     /// Returns TRUE, FALSE or UNKNOWN (`None`). An event matches only if the result is TRUE.
     ///
     /// This is the language's definition, kept plain rather than fast: `LIKE` takes time proportional to the product of

@@ -10,18 +10,51 @@ use super::expression::Operator;
 use super::rewrite;
 use crate::formula::{Constant, Folded, Formula, Operation, Quantifier, Step};
 use crate::{Comparison, Conjunction, Constraint, Filter, FormulaTest, LimitExceeded, Limits, Test, Value};
-use crate::{ValueRef, ValueSet};
+use crate::{Limit, ValueRef, ValueSet};
+
+/// The length of a condition with up to this many tests limits its work well enough.
+const MAX_UNCOUNTED_LEAVES: usize = 500;
+/// The most conjunctions and patterns that the ANDs of a longer condition may add by multiplying.
+const MAX_MULTIPLIED: usize = 20_000;
+
+/// Limits the intermediate results of one condition, each of which may be as large as a whole filter.
+struct Work<'a> {
+    limits: &'a Limits,
+    multiplied: usize,
+    maximum: usize,
+}
+
+impl<'a> Work<'a> {
+    fn new(condition: &Condition, limits: &'a Limits) -> Work<'a> {
+        let maximum = if condition.leaf_count() <= MAX_UNCOUNTED_LEAVES { usize::MAX } else { MAX_MULTIPLIED };
+        Work { limits, multiplied: 0, maximum }
+    }
+
+    fn count_product(&mut self, left: &Filter, right: &Filter) -> Result<(), LimitExceeded> {
+        for (copied, other) in [(left, right), (right, left)] {
+            let size: usize = copied.conjunctions().iter().map(|it| 1 + it.pattern_count()).sum();
+            self.multiplied += size * other.conjunctions().len().saturating_sub(1);
+        }
+        let Work { multiplied: found, maximum, .. } = *self;
+        if found <= maximum { Ok(()) } else { Err(LimitExceeded { limit: Limit::Conjunctions, found, maximum }) }
+    }
+}
 
 /// Returns the filter that matches exactly when the condition, or its negation if `negated`, is TRUE.
 pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Result<Filter, LimitExceeded> {
+    lower_part(condition, negated, &mut Work::new(condition, limits))
+}
+
+fn lower_part(condition: &Condition, negated: bool, work: &mut Work<'_>) -> Result<Filter, LimitExceeded> {
+    let limits = work.limits;
     match (condition, negated) {
         (Condition::Constant(value), _) => Ok(always_if(*value != negated)),
-        (Condition::Not(operand), _) => lower(operand, !negated, limits),
-        (Condition::And(operands), false) | (Condition::Or(operands), true) => lower_all(operands, negated, limits),
+        (Condition::Not(operand), _) => lower_part(operand, !negated, work),
+        (Condition::And(operands), false) | (Condition::Or(operands), true) => lower_all(operands, negated, work),
         (Condition::Or(operands), false) | (Condition::And(operands), true) => {
             let mut conjunctions = Vec::new();
             for operand in operands {
-                conjunctions.extend_from_slice(lower(operand, negated, limits)?.conjunctions());
+                conjunctions.extend_from_slice(lower_part(operand, negated, work)?.conjunctions());
             }
             Filter::any_of(conjunctions, limits)
         }
@@ -46,14 +79,14 @@ pub(super) fn lower(condition: &Condition, negated: bool, limits: &Limits) -> Re
             Folded::Constant(constant) => Ok(always_if(constant == Constant::Bool(!negated))),
             Folded::Open(formula) => match formula.steps() {
                 [position @ .., Step::Check(check)] if let Some(area) = check.as_area() => {
-                    lower(&rewrite::area(area, position, !negated)?, false, limits)
+                    lower_part(&rewrite::area(area, position, !negated)?, false, work)
                 }
                 _ => Filter::any_of(has_truth_value(formula, !negated)?, limits),
             },
         },
         (Condition::Quantified { quantity, array, body }, _) => {
             let quantity = if negated { quantity.dual() } else { *quantity };
-            let quantifier = Quantifier::new(quantity, array.as_str().into(), lower(body, negated, limits)?);
+            let quantifier = Quantifier::new(quantity, array.as_str().into(), lower_part(body, negated, work)?);
             Filter::any_of(quantifier.and_then(Quantifier::into_conjunction), limits)
         }
     }
@@ -77,7 +110,7 @@ pub(super) fn alternatives_with(
         (Condition::Not(operand), _) => alternatives_with(attribute, operand, !negated, limits),
         (Condition::Or(operands), false) | (Condition::And(operands), true) => of_any(operands),
         (Condition::And(operands), false) | (Condition::Or(operands), true) => {
-            of_any(operands)?.and(&lower_all(operands, negated, limits)?, limits)
+            of_any(operands)?.and(&lower(condition, negated, limits)?, limits)
         }
         _ => {
             let leaf = lower(condition, negated, limits)?;
@@ -149,13 +182,15 @@ fn apply_test(formula: Formula, values: ValueSet) -> Option<Conjunction> {
 
 /// Lowers the AND of the operands, or of their negations. It combines halves, because each AND compares the patterns of
 /// an attribute pairwise, and adding operands one by one would take cubic time.
-fn lower_all(operands: &[Condition], negated: bool, limits: &Limits) -> Result<Filter, LimitExceeded> {
+fn lower_all(operands: &[Condition], negated: bool, work: &mut Work<'_>) -> Result<Filter, LimitExceeded> {
     match operands {
         [] => Ok(Filter::always()),
-        [operand] => lower(operand, negated, limits),
+        [operand] => lower_part(operand, negated, work),
         _ => {
             let (left, right) = operands.split_at(operands.len() / 2);
-            lower_all(left, negated, limits)?.and(&lower_all(right, negated, limits)?, limits)
+            let (left, right) = (lower_all(left, negated, work)?, lower_all(right, negated, work)?);
+            work.count_product(&left, &right)?;
+            left.and(&right, work.limits)
         }
     }
 }

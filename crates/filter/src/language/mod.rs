@@ -1,7 +1,7 @@
 //! The filter language: text to syntax tree to canonical form, and back to text.
 //!
 //! ```text
-//! filter     = or EOF ;
+//! filter     = ( or | "ENCODED" string ) EOF ;
 //! or         = and { ("OR" | "||") and } ;
 //! and        = unary { ("AND" | "&&") unary } ;
 //! unary      = { "NOT" | "!" } primary ;
@@ -13,6 +13,7 @@
 //!            | value ["NOT"] "BETWEEN" value "AND" value
 //!            | value ["NOT"] ("LIKE" | "ILIKE") string [ "ESCAPE" string ]
 //!            | value ["NOT"] ("PREFIX" | "SUFFIX" | "CONTAINS" | "MATCHES") string
+//!            | value ["NOT"] "CONTAINS" "WORD" ( string | "(" string { "," string } ")" )
 //!            | attr "IS" ["NOT"] "NULL" | value "IS" ["NOT"] "DISTINCT" "FROM" ( value | "NULL" ) ;
 //! quantifier = ("ANY" | "ALL") "(" name "IN" attr "WHERE" or ")" ;
 //! cmp        = "=" | "==" | "<>" | "!=" | "<" | "<=" | ">" | ">=" ;
@@ -31,21 +32,24 @@
 //! Keywords are case-insensitive; names and strings are case-sensitive. A bare attribute means `= TRUE`. A dotted name
 //! has no spaces, and its segments may be keywords. A name that is itself a keyword needs backticks or brackets, except
 //! for `timestamp` and `exists`, which are keywords only before a string and a name respectively. The words of
-//! functions, quantifiers, `ILIKE`, `MATCHES` and `DISTINCT FROM` are not keywords: their position identifies them.
+//! functions, quantifiers, `ILIKE`, `MATCHES`, `WORD`, `ENCODED` and `DISTINCT FROM` are not keywords: their position
+//! identifies them.
 //!
 //! A parameter refers to a value supplied with the text. It may also replace the string after PREFIX, SUFFIX,
-//! CONTAINS and MATCHES, and in IN_CIDR and IN_POLYGON.
+//! CONTAINS, WORD and MATCHES, and in IN_CIDR and IN_POLYGON.
 //!
 //! A constraint is UNKNOWN if its attribute is absent, NaN, or of a different type than its literal. AND, OR and NOT
 //! follow Kleene logic, and an event matches only if the whole filter is TRUE. So `a <> 1` and `NOT (a = 1)` both skip
 //! events without `a`. `IS NULL` is never UNKNOWN.
 
 mod condition;
+mod encoded;
 mod error;
 mod eventbridge;
 mod explain;
 mod expression;
 mod hints;
+mod join;
 mod lexer;
 mod lints;
 mod lower;
@@ -65,8 +69,8 @@ pub use expression::{Expression, Operator};
 pub use hints::Hint;
 pub use parameters::Bindings;
 
-use crate::formula::MAX_REGEXES;
-use crate::{Filter, Limit, Limits};
+use crate::formula::{MAX_COMPILED_BYTES, MAX_REGEXES};
+use crate::{Filter, Limit, LimitExceeded, Limits};
 use condition::Condition;
 use std::str::FromStr;
 
@@ -84,8 +88,7 @@ impl Filter {
     /// # Errors
     /// Fails if the text is invalid, or if the text or its canonical form exceeds a limit.
     pub fn parse_with(text: &str, limits: &Limits) -> Result<Filter, ParseError> {
-        let condition = parse_condition(text, &Bindings::new(), limits)?;
-        canonical(&condition, text, limits)
+        parse_filter(text, &Bindings::new(), limits)
     }
 }
 
@@ -97,6 +100,10 @@ impl crate::Formula {
     }
 }
 
+fn parse_filter(text: &str, parameters: &Bindings, limits: &Limits) -> Result<Filter, ParseError> {
+    encoded::parse(text, limits).unwrap_or_else(|| canonical(&parse_condition(text, parameters, limits)?, text, limits))
+}
+
 /// Parses a text into a syntax tree, substituting parameters. Errors include a suggested correction if there is one.
 fn parse_condition(text: &str, parameters: &Bindings, limits: &Limits) -> Result<Condition, ParseError> {
     parser::parse(text, parameters, limits).map_err(|error| suggest::add(error, text, parameters, limits))
@@ -106,24 +113,32 @@ fn parse_condition(text: &str, parameters: &Bindings, limits: &Limits) -> Result
 fn canonical(condition: &Condition, text: &str, limits: &Limits) -> Result<Filter, ParseError> {
     let lowered = lower::lower(condition, false, limits).or_else(|excess| {
         // Only a filter that would be refused is rewritten, so all others keep their canonical form.
-        let mut joined = condition.clone();
-        if excess.limit == Limit::Patterns && excess.maximum == Limit::Patterns.default_maximum() {
-            rewrite::join_patterns(&mut joined);
-        }
-        if joined == *condition { Err(excess) } else { lower::lower(&joined, false, limits).or(Err(excess)) }
-    });
-    lowered.map_err(|excess| {
-        let expected = match excess.limit {
-            Limit::Tokens => "fewer expressions (each counts once per conjunction after normalisation)",
-            Limit::Patterns if excess.maximum == MAX_REGEXES && limits.maximum(Limit::Patterns) != MAX_REGEXES => {
-                "fewer regular expressions (join alternatives with |)"
-            }
-            Limit::Patterns => "fewer patterns (alternatives multiply under AND, except in MATCHES '.*(one|two).*')",
-            Limit::Conjunctions | Limit::FilterBytes => "a smaller filter (divide it among several subscriptions)",
-            _ => "",
+        let lower_joined = |target| {
+            let mut joined = condition.clone();
+            join::alternatives(&mut joined, target).then(|| lower::lower(&joined, false, limits).ok())?
         };
-        ParseError::new(ParseErrorKind::Limit(excess), 0..text.len(), expected)
-    })
+        let is_lowered = limits.maximum(excess.limit) < excess.limit.default_maximum();
+        let targets = [join::Target::Encoding3, join::Target::Encoding4];
+        targets.into_iter().filter(|_| !is_lowered).find_map(lower_joined).ok_or(excess)
+    });
+    lowered.map_err(|excess| too_large(excess, text, limits))
+}
+
+/// Returns the error for a canonical form that exceeds a limit.
+fn too_large(excess: LimitExceeded, text: &str, limits: &Limits) -> ParseError {
+    let expected = match excess.limit {
+        Limit::Tokens => "fewer expressions (each counts once per conjunction after normalisation)",
+        Limit::Patterns if excess.maximum == MAX_REGEXES && limits.maximum(Limit::Patterns) != MAX_REGEXES => {
+            "fewer regular expressions (join alternatives with |)"
+        }
+        Limit::Patterns => "fewer patterns (alternatives multiply under AND, except in CONTAINS WORD ('one', 'two'))",
+        Limit::FilterBytes if excess.maximum == MAX_COMPILED_BYTES => {
+            "regular expressions that are smaller when compiled (replace large repetitions with + or *)"
+        }
+        Limit::Conjunctions | Limit::FilterBytes => "a smaller filter (divide it among several subscriptions)",
+        _ => "",
+    };
+    ParseError::new(ParseErrorKind::Limit(excess), 0..text.len(), expected)
 }
 
 impl FromStr for Filter {

@@ -2,7 +2,7 @@
 
 use super::error::{ParseError, ParseErrorKind};
 use super::lexer::{Lexer, TokenKind};
-use super::{canonical, lower, parse_condition};
+use super::{lower, parse_condition, parse_filter};
 use crate::{Event, Explanation, Filter, Hint, Limits, Value};
 use std::ops::Range;
 
@@ -38,7 +38,8 @@ impl Bindings {
         self
     }
 
-    /// Binds `:name` to a list, for `IN :name`. With an empty list, `IN` is always false and `NOT IN` is always true.
+    /// Binds `:name` to a list, for `IN :name` or `CONTAINS WORD :name`. With an empty list, these are always false,
+    /// and their negations are always true.
     pub fn bind_list(
         &mut self,
         name: impl Into<String>,
@@ -56,10 +57,10 @@ impl Bindings {
     /// Parses a filter with these values.
     ///
     /// # Errors
-    /// Fails as [`Filter::parse_bound`] does, or if a list is used anywhere but directly after `IN`.
+    /// Fails as [`Filter::parse_bound`] does, or if a list is used anywhere but directly after `IN` or in
+    /// `CONTAINS WORD`.
     pub fn parse(&self, text: &str) -> Result<Filter, ParseError> {
-        let limits = Limits::default();
-        canonical(&parse_condition(text, self, &limits)?, text, &limits)
+        parse_filter(text, self, &Limits::default())
     }
 
     /// Returns the alternatives of a text that constrain an attribute, even those that the whole filter absorbs: for
@@ -213,6 +214,8 @@ mod tests {
             ("LOWER(a) NOT IN :two AND b", "LOWER(a) NOT IN ('x', 'y'') OR (b') AND b"),
             ("ANY(t IN tags WHERE t IN :two)", "ANY(t IN tags WHERE t IN ('x', 'y'') OR (b'))"),
             ("'x' IN :two", "TRUE"),
+            ("a CONTAINS WORD :two", "a CONTAINS WORD ('y'') OR (b', ' x', 'x')"),
+            ("a CONTAINS WORD :none", "FALSE"),
             ("a IN :one", "a = 1"),
             ("a IN :none", "FALSE"),
             ("a NOT IN :none", "TRUE"),

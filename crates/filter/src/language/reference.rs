@@ -1,7 +1,7 @@
 //! A simple evaluator for formulas: the reference that the optimised evaluation is tested against.
 
 use super::expression::compare;
-use crate::formula::{Check, CheckKind, ELEMENT, Formula, Index, Operation, Step};
+use crate::formula::{Check, CheckKind, ELEMENT, Formula, Index, Operation, Step, words};
 use crate::json::{array_elements, element_event};
 use crate::{Comparison, Event, Value, ValueRef};
 use std::net::IpAddr;
@@ -61,6 +61,17 @@ fn passes(check: &Check, operands: &[Value]) -> Option<bool> {
     match (check.kind, operands) {
         (CheckKind::Matches, [Value::String(text)]) => {
             Some(regex_lite::Regex::new(&format!("^(?:{})$", check.text)).ok()?.is_match(text))
+        }
+        (CheckKind::Words, [Value::String(text)]) => {
+            let normalised = |text: &str| {
+                let mut bytes = Vec::new();
+                words::normalise(text, &mut bytes);
+                String::from_utf8_lossy(&bytes).into_owned()
+            };
+            Some(check.text.split(words::SEPARATOR).any(|term| match term.strip_suffix('*') {
+                Some(stem) => normalised(text).contains(normalised(stem).trim_end()),
+                None => normalised(text).contains(&normalised(term)),
+            }))
         }
         (CheckKind::InCidr, [Value::String(text)]) => {
             let bits = |address: &str| match address.parse().ok()? {

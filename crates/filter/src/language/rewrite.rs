@@ -4,7 +4,7 @@ use super::condition::Condition;
 use super::expression::Operator;
 use crate::Comparison::{Ge, Lt};
 use crate::formula::{Area, Band, Check, CheckKind, Formula, Step, operands};
-use crate::{LimitExceeded, Pattern, Symbol, Value};
+use crate::{LimitExceeded, Value};
 use std::sync::Arc;
 
 /// Returns the condition that the position which `steps` compute is inside an area, or outside it.
@@ -49,60 +49,4 @@ pub(super) fn counted_class(regex: &str) -> Option<(Check, Operator)> {
         _ => return None,
     };
     Some((Check::new(CheckKind::Matches, &format!("{head}*")).ok().filter(|_| is_class)?, length))
-}
-
-/// Replaces the patterns that an OR has for one value with a regular expression, where that is within the limits.
-/// Unlike patterns, these do not multiply under AND.
-pub(super) fn join_patterns(condition: &mut Condition) {
-    match condition {
-        Condition::Not(inner) | Condition::Quantified { body: inner, .. } => join_patterns(inner),
-        Condition::And(parts) => parts.iter_mut().for_each(join_patterns),
-        Condition::Or(parts) => {
-            let mut rest = std::mem::take(parts);
-            while let Some(mut part) = rest.pop() {
-                let Some((subject, _)) = pattern(&part) else {
-                    join_patterns(&mut part);
-                    parts.push(part);
-                    continue;
-                };
-                let mut group: Vec<_> =
-                    rest.extract_if(.., |it| pattern(it).is_some_and(|it| it.0 == subject)).collect();
-                group.push(part);
-                parts.extend(any_pattern(subject, &group).map_or(group, |joined| vec![joined]));
-            }
-        }
-        _ => {}
-    }
-}
-
-/// Returns the value that a condition tests and its pattern, if it has one.
-fn pattern(condition: &Condition) -> Option<(Vec<Step>, Vec<Symbol>)> {
-    let (subject, operator) = match condition {
-        Condition::Constraint { attribute, operator } => (vec![Step::Attribute(attribute.as_str().into())], operator),
-        Condition::Computed { formula, operator } => (formula.steps().to_vec(), operator),
-        _ => return None,
-    };
-    let like = match operator {
-        Operator::Like { pattern, escape } => Pattern::like(pattern, *escape).ok()?,
-        Operator::Suffix(suffix) => Pattern::suffix(suffix),
-        Operator::Contains(part) => Pattern::contains(part),
-        _ => return None,
-    };
-    if let crate::pattern::Like::Pattern(pattern) = like { Some((subject, pattern.symbols())) } else { None }
-}
-
-fn any_pattern(mut subject: Vec<Step>, group: &[Condition]) -> Option<Condition> {
-    let patterns: Vec<_> = group.iter().filter_map(|it| Some(pattern(it)?.1)).collect();
-    let is_open = patterns.iter().all(|symbols| matches!(symbols[..], [Symbol::Many, .., Symbol::Many]));
-    let (around, skipped) = if is_open { (".*", 1) } else { ("", 0) };
-    let symbol = |symbol: &Symbol| match symbol {
-        Symbol::Char(character) => regex_lite::escape(&character.to_string()),
-        Symbol::One => ".".to_owned(),
-        Symbol::Many => ".*".to_owned(),
-    };
-    let alternatives: Vec<String> =
-        patterns.iter().map(|it| it[skipped..it.len() - skipped].iter().map(symbol).collect()).collect();
-    let regex = (group.len() > 1).then(|| format!("(?s){around}(?:{}){around}", alternatives.join("|")))?;
-    subject.push(Step::Check(Arc::new(Check::new(CheckKind::Matches, &regex).ok()?)));
-    Formula::new(subject).ok().map(Condition::Holds)
 }

@@ -73,7 +73,15 @@ fn new_predicate(scalars: &'static [&str], arrays: &'static [&str], depth: usize
     let other = prop_oneof![3 => value.clone(), 3 => literal(), 1 => pick(&["NULL", "1 / 0"])];
     let test =
         pick(&["> 1", "<= 'a'", "<> 1", "IN (1, 2, 'a')", "NOT IN (0, 1)", "> TIMESTAMP '1970-01-01T00:00:00Z'"]);
-    let text = pick(&["ILIKE 'A%'", "ILIKE '_B'", "ILIKE 'a'", "ILIKE '%É'", "MATCHES 'a|ab'", "MATCHES '[^a]*'"]);
+    let text = pick(&[
+        "ILIKE 'A%'",
+        "ILIKE '_B'",
+        "ILIKE 'a'",
+        "ILIKE '%É'",
+        "MATCHES 'a|ab'",
+        "MATCHES '[^a]*'",
+        "CONTAINS WORD ('A*', '2 3')",
+    ]);
     let block = pick(&["10.0.0.0/8", "10.1.2.128/25", "10.1.2.3", "0.0.0.0/0", "::/127"]);
     let ring = pick(&["0 0, 3 0, 0 3, 0 0", "-1 -1, 4 -1, -1 4, 4 4, -1 -1"]);
     let leaf = prop_oneof![
@@ -157,7 +165,7 @@ proptest! {
         let bounded: Vec<_> = filter.conjunctions().iter().map(Conjunction::with_bounds).collect();
         let (readable, portable) = (filter.without_new_tests(), filter.without_new_tests_or_differences());
         prop_assert!(readable.encoding() <= 2 && portable.encoding() <= 2, "{}", text);
-        prop_assert!(filter.encoding() == 3 || readable == filter, "{}", text);
+        prop_assert!(filter.encoding() >= 3 || readable == filter, "{}", text);
         let cache = &mut ArrayCache::default();
         for event in events {
             let truth = condition.evaluate(&event) == Some(true);
@@ -208,17 +216,7 @@ proptest! {
     fn formulas_can_be_written_and_sent(text in filter()) {
         let Ok(filter) = Filter::parse(&text) else { return Err(TestCaseError::reject("too large")) };
         let written = filter.to_string();
-        // The canonical form can have more tokens than a text may. Its conjunctions are then read back one by one.
-        let parts = if is_within_text_limits(&written) {
-            vec![filter.clone()]
-        } else {
-            filter.conjunctions().iter().cloned().map(Filter::from).collect()
-        };
-        for part in parts {
-            let written = part.to_string();
-            prop_assume!(is_within_text_limits(&written));
-            prop_assert_eq!(Filter::parse(&written), Ok(part), "{} as {}", text, written);
-        }
+        prop_assert_eq!(Filter::parse(&written), Ok(filter.clone()), "{} as {}", text, written);
         for conjunction in filter.conjunctions() {
             for sent in [conjunction.clone(), conjunction.with_bounds(), conjunction.without_formulas()] {
                 prop_assert_eq!(Conjunction::from_bytes(&sent.to_bytes()), Ok(sent), "{}", text);
@@ -231,15 +229,8 @@ proptest! {
         // Nested ORs are printed without parentheses and parse back as one, so compare after one round trip.
         let written = |text: &str| parse_condition(text, &Bindings::new(), &Limits::default()).map(|condition| condition.to_string());
         let once = written(&text).expect("a filter");
-        prop_assume!(is_within_text_limits(&once));
         prop_assert_eq!(written(&once), Ok(once), "{}", text);
     }
-}
-
-fn is_within_text_limits(text: &str) -> bool {
-    !parse_condition(text, &Bindings::new(), &Limits::default()).is_err_and(|error| {
-        matches!(error.kind, ParseErrorKind::Limit(it) if matches!(it.limit, Limit::Tokens | Limit::FilterText))
-    })
 }
 
 /// Checks a condition and its negation against the reference, after a round trip through their encoding.

@@ -284,6 +284,16 @@ impl Pattern {
         })
     }
 
+    /// Returns one bit for each pair of adjacent literal characters. A [known subset](Pattern::is_known_subset) of this
+    /// pattern has all these bits, which rules out most comparisons in a long list.
+    pub(crate) fn signature(&self) -> u128 {
+        let bit = |pair: &[Symbol]| {
+            let number = u32::from(pair[0].as_char()?) << 11 ^ u32::from(pair[1].as_char()?);
+            Some(1 << (number.wrapping_mul(0x9E37_79B1) >> 25))
+        };
+        self.shared_symbols().windows(2).filter_map(bit).fold(0, |all, bit: u128| all | bit)
+    }
+
     fn obvious_inclusion(&self, other: &Pattern) -> Option<bool> {
         match (&self.0, &other.0) {
             (Shape::Suffix(mine), Shape::Suffix(theirs)) => Some(mine.ends_with(&**theirs)),

@@ -6,6 +6,9 @@ use crate::pattern::Like;
 use enroute_tables::Order;
 use std::sync::Arc;
 
+/// From this many patterns or terms on, their signatures are compared first.
+const MIN_SIGNED: usize = if cfg!(test) { 2 } else { 8 };
+
 /// A set of strings, stored as intervals in code point order plus terms with patterns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StringSet {
@@ -168,25 +171,53 @@ impl StringTerm {
 fn keep_least_redundant(patterns: &mut Vec<Pattern>, makes_redundant: impl Fn(&Pattern, &Pattern) -> bool) {
     patterns.order();
     patterns.dedup();
+    let is_long = patterns.len() >= MIN_SIGNED;
+    let mut signatures: Vec<u128> = patterns.iter().take_while(|_| is_long).map(Pattern::signature).collect();
     let mut index = 0;
     while index < patterns.len() {
-        let others = patterns.iter().enumerate().filter(|(other, _)| *other != index);
-        if others.clone().any(|(_, other)| makes_redundant(other, &patterns[index])) {
+        let may_be_related = |other: usize| {
+            !is_long || [index, other].iter().any(|it| signatures[*it] == signatures[index] | signatures[other])
+        };
+        let mut others = (0..patterns.len()).filter(|other| *other != index && may_be_related(*other));
+        if others.any(|other| makes_redundant(&patterns[other], &patterns[index])) {
             patterns.remove(index);
+            if is_long {
+                signatures.remove(index);
+            }
         } else {
             index += 1;
         }
     }
 }
 
-/// Adds a term while keeping the invariant that no term covers another. If two cover each other the lesser one stays,
-/// so the result does not depend on the insertion order.
-fn insert(terms: &mut Vec<StringTerm>, new: StringTerm) {
-    if terms.iter().any(|old| old.covers(&new) && (*old < new || !new.covers(old))) {
-        return;
+/// A term with the [signatures](Pattern::signature) of the patterns that it requires. In a short list, they are all 0.
+struct SignedTerm {
+    term: StringTerm,
+    signature: u128,
+}
+
+impl SignedTerm {
+    fn covers(&self, other: &SignedTerm) -> bool {
+        self.signature & !other.signature == 0 && self.term.covers(&other.term)
     }
-    terms.retain(|old| !new.covers(old));
-    terms.push(new);
+}
+
+/// Removes the terms that others cover. If two cover each other the lesser one stays, so the result does not depend on
+/// their order.
+fn uncovered(terms: Vec<StringTerm>) -> Vec<StringTerm> {
+    let (is_long, mut kept) = (terms.len() >= MIN_SIGNED, Vec::<SignedTerm>::with_capacity(terms.len()));
+    for term in terms {
+        let signature = term.all_of.iter().take_while(|_| is_long).fold(0, |all, pattern| all | pattern.signature());
+        let new = SignedTerm { term, signature };
+        if !kept.iter().any(|old| old.covers(&new) && (old.term < new.term || !new.covers(old))) {
+            kept.retain(|old| !new.covers(old));
+            kept.push(new);
+        }
+    }
+    // Most sets keep one term for their whole life, so there is no room for more.
+    let mut terms = Vec::with_capacity(kept.len());
+    terms.extend(kept.into_iter().map(|it| it.term));
+    terms
 }
 
 impl StringSet {
@@ -207,27 +238,15 @@ impl StringSet {
         }
         let mut decided: Vec<_> = intervals.into_iter().collect();
         let terms: Vec<StringTerm> = terms.into_iter().filter_map(|term| term.reduced(&mut decided)).collect();
-        StringSet::from(Intervals::merged(decided)).with_terms(terms)
+        StringSet::of_reduced(Intervals::merged(decided), terms)
     }
 
-    /// Adds terms that are already reduced, comparing each with the existing ones.
-    fn with_terms(self, mut new: Vec<StringTerm>) -> StringSet {
-        let StringSet { mut intervals, terms } = self;
-        let mut terms = terms.map(Arc::unwrap_or_clone).unwrap_or_default();
-        new.order();
-        new.dedup_by(|next, last| last.join(next));
-        for term in &mut new {
-            terms.retain(|old| !term.join(old));
-        }
-        terms.retain(|term| !intervals.covers(&term.within));
-        // Most sets keep one term for their whole life, and a push would reserve room for four.
-        terms.reserve_exact(new.len());
-        for term in new {
-            if !intervals.covers(&term.within) {
-                insert(&mut terms, term);
-            }
-        }
+    /// Like [`StringSet::normalised`], for terms that are already reduced.
+    fn of_reduced(mut intervals: Intervals<Box<str>>, mut terms: Vec<StringTerm>) -> StringSet {
         terms.order();
+        terms.dedup_by(|next, last| last.join(next));
+        terms.retain(|term| !intervals.covers(&term.within));
+        let terms = uncovered(terms);
         if !terms.is_empty() {
             let in_a_term = |string: &str| terms.iter().any(|term| term.contains(string));
             let kept = intervals.into_iter().filter(|interval| !interval.is_point() || !in_a_term(&interval.start));
@@ -245,6 +264,16 @@ impl StringSet {
     /// Returns the part of the set that is described by patterns rather than intervals.
     pub fn terms(&self) -> &[StringTerm] {
         self.terms.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether the set has only single strings, and patterns that no range restricts. The union of such sets
+    /// does not depend on the order in which they are united.
+    pub(crate) fn is_list(&self) -> bool {
+        let is_unrestricted = |term: &StringTerm| {
+            term.within == prefix_interval(&term.all_of.last().map(Pattern::literal_prefix).unwrap_or_default())
+        };
+        self.intervals.iter().all(|it| it.is_point() && !it.start.ends_with('\0'))
+            && self.terms().iter().all(is_unrestricted)
     }
 
     /// Returns the total number of patterns in the terms.
@@ -294,7 +323,7 @@ impl StringSet {
     pub(crate) fn union<'a>(sets: impl Iterator<Item = &'a StringSet> + Clone) -> StringSet {
         let intervals = Intervals::union(sets.clone().map(|set| &set.intervals));
         let terms = sets.flat_map(|set| set.terms()).cloned().collect();
-        StringSet::from(intervals).with_terms(terms)
+        StringSet::of_reduced(intervals, terms)
     }
 
     /// Intersects each term with every term and interval of the other set, so the number of terms can multiply.

@@ -107,6 +107,10 @@ fn limits_are_stated_in_the_refusal() {
     let regexes = |count: usize| (0..count).map(|n| format!("a MATCHES '{n}'")).collect::<Vec<_>>().join(" OR ");
     let regex = |length: usize| format!("a MATCHES '{}'", "a".repeat(length));
     let repeated = |count: usize| format!("a MATCHES '(?:a{{20}}){{{count}}}'");
+    let large = |count| Vec::from_iter((0..count).map(|n| format!("a MATCHES '{n}x{{3000}}'"))).join(" OR ");
+    let groups = |count: usize| format!("a MATCHES 'x{{3000}}{}'", "(a)".repeat(count));
+    let words =
+        |count| format!("a CONTAINS WORD ({})", Vec::from_iter((0..count).map(|n| format!("'{n:08}'"))).join(","));
     let polygon = |points: usize| {
         let zigzag: String = (1..points).map(|number| ["1 1, ", "0 0, "][number % 2]).collect();
         format!("IN_POLYGON(y, x, 'POLYGON(({zigzag}0 0))')")
@@ -114,9 +118,12 @@ fn limits_are_stated_in_the_refusal() {
     for (within, beyond, message) in [
         (quantifiers(8), quantifiers(9), "9 levels of nesting, at most 8"),
         (indexes(8), indexes(9), "9 levels of nesting, at most 8"),
-        (regexes(16), regexes(17), "at most 16 allowed: expected fewer regular expressions"),
-        (regex(256), regex(257), "at most 256 bytes, not 257"),
-        (repeated(10), repeated(1_000_000), "compiles to at most 16384 bytes"),
+        (regexes(64), regexes(65), "at most 64 allowed: expected fewer regular expressions"),
+        (regex(4_096), regex(4_097), "at most 4096 bytes, not 4097"),
+        (large(8), large(9), "smaller when compiled"),
+        (groups(64), groups(65), "at most 64 capturing groups"),
+        (words(3_641), words(3_642), "words of at most 32768 bytes"),
+        (repeated(400), repeated(1_000_000), "compiles to at most 262144 bytes"),
         (polygon(256), polygon(257), "at most 256 points around one latitude (simplify"),
     ] {
         assert_eq!(Filter::from_bytes(&parse(&within).to_bytes()), Ok(parse(&within)));
@@ -129,7 +136,10 @@ fn limits_are_stated_in_the_refusal() {
 fn errors_name_the_form_that_works() {
     for (text, advice) in [
         (r"a MATCHES '\p{L}+'", "[[:alpha:][:^ascii:]]"),
-        ("a MATCHES 'x.{1,280}'", "LENGTH(name)"),
+        ("a MATCHES 'x.{1,28000}'", "LENGTH(name)"),
+        ("a CONTAINS WORD '*ing'", "* only directly after the last word"),
+        ("a CONTAINS WORD ('a', '--')", "CONTAINS finds other text"),
+        ("a CONTAINS WORDS ('a', 'b')", "expected WORD"),
         ("'a' = ANY(tags)", "'value' IN array"),
         ("items[*].sku = 'A'", "ANY(i IN array WHERE"),
         ("ANY(i IN items WHERE qty > 5)", "such as i.qty"),

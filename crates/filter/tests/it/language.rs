@@ -99,14 +99,14 @@ fn exceeds(text: &str, limits: &Limits, limit: Limit, found: usize) -> ParseErro
 #[test]
 fn every_limit_has_an_error_of_its_own() {
     let limits = Limits::default();
-    let of_length = |length: usize| format!("x = '{}'", "y".repeat(length - 6));
-    assert!(Filter::parse(&of_length(16 * 1024)).is_ok());
-    let error = exceeds(&of_length(16 * 1024 + 1), &limits, Limit::FilterText, 16 * 1024 + 1);
-    assert_eq!(error.span, 16 * 1024..16 * 1024 + 1);
+    let of_length = |length: usize| format!("x ={}'y'", " ".repeat(length - 6));
+    assert!(Filter::parse(&of_length(256 * 1024)).is_ok());
+    let error = exceeds(&of_length(256 * 1024 + 1), &limits, Limit::FilterText, 256 * 1024 + 1);
+    assert_eq!(error.span, 256 * 1024..256 * 1024 + 1);
 
     let chain = |attributes: usize| vec!["a"; attributes].join(" and ");
-    assert!(Filter::parse(&format!("not {}", chain(500))).is_ok(), "1,000 tokens");
-    exceeds(&chain(501), &limits, Limit::Tokens, 1_001);
+    assert!(Filter::parse(&format!("not {}", chain(5_000))).is_ok(), "10,000 tokens");
+    exceeds(&chain(5_001), &limits, Limit::Tokens, 10_001);
 
     let nested = |depth: usize| format!("{}a{}", "(".repeat(depth), ")".repeat(depth));
     assert!(Filter::parse(&nested(64)).is_ok());
@@ -139,11 +139,11 @@ fn a_product_of_disjunctions_is_refused_before_it_is_built() {
 #[test]
 fn hostile_texts_get_an_error() {
     let limits = Limits::default();
-    exceeds(&"(".repeat(100_000), &limits, Limit::FilterText, 100_000);
+    exceeds(&"(".repeat(300_000), &limits, Limit::FilterText, 300_000);
     exceeds(&"(".repeat(16_000), &limits, Limit::Nesting, 65);
     exceeds(&"x".repeat(1 << 20), &limits, Limit::FilterText, 1 << 20);
     exceeds(&"x".repeat(16_000), &limits, Limit::AttributeName, 16_000);
-    exceeds(&"not ".repeat(4_000), &limits, Limit::Tokens, 1_001);
+    exceeds(&"not ".repeat(40_000), &limits, Limit::Tokens, 10_001);
     exceeds(&"- ".repeat(8_000), &Limits::default().lowered(Limit::Tokens, 1), Limit::Tokens, 2);
     assert_eq!(Filter::parse(&"not ".repeat(900)).unwrap_err().kind, ParseErrorKind::UnexpectedEnd);
     assert_eq!(Filter::parse(&format!("x = {}", "9".repeat(16_000))).unwrap_err().kind.name(), "number_out_of_range");

@@ -6,5 +6,6 @@ mod january;
 mod json;
 mod language;
 mod large_documents;
+mod large_filters;
 mod payloads;
 mod properties;

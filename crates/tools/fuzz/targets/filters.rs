@@ -1,7 +1,7 @@
 //! Fuzzes filters as text and as bytes. Parsing must not panic, and parsed filters must round-trip.
 #![no_main]
 
-use enroute_filter::{Filter, FormulaTest, ParseErrorKind};
+use enroute_filter::{Filter, FormulaTest};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -22,11 +22,7 @@ fuzz_target!(|bytes: &[u8]| {
 
 fn check(filter: &Filter) {
     let text = filter.to_string();
-    match text.parse::<Filter>() {
-        // The printed form may exceed the length limit.
-        Err(error) if matches!(error.kind, ParseErrorKind::Limit(_)) => {}
-        read => assert_eq!(read.as_ref(), Ok(filter), "{text}"),
-    }
+    assert_eq!(text.parse::<Filter>().as_ref(), Ok(filter), "{text}");
     assert_eq!(Filter::from_bytes(&filter.to_bytes()).as_ref(), Ok(filter), "{text}");
     assert!(filter.without_new_tests().encoding() <= 2, "{text}");
 }

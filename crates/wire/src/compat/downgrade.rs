@@ -31,9 +31,9 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
         | Command::Join { filter, .. }
         | Command::Replay { filter, .. }
         | Command::SubscribeDurably { filter, .. }
-            if version < 3 && filter.encoding() >= 3 =>
+            if let Some(what) = unreadable_tests(version, filter) =>
         {
-            "array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT FROM, COALESCE or EXISTS with `.*`"
+            what
         }
         _ if version >= 2 => return Ok(()),
         Command::Unsubscribe { .. } | Command::Unadvertise { .. } => return Ok(()),
@@ -57,10 +57,21 @@ pub fn check_command(version: u16, command: &Command) -> Result<(), WireError> {
     Err(WireError::Older { what })
 }
 
-/// Converts a filter that a broker reports to a client of version 2 or later. Version 2 cannot decode the tests of
-/// encoding 3, and receives the wider filter without them.
+/// Describes the tests of encoding 3 or 4, if a filter has some that this version of the client protocol lacks.
+fn unreadable_tests(version: u16, filter: &Filter) -> Option<&'static str> {
+    match (version < 5).then(|| filter.encoding())? {
+        4.. => Some("CONTAINS WORD, large regular expressions, more than 16 of them, or long lists of patterns"),
+        3 if version < 3 => {
+            Some("array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT FROM, COALESCE or EXISTS with `.*`")
+        }
+        _ => None,
+    }
+}
+
+/// Converts a filter that a broker reports to a client of version 2 or later. A client that cannot decode it receives
+/// the wider filter without the tests of encodings 3 and 4.
 pub fn filter_for(version: u16, filter: Filter) -> Filter {
-    if version >= 3 { filter } else { filter.without_new_tests() }
+    if unreadable_tests(version, &filter).is_none() { filter } else { filter.without_new_tests() }
 }
 
 /// Converts a refusal for a client that speaks this version of the client protocol. Version 1 knows four reasons, and
@@ -68,10 +79,10 @@ pub fn filter_for(version: u16, filter: Filter) -> Filter {
 pub fn refusal_for(version: u16, refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::NotAdvertised | Refusal::UnknownName { .. } | Refusal::Limit { .. } | Refusal::ShuttingDown => refusal,
-        Refusal::NotPermitted(mut denial) if version == 2 => {
+        Refusal::NotPermitted(mut denial) if version >= 2 => {
             denial.may = filter_for(version, denial.may);
             // A wider suggestion would be refused too.
-            denial.instead.take_if(|instead| instead.encoding() >= 3);
+            denial.instead.take_if(|instead| unreadable_tests(version, instead).is_some());
             Refusal::NotPermitted(denial)
         }
         _ if version >= 2 => refusal,

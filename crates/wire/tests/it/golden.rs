@@ -263,7 +263,11 @@ fn server_frames() -> Vec<(&'static str, ServerFrame)> {
         version: 1,
         broker: BrokerId(0x0102030405060708),
         max_requests: 1024,
-        limits: Limits::default().lowered(Limit::Payload, 4096),
+        // The recorded broker has the limits on texts of release 0.1.0.
+        limits: Limits::default()
+            .lowered(Limit::Payload, 4096)
+            .lowered(Limit::FilterText, 16 << 10)
+            .lowered(Limit::Tokens, 1_000),
         software: ShortText::clip("enroute 0.1.0"),
     };
     let reply = |reply| ServerFrame::Reply { request: RequestId(300), reply };

@@ -203,3 +203,12 @@ fn a_denial_reaches_version_2_without_new_tests() {
     let Refusal::NotPermitted(denial) = refusal_for(2, refusal) else { panic!("the kind of refusal has changed") };
     assert_eq!((denial.may.encoding(), denial.may.conjunctions()[0].constraints().len(), denial.instead), (1, 2, None));
 }
+
+#[test]
+fn words_need_version_5() {
+    let filter = Filter::parse("text CONTAINS WORD 'flood'").unwrap();
+    let command = Command::Subscribe { name: "s".into(), filter: filter.clone() };
+    assert!(check_command(4, &command).unwrap_err().to_string().contains("CONTAINS WORD"));
+    assert_eq!(check_command(5, &command), Ok(()));
+    assert_eq!([4, 5].map(|version| enroute_wire::filter_for(version, filter.clone()).encoding()), [1, 4]);
+}

@@ -117,11 +117,13 @@ impl EventBridgeFilter {
     }
 
     fn write(parts: &[Part], paths: Option<&[&str]>, max_arrays: usize) -> Result<EventBridgeFilter, EventBridgeError> {
-        let max_bytes = Limits::default().maximum(Limit::FilterText);
+        // Every release can read a text within these limits, and the result for a pattern depends on them.
+        let (max_bytes, limits) = (16 << 10, Limits::default().lowered(Limit::Tokens, 1_000));
         let text = Writer::new(paths, max_bytes)
             .filter(parts, max_arrays)
             .ok_or_else(|| EventBridgeError::too_large(&format!("its filter is longer than {max_bytes} bytes")))?;
-        let filter = Filter::parse(&text).map_err(|error| EventBridgeError::too_large(&error.kind.to_string()))?;
+        let filter =
+            Filter::parse_with(&text, &limits).map_err(|error| EventBridgeError::too_large(&error.kind.to_string()))?;
         Ok(EventBridgeFilter { text, filter, warnings: Vec::new() })
     }
 }

@@ -1,7 +1,9 @@
-//! Finds swapped coordinates, and regular expressions that expect more than ASCII from `\b`, `\w` or `(?i)`.
+//! Finds swapped coordinates, symbols in words, and regular expressions that expect more than ASCII from
+//! `\b`, `\w` or `(?i)`.
 
-use crate::formula::{Check, CheckKind, Constant, Operation, Step, operands};
+use crate::formula::{Check, CheckKind, Constant, Operation, Step, operands, words};
 use crate::language::condition::Condition;
+use crate::language::print::string_literal;
 
 const LATITUDES: [&str; 2] = ["lat", "latitude"];
 const LONGITUDES: [&str; 4] = ["lon", "lng", "long", "longitude"];
@@ -29,6 +31,7 @@ pub(super) fn check(condition: &Condition) -> Vec<String> {
                     found.extend(position("IN_POLYGON", &pair).or_else(|| polygon(check, pair[0])));
                 }
                 Step::Check(check) if check.kind == CheckKind::Matches => found.extend(regex(&check.text)),
+                Step::Check(check) if check.kind == CheckKind::Words => found.extend(ignored_symbol(&check.text)),
                 _ => {}
             }
         }
@@ -72,12 +75,23 @@ fn polygon(check: &Check, latitude: &[Step]) -> Option<String> {
     Some(format!("the polygon has the latitude {y}; each of its points has the longitude first, as in {y} {x}"))
 }
 
+/// Finds the first term such as `C++`, `#rust` or `flood%`, whose symbol the author probably meant to count.
+fn ignored_symbol(terms: &str) -> Option<String> {
+    terms.split(words::SEPARATOR).find_map(|term| {
+        let symbol = term.chars().find(|it| "+#@$%|?".contains(*it))?;
+        Some(format!(
+            "CONTAINS WORD reads the {symbol} in {} as a space; write 'word*' for the start of a word, ('one', 'two') \
+             for alternatives, or use ILIKE to find the symbol",
+            string_literal(term)
+        ))
+    })
+}
+
 fn regex(text: &str) -> Vec<String> {
     let Some(letter) = text.chars().find(|it| !it.is_ascii() && it.is_alphabetic()) else { return Vec::new() };
     let (text, mut found) = (text.replace(r"\\", ""), Vec::new());
     if [r"\b", r"\B", r"\<", r"\>"].iter().any(|boundary| text.contains(boundary)) {
-        let pattern = r"'(.*[\s[:punct:]])?word([\s[:punct:]].*)?'";
-        found.push(format!(r"\b knows only ASCII letters, and not {letter}; for a whole word, write {pattern}"));
+        found.push(format!(r"\b knows only ASCII letters, and not {letter}; for a whole word, use CONTAINS WORD"));
     }
     if text.contains(r"\w") && !text.contains(r"[\w") {
         found.push(format!(r"\w matches only ASCII letters, and not {letter}; to add others, write [\w[:^ascii:]]"));

@@ -7,10 +7,11 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-use super::{Bindings, ParseError, canonical, lints, parse_condition};
+use super::{Bindings, ParseError, canonical, encoded, lints, parse_condition};
 use crate::{Filter, Limits, Value};
 use review::{Review, is_impossible};
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// A description of how a filter is interpreted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -83,6 +84,12 @@ impl Explanation {
     }
 
     pub(super) fn with_bindings(text: &str, bindings: &Bindings, limits: &Limits) -> Result<Explanation, ParseError> {
+        if let Some(filter) = encoded::parse(text, limits).transpose()? {
+            let constraints = filter.conjunctions().iter().flat_map(|it| it.constraints()).map(|it| it.attribute());
+            let tests =
+                filter.conjunctions().iter().flat_map(|it| it.formulas()).flat_map(|it| it.formula().attributes());
+            return Ok(Explanation::new(&filter, constraints.chain(tests).map(|name| &**name).collect(), Vec::new()));
+        }
         let condition = parse_condition(text, bindings, limits)?;
         let filter = canonical(&condition, text, limits)?;
         let mut review = Review::of(&condition, text, limits);
@@ -96,11 +103,15 @@ impl Explanation {
         for message in lints::find(text, limits) {
             review.warn(WarningKind::NeverTrue, message);
         }
-        Ok(Explanation {
+        Ok(Explanation::new(&filter, review.mentioned, review.warnings))
+    }
+
+    fn new(filter: &Filter, mentioned: BTreeSet<&str>, warnings: Vec<Warning>) -> Explanation {
+        Explanation {
             canonical: filter.to_string(),
             required: filter.required_attributes().iter().map(|attribute| attribute.to_string()).collect(),
-            mentioned: review.mentioned.into_iter().map(str::to_owned).collect(),
-            warnings: review.warnings,
-        })
+            mentioned: mentioned.into_iter().map(str::to_owned).collect(),
+            warnings,
+        }
     }
 }

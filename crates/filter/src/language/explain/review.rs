@@ -20,8 +20,8 @@ pub(super) struct Review<'e> {
     usage: Usage<'e>,
     /// Attributes under `IS NULL` or `IS NOT NULL`, whose absence the author has considered.
     null_tested: BTreeSet<&'e str>,
-    /// The outermost `NOT` around the part that is being reviewed.
-    negation: Option<&'e Condition>,
+    /// The outermost `NOT` around the part that is being reviewed, as a warning quotes it.
+    negation: Option<String>,
     pub(super) mentioned: BTreeSet<&'e str>,
     pub(super) warnings: Vec<Warning>,
 }
@@ -89,8 +89,8 @@ impl<'e> Review<'e> {
         match (condition, negated) {
             (Condition::Constant(value), _) => *value == negated,
             (Condition::Not(operand), _) => {
-                let outer = self.negation;
-                self.negation = outer.or(Some(condition));
+                let outer = self.negation.clone();
+                self.negation.get_or_insert_with(|| quoted(condition));
                 let is_never = match **operand {
                     Condition::Constraint { .. } => self.comparison(operand, !negated, true),
                     _ => self.part(operand, !negated),
@@ -175,14 +175,17 @@ impl<'e> Review<'e> {
             return;
         }
         // The alternative must go outside every NOT, and needs parentheses in case an AND follows.
-        let negation = self.negation.unwrap_or(condition).to_string();
-        let negation = if negation.len() > MAX_QUOTED_BYTES { "…" } else { &negation };
+        let negation = self.negation.clone().unwrap_or_else(|| quoted(condition));
         let name = named(attribute);
         let message = format!(
             "the negation does not match events without {name}; to include them, write ({negation} OR {name} IS NULL)"
         );
         self.warn(WarningKind::SkipsAbsent, message);
     }
+}
+
+fn quoted(condition: &Condition) -> String {
+    Some(condition.to_string()).filter(|text| text.len() <= MAX_QUOTED_BYTES).unwrap_or_else(|| "…".to_owned())
 }
 
 /// Whether no event can match, as far as the tests of single attributes and expressions show.

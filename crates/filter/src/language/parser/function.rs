@@ -1,4 +1,4 @@
-//! Function calls, and the tests whose names are not keywords: `MATCHES`, `ILIKE` and `IS DISTINCT FROM`.
+//! Function calls, and the tests whose names are not keywords: `ILIKE` and `IS DISTINCT FROM`.
 
 use super::operand::{Operand, apply_test};
 use super::{Node, Parser, negate_if};
@@ -8,7 +8,6 @@ use crate::language::condition::Condition;
 use crate::language::error::{ParseError, ParseErrorKind};
 use crate::language::expression::Operator;
 use crate::language::lexer::{Keyword, TokenKind};
-use crate::language::rewrite::counted_class;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -85,26 +84,14 @@ impl Parser<'_> {
     }
 
     /// Parses the literal of a check and applies the check to the operands.
-    pub(super) fn check(&mut self, kind: CheckKind, operands: Vec<Operand>) -> Result<Condition, ParseError> {
+    fn check(&mut self, kind: CheckKind, operands: Vec<Operand>) -> Result<Condition, ParseError> {
         let span = self.token.span.clone();
         let text = self.string_or_parameter()?;
-        match Check::parse(kind, &text) {
-            Ok(check) => self.holds(Step::Check(Arc::new(check)), operands),
-            Err(_)
-                if kind == CheckKind::Matches
-                    && let Some((class, length)) = counted_class(&text) =>
-            {
-                let class = self.holds(Step::Check(Arc::new(class)), operands.clone())?;
-                Ok(Condition::And(vec![
-                    class,
-                    apply_test(self.apply(Step::Apply(Operation::Length), operands)?, length)?,
-                ]))
-            }
-            Err(expected) => Err(self.unexpected_at(span, expected)),
-        }
+        let check = Check::parse(kind, &text).map_err(|expected| self.unexpected_at(span, expected))?;
+        self.holds(Step::Check(Arc::new(check)), operands)
     }
 
-    fn holds(&self, step: Step, operands: Vec<Operand>) -> Result<Condition, ParseError> {
+    pub(super) fn holds(&self, step: Step, operands: Vec<Operand>) -> Result<Condition, ParseError> {
         Ok(Condition::Holds(self.apply(step, operands)?.into_formula()?))
     }
 

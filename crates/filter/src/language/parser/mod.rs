@@ -6,17 +6,20 @@
 mod array;
 mod function;
 mod operand;
+mod text;
 
 use super::condition::Condition;
 use super::error::{ParseError, ParseErrorKind};
 use super::expression::Operator;
 use super::lexer::{Keyword, Lexer, Token, TokenKind};
 use super::parameters::Bindings;
-use crate::formula::{CheckKind, Operation, Step};
+use crate::formula::{Operation, RegexPool, Step};
 use crate::{Comparison, Limit, Limits, Test, Value};
 use operand::{Operand, apply_test, compare};
 use std::ops::Range;
 
+/// Far more than a canonical form may have, because repetitions can vanish from it.
+const MAX_COPIED_BYTES: usize = 32 << 20;
 const NO_INDEX: &str = "an attribute without an index (to test the length of an array, use SIZE)";
 
 /// Parses a whole text, substituting parameters.
@@ -46,6 +49,9 @@ struct Parser<'a> {
     parameters: &'a Bindings,
     /// The size of the lists that have been substituted so far.
     list_bytes: usize,
+    /// The size of the other parameters and operands that have been copied.
+    copied_bytes: usize,
+    regexes: RegexPool,
     lexer: Lexer<'a>,
     /// The next token, not yet consumed.
     token: Token<'a>,
@@ -67,7 +73,18 @@ impl<'a> Parser<'a> {
     fn new(source: &'a str, parameters: &'a Bindings, limits: &'a Limits) -> Result<Parser<'a>, ParseError> {
         let mut lexer = Lexer::new(source, limits)?;
         let token = lexer.next_token()?;
-        Ok(Parser { source, parameters, list_bytes: 0, lexer, token, nesting: 0, variables: Vec::new(), limits })
+        Ok(Parser {
+            source,
+            parameters,
+            list_bytes: 0,
+            copied_bytes: 0,
+            regexes: RegexPool::default(),
+            lexer,
+            token,
+            nesting: 0,
+            variables: Vec::new(),
+            limits,
+        })
     }
 
     /// Consumes the next token.
@@ -106,6 +123,16 @@ impl<'a> Parser<'a> {
             return Ok(());
         }
         Err(self.unexpected(expected))
+    }
+
+    /// Counts a copy that the token at `span` causes, because the limits of the text do not restrict its size.
+    fn count_copy(&mut self, bytes: usize, span: &Range<usize>) -> Result<(), ParseError> {
+        self.copied_bytes += bytes;
+        if self.copied_bytes <= MAX_COPIED_BYTES {
+            return Ok(());
+        }
+        let (limit, found) = (Limit::FilterBytes, self.copied_bytes);
+        self.limits.check(limit, found).map_err(|excess| ParseError::limit(excess, span.clone()))
     }
 
     /// Returns the error for an unexpected next token.
@@ -258,8 +285,8 @@ impl<'a> Parser<'a> {
             Some(Keyword::Like) => apply_test(subject, self.like()?)?,
             Some(Keyword::Prefix) => apply_test(subject, Operator::Prefix(self.operand_string()?))?,
             Some(Keyword::Suffix) => apply_test(subject, Operator::Suffix(self.operand_string()?))?,
-            Some(Keyword::Contains) => apply_test(subject, Operator::Contains(self.operand_string()?))?,
-            _ if self.accept_word("MATCHES")? => self.check(CheckKind::Matches, vec![subject])?,
+            Some(Keyword::Contains) => self.contains(subject)?,
+            _ if self.accept_word("MATCHES")? => self.matches(subject)?,
             _ if self.accept_word("ILIKE")? => self.ilike(subject)?,
             _ if negated => {
                 return Err(self.unexpected("IN, BETWEEN, LIKE, ILIKE, MATCHES, PREFIX, SUFFIX or CONTAINS"));
@@ -316,7 +343,10 @@ impl<'a> Parser<'a> {
                 .map_err(|excess| ParseError::limit(excess, operand.span()))?;
             match operand {
                 Operand::Literal { value, .. } => values.push(value),
-                other => others.push(compare(subject.clone(), Comparison::Eq, other, self.source)?),
+                other => {
+                    self.count_copy(subject.memory_usage(), &other.span())?;
+                    others.push(compare(subject.clone(), Comparison::Eq, other, self.source)?);
+                }
             }
             match self.token.kind {
                 TokenKind::Comma => self.advance()?,
@@ -334,8 +364,8 @@ impl<'a> Parser<'a> {
         Ok(if others.len() == 1 { others.remove(0) } else { Condition::Or(others) })
     }
 
-    /// Parses the parameter of `IN :name`.
-    fn one_of_bound(&mut self, subject: Operand, name: &str) -> Result<Condition, ParseError> {
+    /// Consumes a parameter, and returns its list of values.
+    fn bound_list(&mut self, name: &str) -> Result<Vec<Value>, ParseError> {
         let span = self.advance()?.span;
         let values = self.parameters.list(name, &span)?;
         // A list is a single token, so the limit on tokens does not restrict the work that repeating it causes.
@@ -344,6 +374,12 @@ impl<'a> Parser<'a> {
         for (limit, found) in [(Limit::InValues, values.len()), (Limit::FilterBytes, self.list_bytes)] {
             self.limits.check(limit, found).map_err(|excess| ParseError::limit(excess, span.clone()))?;
         }
+        Ok(values)
+    }
+
+    /// Parses the parameter of `IN :name`.
+    fn one_of_bound(&mut self, subject: Operand, name: &str) -> Result<Condition, ParseError> {
+        let values = self.bound_list(name)?;
         subject.check_not_a_name(&values.iter().collect::<Vec<_>>(), self.source)?;
         if values.is_empty() { Ok(Condition::Constant(false)) } else { apply_test(subject, Operator::In(values)) }
     }

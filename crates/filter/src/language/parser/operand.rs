@@ -30,6 +30,14 @@ impl Operand {
         span
     }
 
+    pub(super) fn memory_usage(&self) -> usize {
+        match self {
+            Operand::Literal { value, .. } => value.as_ref().as_str().map_or(0, str::len),
+            Operand::Attribute { name, .. } => name.len(),
+            Operand::Formula { steps, .. } => size_of_val(&steps[..]),
+        }
+    }
+
     fn into_steps(self) -> Vec<Step> {
         match self {
             // No literal is NaN.
@@ -235,7 +243,11 @@ impl Parser<'_> {
             TokenKind::Indexed(..) => return self.indexed().map(Node::Operand),
             TokenKind::Below(_) => return Err(self.unexpected("EXISTS or NOT EXISTS before a name that ends in .*")),
             TokenKind::String(text) => Value::String(text.clone().into_owned()),
-            TokenKind::Parameter(name) => self.parameters.value(name, &span)?,
+            TokenKind::Parameter(name) => {
+                let value = self.parameters.value(name, &span)?;
+                self.count_copy(value.as_ref().as_str().map_or(0, str::len), &span)?;
+                value
+            }
             TokenKind::Keyword(Keyword::True) => Value::Bool(true),
             TokenKind::Keyword(Keyword::False) => Value::Bool(false),
             TokenKind::Keyword(Keyword::Timestamp) => return self.timestamp().map(Node::Operand),

@@ -1,6 +1,7 @@
 //! Prints formulas in infix notation, with only the necessary parentheses.
 
-use super::{Piece, attribute, literal, string_literal, value_set};
+use super::{Piece, attribute, literal, string_literal, value_set, written_out};
+use crate::formula::words::SEPARATOR;
 use crate::formula::{Check, CheckKind, ELEMENT, Formula, Index, Operation, Quantifier, Quantity, Step, array_name};
 use crate::{Class, FormulaTest};
 
@@ -70,7 +71,10 @@ fn check(check: &Check, operands: &[(String, Precedence)], not: &str) -> String 
     let operands = operands.iter().map(|(text, _)| text.as_str()).collect::<Vec<_>>().join(", ");
     let (name, literal) = (check.kind.name(), string_literal(&check.text));
     match check.kind {
-        CheckKind::Matches => format!("{operands} {not}{name} {literal}"),
+        CheckKind::Words if check.text.contains(SEPARATOR) => {
+            format!("{operands} {not}{name} ({})", literal.replace(SEPARATOR, "', '"))
+        }
+        CheckKind::Matches | CheckKind::Words => format!("{operands} {not}{name} {literal}"),
         CheckKind::InCidr | CheckKind::InPolygon => format!("{not}{name}({operands}, {literal})"),
     }
 }
@@ -80,7 +84,9 @@ fn quantifier(quantifier: &Quantifier) -> String {
     match (quantifier.member().and_then(|value| literal(value.as_ref())), quantifier.quantity) {
         (Some(value), Quantity::Any) => format!("{value} IN {array}"),
         (Some(value), Quantity::All) => format!("{value} NOT IN {array}"),
-        (None, quantity) => format!("{}({ELEMENT} IN {array} WHERE {})", quantity.name(), quantifier.body),
+        (None, quantity) => {
+            format!("{}({ELEMENT} IN {array} WHERE {})", quantity.name(), written_out(&quantifier.body))
+        }
     }
 }
 

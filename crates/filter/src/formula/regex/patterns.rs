@@ -1,10 +1,10 @@
-//! Widens a regular expression to `LIKE` patterns, which indexes can look up: `(GET|PUT) /v\d+/cart` becomes
+//! Widens a regular expression to `LIKE` patterns, which every release can index: `(GET|PUT) /v\d+/cart` becomes
 //! `GET /v%/cart` or `PUT /v%/cart`.
 //!
 //! Literals, groups and alternatives are kept, and everything else becomes `%`. The expression has already been
 //! compiled, so it is valid. Syntax that is not recognised here yields no patterns, which is always safe.
 
-use super::casefold;
+use crate::formula::casefold;
 use crate::{Pattern, StringSet, Symbol};
 
 /// A part of the expression becomes `%` if it would lead to more patterns than this.
@@ -17,14 +17,14 @@ type Alternatives = Vec<Vec<Symbol>>;
 
 /// A superset of the strings that a regular expression matches entirely.
 #[derive(Clone)]
-pub(super) struct Widened {
-    pub(super) strings: StringSet,
+pub(crate) struct Widened {
+    pub(crate) strings: StringSet,
     /// Whether the set has the strings after [`casefold`].
-    pub(super) is_folded: bool,
+    pub(crate) is_folded: bool,
 }
 
 /// Returns `None` unless every match has a known literal of at least two characters. One would rule out too little.
-pub(super) fn widen(regex: &str) -> Option<Widened> {
+pub(crate) fn widen(regex: &str) -> Option<Widened> {
     let mut reader = Reader { rest: regex, ignores_case: false };
     let patterns = reader.alternatives()?;
     let has_literal = |symbols: &Vec<Symbol>| symbols.windows(2).any(|pair| !pair.contains(&Symbol::Many));
@@ -161,8 +161,10 @@ impl<'a> Reader<'a> {
 
     fn class(&mut self) -> Option<Alternatives> {
         self.skip("^");
-        // In the first place, this is a member of the class.
-        self.skip("]");
+        // In the first place, these are members of the class.
+        if !self.skip("]") {
+            while self.skip("-") {}
+        }
         loop {
             match self.next()? {
                 ']' => return Some(anything()),
@@ -178,9 +180,9 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Check, CheckKind, eval::StackValue};
     use super::*;
     use crate::Test;
+    use crate::formula::{Check, CheckKind, eval::StackValue};
     use enroute_tables::hash_number;
 
     #[test]
