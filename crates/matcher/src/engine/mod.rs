@@ -8,7 +8,7 @@
 //! - **Predicates.** A predicate applies to a *slot*, one aspect of an attribute ([`predicates::slots`]). It compares
 //!   *codes*, which preserve the order of values in 32 bits ([`codes`]); lower bits break ties. String operands get
 //!   dictionary codes ([`predicates::dictionary`]). A constraint that codes cannot express is stored once and evaluated
-//!   in full ([`predicates::sets`]). Each pattern has its own slot, and is found through an n-gram index.
+//!   in full ([`predicates::sets`]). Patterns, regular expressions and words are found by their literals ([`text`]).
 //!   Membership in an array is an equality with any of its elements ([`predicates::elements`]).
 //!   [`predicates::translate`] lists the cases.
 //! - **Statistics.** Each slot has a *histogram* that divides its codes into at most 253 *buckets* of about equal
@@ -40,6 +40,7 @@
 //! Buckets and codes can yield too many candidates, but never too few. So statistics affect only speed, and results are
 //! exact.
 
+mod costs;
 mod dense;
 mod event;
 mod placement;
@@ -53,10 +54,12 @@ mod statistics;
 mod subscribers;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use crate::scratch::Counts;
 use crate::{Owner, Scratch, SubscriptionId};
 use dense::Dense;
+use enroute_filter::keys::Search;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::{Directory, Order, hash_number, prefetch};
 pub(crate) use event::EventState;
@@ -125,6 +128,7 @@ pub struct Enindex {
     /// The number of rows when the generation began.
     generation_rows: usize,
     observations: Mutex<Observations>,
+    costs: Mutex<costs::Costs>,
     secret: u64,
 }
 
@@ -133,7 +137,7 @@ impl Default for Enindex {
         let [secret, _] = random_secrets();
         Enindex {
             slots: Slots::default(),
-            sets: Sets::new(secret),
+            sets: Sets::default(),
             rows: Rows::default(),
             row_count: 0,
             new_row: Vec::new(),
@@ -151,6 +155,7 @@ impl Default for Enindex {
             updates: 0,
             generation_rows: 0,
             observations: Mutex::default(),
+            costs: Mutex::default(),
             secret,
         }
     }
@@ -164,6 +169,18 @@ impl Enindex {
 
     /// Adds a subscription. Returns `false` and changes nothing if the id is already in use.
     pub fn insert(&mut self, id: SubscriptionId, owner: Owner, filter: &Filter) -> bool {
+        self.insert_with_searches(id, owner, filter, &[])
+    }
+
+    /// Like [`Enindex::insert`], but an event must also pass these searches. This method is internal to Enroute.
+    #[doc(hidden)]
+    pub fn insert_with_searches(
+        &mut self,
+        id: SubscriptionId,
+        owner: Owner,
+        filter: &Filter,
+        searches: &[Search],
+    ) -> bool {
         if self.contains(id) {
             return false;
         }
@@ -171,13 +188,15 @@ impl Enindex {
         let (number, owner) = self.subscribers.insert(id, owner);
         match filter.conjunctions() {
             [conjunction] => {
-                let row = self.insert_entry(number, owner, conjunction, ALONE);
+                let row = self.insert_entry(number, owner, conjunction, searches, ALONE);
                 let is_exclusive = self.rows.row(row)[0] & SHARED == 0;
                 self.subscribers.set_rows(number, &[row], is_exclusive);
             }
             conjunctions => {
-                let rows: Vec<u32> =
-                    conjunctions.iter().map(|conjunction| self.insert_entry(number, owner, conjunction, 0)).collect();
+                let rows: Vec<u32> = conjunctions
+                    .iter()
+                    .map(|conjunction| self.insert_entry(number, owner, conjunction, searches, 0))
+                    .collect();
                 self.subscribers.set_rows(number, &rows, false);
             }
         }
@@ -185,9 +204,16 @@ impl Enindex {
     }
 
     /// Adds a subscription to the entry of a conjunction, creating the entry if needed. Returns its row.
-    fn insert_entry(&mut self, subscription: u32, owner: u32, conjunction: &Conjunction, flags: u32) -> u32 {
+    fn insert_entry(
+        &mut self,
+        subscription: u32,
+        owner: u32,
+        conjunction: &Conjunction,
+        searches: &[Search],
+        flags: u32,
+    ) -> u32 {
         let mut translator = Translator { slots: &mut self.slots, sets: &mut self.sets };
-        let (predicates, constants) = translator.acquire_all(conjunction);
+        let (predicates, constants) = translator.acquire_all(conjunction, searches);
         let hash = self.hash_predicates(predicates.iter().copied());
         // Usually no equal entry exists, so the predicates are rated while the prefetch completes.
         self.by_predicates.prefetch(hash);
@@ -327,6 +353,7 @@ impl Enindex {
         self.by_predicates.remove(hash, row);
         self.unpost(row);
         self.release(&predicates(self.rows.row(row)).collect::<PerPredicate<_>>());
+        self.costs.get_mut().unwrap_or_else(PoisonError::into_inner).forget(row);
         self.rows.remove(row);
         self.row_count -= 1;
     }
@@ -362,6 +389,7 @@ impl Enindex {
                 variants.prefetch();
             }
             let row = self.rows.row(candidate & !CERTAIN);
+            evaluator.row = candidate;
             if candidate & CERTAIN == 0 && !state.satisfies(row, event, &self.slots, &self.sets, evaluator) {
                 continue;
             }
@@ -373,6 +401,9 @@ impl Enindex {
             } else if row[5] & ALONE != 0 || marks.report(row[0]) {
                 out.push(rows::id(row));
             }
+        }
+        if !evaluator.charges.is_empty() {
+            self.charge(&evaluator.charges);
         }
         if !state.tags.is_empty() {
             simd::vectorised(
@@ -606,7 +637,7 @@ fn random_secrets() -> [u64; 2] {
 }
 
 /// Returns whether a row has exactly these predicates, in any order. None occurs twice, because each is on a different
-/// attribute, element or formula.
+/// attribute, element, search or formula.
 fn is_same(row: &[u32], others: &[Predicate]) -> bool {
     const MAX_UNSORTED: usize = 32;
     let mut mine: PerPredicate<Predicate> = predicates(row).collect();

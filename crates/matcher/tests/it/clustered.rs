@@ -83,3 +83,25 @@ fn expressions_are_told_apart_by_their_bounds() {
     assert_selective("v", |n| format!(r"v MATCHES '.*\bw{n}x\b.*'"), |n| format!("a w{n}x b"));
     assert_selective("v", |n| format!(r"v MATCHES '(?i).*\bw{n}x\b.*'"), |n| format!("A W{n}X B"));
 }
+
+#[test]
+fn circles_on_one_latitude_are_told_apart() {
+    for latitude in [0.0, 48.1, -85.0] {
+        let (mut checked, longitude) = (CheckedIndex::default(), |number: u64| number as f64 / 2.0 - 180.0);
+        for number in (0..720).map(|step| step * 271 % 720) {
+            let text = format!("DISTANCE(lat, lon, {latitude}, {}) < 2", longitude(number));
+            checked.insert(number, 0, &Filter::parse(&text).unwrap());
+        }
+        let mut scratch = Scratch::default();
+        for number in (0..720).step_by(9) {
+            for shift in [-0.01, 0.01, 360.0, -720.0, 360e12] {
+                let event = Event::builder().attribute("lat", latitude).attribute("lon", longitude(number) + shift);
+                let event = event.build().unwrap();
+                assert_eq!(checked.matches(&event).len(), 1, "{event:?}");
+                checked.index.matches(&event, &mut scratch, &mut Vec::new());
+            }
+        }
+        // Without a key for the longitude, all would be variants of one row.
+        assert!((2..64).contains(&scratch.tested()), "{}", scratch.tested());
+    }
+}

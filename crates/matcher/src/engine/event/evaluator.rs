@@ -1,6 +1,7 @@
 //! Evaluates tests on formulas for the candidates that need them.
 
-use enroute_filter::{ArrayCache, Event, Formula, FormulaTest, Value};
+use crate::engine::predicates::formulas::StoredTest;
+use enroute_filter::{ArrayCache, Event, Formula, Value};
 
 /// The most values of formulas that are kept for one event. Each may be as long as an attribute.
 const MAX_VALUES: usize = 32;
@@ -16,6 +17,10 @@ pub(crate) struct Evaluator {
     evaluated: Vec<u32>,
     /// The values of the first formulas that are not conditions, each with its number. Many tests may share one.
     values: Vec<(u32, Option<Value>)>,
+    /// The row that is being tested.
+    pub(crate) row: u32,
+    /// The row and the estimated steps of each test that has read a string or an array.
+    pub(crate) charges: Vec<(u32, u64)>,
     /// Whether anything may be remembered.
     is_used: bool,
 }
@@ -33,6 +38,7 @@ impl Evaluator {
     fn clear(&mut self) {
         self.arrays.clear();
         self.values.clear();
+        self.charges.clear();
         for number in self.evaluated.drain(..) {
             self.results[number as usize] = None;
         }
@@ -66,9 +72,16 @@ impl Evaluator {
 
     /// Returns whether the event passes the test with this number.
     #[cold]
-    pub(super) fn passes(&mut self, number: u32, (test, formula): &(FormulaTest, u32), event: &Event) -> bool {
+    pub(super) fn passes(&mut self, number: u32, stored: &StoredTest, event: &Event) -> bool {
         if let Some(&Some(result)) = self.results.get(number as usize) {
             return result;
+        }
+        let StoredTest { test, formula, steps_per_kib } = stored;
+        if *steps_per_kib > 0 && !self.values.iter().any(|(other, _)| other == formula) {
+            let bytes: usize =
+                test.formula().attributes().filter_map(|name| event.get(name)?.as_str()).map(str::len).sum();
+            self.charges
+                .extend((bytes > 0).then(|| (self.row, steps_per_kib.saturating_mul(bytes as u64).div_ceil(1 << 10))));
         }
         let result = self.with_value(*formula, test.formula(), event, |value| {
             value.is_some_and(|value| test.values().contains(value.as_ref()))

@@ -15,6 +15,7 @@ use super::predicates::slots::{Aspect, NO_SLOT, Slots};
 use super::rows::{HEADER, Kind, SHARED};
 use super::simd::{set_bits, take_ids};
 use super::subscribers::owner_tag::OwnerTag;
+use super::text::TextScratch;
 use crate::SubscriptionId;
 use enroute_filter::{Event, Number, RawText, RawValue, Value, ValueRef};
 use enroute_tables::{prefetch, prefetch_all};
@@ -66,9 +67,7 @@ pub(crate) struct EventState {
     pub(super) names: NameCache,
     /// Pending dictionary lookups, each as slot, text and hash.
     words: Vec<(u32, u64, u64)>,
-    /// The pattern tests that a string may pass. `grams` holds the grams that led to them.
-    patterns: Vec<u32>,
-    grams: Vec<u64>,
+    pub(super) text: TextScratch,
     /// The slots of the arrays whose elements have yet to be looked up.
     arrays: Vec<u32>,
     pub(super) elements: Elements,
@@ -244,8 +243,8 @@ impl EventState {
                 if attribute.slot(Aspect::Element) != NO_SLOT {
                     self.arrays.push(attribute.slot(Aspect::Element));
                 }
-                if attribute.has_patterns {
-                    self.read_patterns(number, string, sets);
+                if attribute.has_searches {
+                    self.read_text(number, string, sets);
                 }
             }
         }
@@ -327,16 +326,12 @@ impl EventState {
         }
     }
 
-    fn read_patterns(&mut self, attribute: u32, string: RawText<'_>, sets: &Sets) {
-        let string = string.to_str();
-        let mut patterns = std::mem::take(&mut self.patterns);
-        sets.grams.candidates(attribute, string, &mut self.grams, &mut patterns);
-        for &test in &patterns {
-            if sets[test].constraint.matches(Some(ValueRef::String(string))) {
-                self.set(sets[test].slot, 1 << 32);
-            }
-        }
-        self.patterns = patterns;
+    #[inline(never)]
+    fn read_text(&mut self, attribute: u32, string: RawText<'_>, sets: &Sets) {
+        sets.searches.read(attribute, string.to_str(), &mut self.text, |slot| {
+            self.keys[slot as usize] = 1 << 32;
+            self.present.push(slot);
+        });
     }
 
     /// Records an entry that certainly matches.
@@ -393,7 +388,7 @@ impl EventState {
             | Aspect::Word
             | Aspect::Numeral
             | Aspect::Element
-            | Aspect::Pattern(_) => true,
+            | Aspect::Search(_) => true,
         }
     }
 

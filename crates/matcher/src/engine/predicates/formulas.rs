@@ -12,7 +12,8 @@
 //! evaluated only if a candidate needs it.
 //!
 //! The [derived bounds](FormulaTest::derived_bounds) of a test count as further tests. That is how array elements,
-//! folded text and addresses become computed attributes.
+//! longitudes and addresses become computed attributes. Tests on text are [searches](crate::engine::text) instead, and
+//! come here only if their literals do not decide them.
 
 use super::inputs::{Input, InputValues};
 use super::interner::Interner;
@@ -38,8 +39,7 @@ const NAME_BYTES: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Formulas {
     formulas: Interner<Formula>,
-    /// Each test with the number of its formula.
-    tests: Interner<(FormulaTest, u32)>,
+    tests: Interner<StoredTest>,
     outlines: Interner<Outline>,
     /// The inputs of each outline.
     outline_inputs: Pages<Box<[Input]>>,
@@ -48,6 +48,16 @@ pub(crate) struct Formulas {
     attributes: Vec<ComputedAttribute>,
     /// The slot of the tests that need no attribute, such as `COALESCE(a, 0) = 0`. Every event has it.
     universal_slot: Option<u32>,
+}
+
+/// A test that is evaluated for each entry.
+#[derive(Clone, Debug, PartialEq, Hash)]
+pub(crate) struct StoredTest {
+    pub(crate) test: FormulaTest,
+    /// The number of its formula.
+    pub(crate) formula: u32,
+    /// Its estimated cost for each KiB of strings and arrays.
+    pub(crate) steps_per_kib: u64,
 }
 
 /// A formula that is evaluated once per event and indexed like an attribute.
@@ -97,7 +107,9 @@ impl Formulas {
             Promotion::Early | Promotion::WhenShared => self.formulas.references(number) >= PROMOTION_THRESHOLD,
         };
         if !is_promoted || self.attributes.len() == MAX_COMPUTED {
-            return Evaluation::Test(self.tests.acquire(&(test.clone(), number)));
+            let stored =
+                StoredTest { test: test.clone(), formula: number, steps_per_kib: test.cost(1 << 10) - test.cost(0) };
+            return Evaluation::Test(self.tests.acquire(&stored));
         }
         let name: Arc<str> = format!("{number:0>NAME_BYTES$}").into();
         let attribute = slots.acquire_attribute(&name);
@@ -155,7 +167,7 @@ impl Formulas {
 
     /// Drops a reference to a test and to its formula.
     pub(crate) fn release_test(&mut self, test: u32, slots: &mut Slots) {
-        let (_, number) = self.tests[test];
+        let number = self.tests[test].formula;
         self.tests.release(test);
         self.release(number, slots);
     }
@@ -182,9 +194,8 @@ impl Formulas {
         &self.attributes
     }
 
-    /// Returns a test and the number of its formula.
     #[inline]
-    pub(crate) fn test(&self, number: u32) -> &(FormulaTest, u32) {
+    pub(crate) fn test(&self, number: u32) -> &StoredTest {
         &self.tests[number]
     }
 

@@ -6,7 +6,6 @@ pub(super) mod elements;
 pub(super) mod formulas;
 pub(super) mod inputs;
 mod interner;
-mod patterns;
 pub(super) mod sets;
 pub(super) mod slots;
 pub(super) mod translate;

@@ -1,7 +1,7 @@
 //! Attributes, and the slots into which their values are read.
 //!
 //! A slot is one aspect of an attribute that predicates test: its presence, its value as a bool, number or time, the
-//! sort order or dictionary code of its string, the elements of its array, or whether it passes a pattern. A slot
+//! sort order or dictionary code of its string, the elements of its array, or whether it passes a search. A slot
 //! exists while a predicate uses it. Slot 0 belongs to no attribute, and always has the code 1.
 
 use super::codes::{Key, code_of, implied_key};
@@ -37,11 +37,11 @@ pub(crate) enum Aspect {
     Numeral,
     /// The dictionary code of one element of an array. See [`super::elements`].
     Element,
-    /// 1 if the value is a string that passes the test with this number.
-    Pattern(u32),
+    /// 1 if the value is a string that passes the search with this number.
+    Search(u32),
 }
 
-/// The number of aspects with at most one slot per attribute. Patterns have one slot per test.
+/// The number of aspects with at most one slot per attribute. Each search has a slot of its own.
 const ASPECTS: usize = 8;
 
 impl Aspect {
@@ -56,7 +56,7 @@ impl Aspect {
             | Aspect::Word
             | Aspect::Numeral
             | Aspect::Element
-            | Aspect::Pattern(_) => (implied_key(1), implied_key(u32::MAX)),
+            | Aspect::Search(_) => (implied_key(1), implied_key(u32::MAX)),
         }
     }
 
@@ -71,7 +71,7 @@ impl Aspect {
             | Aspect::Word
             | Aspect::Numeral
             | Aspect::Element
-            | Aspect::Pattern(_) => implied_key(code_of(key)),
+            | Aspect::Search(_) => implied_key(code_of(key)),
         }
     }
 
@@ -85,7 +85,7 @@ impl Aspect {
             Aspect::Word => Some(5),
             Aspect::Numeral => Some(6),
             Aspect::Element => Some(7),
-            Aspect::Pattern(_) => None,
+            Aspect::Search(_) => None,
         }
     }
 }
@@ -100,8 +100,8 @@ pub(crate) struct Attribute {
     users: u32,
     /// The slot of each aspect, or [`NO_SLOT`].
     slots: [u32; ASPECTS],
-    /// Whether the attribute has had pattern tests. See [`super::patterns`].
-    pub(crate) has_patterns: bool,
+    /// Whether the attribute has had searches. See [`crate::engine::text`].
+    pub(crate) has_searches: bool,
     /// Whether outlines need the attribute's number or time.
     pub(crate) is_formula_input: bool,
 }
@@ -288,7 +288,7 @@ impl Slots {
             head: raw.head(),
             users: 1,
             slots: [NO_SLOT; ASPECTS],
-            has_patterns: false,
+            has_searches: false,
             is_formula_input: false,
         };
         let number = self.attributes.insert(attribute);

@@ -10,7 +10,7 @@
 //! | several strings or numbers with dictionary codes up to 128 | a mask of those codes |
 //! | all strings except one | `NotCodes` with its dictionary code |
 //! | one interval of strings | a range of order codes, with a test at the edges if four bytes do not decide |
-//! | patterns with literals | the code 1 in the pattern's slot |
+//! | patterns with literals | the code 1 in the slot of their [search](crate::engine::text) |
 //! | arrays with one given element | `Element` with its dictionary code |
 //! | anything else | the range of codes that may pass, and a test |
 //!
@@ -23,6 +23,7 @@ use super::sets::Sets;
 use super::slots::{Aspect, Slot, Slots};
 use crate::engine::PerPredicate;
 use crate::engine::rows::{Kind, Predicate};
+use enroute_filter::keys::{Search, Searched, searches};
 use enroute_filter::{Class, Conjunction, Constraint, FormulaTest, Outline, Test, ValueSet};
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -69,32 +70,18 @@ impl Translator<'_> {
 
     /// Returns the predicates of a conjunction, and the constants of its outline. The types that its formulas
     /// imply are omitted, unless the entry would have nothing else to be found by.
-    pub(crate) fn acquire_all(&mut self, conjunction: &Conjunction) -> (PerPredicate<Predicate>, Vec<f64>) {
-        if conjunction.formulas().is_empty() {
+    pub(crate) fn acquire_all(
+        &mut self,
+        conjunction: &Conjunction,
+        further: &[Search],
+    ) -> (PerPredicate<Predicate>, Vec<f64>) {
+        if conjunction.formulas().is_empty() && further.is_empty() {
             return (conjunction.constraints().iter().map(|constraint| self.acquire(constraint)).collect(), Vec::new());
         }
-        let (mut predicates, mut arrays, mut formulas) = (PerPredicate::new(), Vec::new(), Vec::new());
-        for test in conjunction.formulas() {
-            match self.element(test) {
-                Some((array, predicate)) => {
-                    arrays.push(array);
-                    predicates.push(predicate);
-                }
-                None => formulas.push(test),
-            }
-        }
-        // A membership is a better key than the substrings that other tests imply for its array.
-        let bounds = formulas.iter().flat_map(|test| test.bounds());
-        let bounds: Vec<_> = bounds.filter(|bound| is_key(bound) && !arrays.contains(&bound.attribute())).collect();
-        let is_bounded = |constraint: &&Constraint| bounds.iter().any(|it| it.attribute() == constraint.attribute());
-        predicates.extend(conjunction.own_constraints().filter(|it| !is_bounded(it)).map(|it| self.acquire(it)));
-        if !bounds.is_empty() {
-            predicates
-                .extend(conjunction.with_bounds().constraints().iter().filter(is_bounded).map(|it| self.acquire(it)));
-        }
+        let (mut predicates, formulas) = self.acquire_indexed(conjunction, further);
         let is_alone = predicates.is_empty();
         let (mut tests, mut outline, mut constants) = (Vec::new(), Outline::default(), Vec::new());
-        for test in derived_bounds(&formulas).iter().chain(formulas) {
+        for test in &formulas {
             if !(is_alone && test.formula().is_without_constants())
                 && let Some((part, more)) = test.outline()
             {
@@ -126,6 +113,49 @@ impl Translator<'_> {
         }
         predicates.extend(tests);
         (predicates, constants)
+    }
+
+    /// Returns the predicates of a conjunction's constraints, memberships and searches, and the tests that remain.
+    fn acquire_indexed(
+        &mut self,
+        conjunction: &Conjunction,
+        further: &[Search],
+    ) -> (PerPredicate<Predicate>, Vec<FormulaTest>) {
+        let (mut predicates, mut arrays) = (PerPredicate::new(), Vec::new());
+        let (mut formulas, mut undecided) = (Vec::new(), Vec::new());
+        let (own_searches, searched) = searches(conjunction.formulas());
+        for (test, searched) in conjunction.formulas().iter().zip(searched) {
+            match searched {
+                Searched::Fully => {}
+                Searched::Partly => undecided.push(test),
+                Searched::No if let Some((array, predicate)) = self.element(test) => {
+                    arrays.push(array);
+                    predicates.push(predicate);
+                }
+                Searched::No => formulas.push(test),
+            }
+        }
+        // A membership is a better key than the substrings that other tests imply for its array.
+        let bounds = formulas.iter().flat_map(|test| test.bounds());
+        let bounds: Vec<_> = bounds.filter(|bound| is_key(bound) && !arrays.contains(&bound.attribute())).collect();
+        let is_bounded = |constraint: &&Constraint| bounds.iter().any(|it| it.attribute() == constraint.attribute());
+        predicates.extend(conjunction.own_constraints().filter(|it| !is_bounded(it)).map(|it| self.acquire(it)));
+        if !bounds.is_empty() {
+            predicates
+                .extend(conjunction.with_bounds().constraints().iter().filter(is_bounded).map(|it| self.acquire(it)));
+        }
+        for search in own_searches.into_iter().chain(further.iter().cloned()) {
+            let predicate = self.search(search);
+            // A constraint may have given the same search.
+            if predicates.contains(&predicate) { _ = self.release(&predicate) } else { predicates.push(predicate) }
+        }
+        let mut remaining = derived_bounds(&formulas);
+        remaining.extend(formulas.into_iter().chain(undecided).cloned());
+        (predicates, remaining)
+    }
+
+    fn search(&mut self, search: Search) -> Predicate {
+        Predicate { slot: self.sets.searches.acquire(search, self.slots), kind: Kind::Codes, words: [1, 1, 0, 0] }
     }
 
     /// Returns the array and the predicate of a membership test. Returns `None` and changes nothing for other tests.
@@ -193,9 +223,8 @@ impl Translator<'_> {
 
     fn strings(&mut self, constraint: &Constraint, set: &ValueSet) -> Predicate {
         if set.has_patterns() {
-            if let Some(test) = self.sets.acquire_pattern(constraint, set, self.slots) {
-                let slot = self.sets[test].slot;
-                return Predicate { slot, kind: Kind::Codes, words: [1, 1, 0, 0] };
+            if let Some(search) = Search::of_constraint(constraint.attribute(), set) {
+                return self.search(search);
             }
             return self.tested(constraint, Aspect::Order, 1, u32::MAX);
         }
@@ -296,9 +325,9 @@ impl Translator<'_> {
         let is_last = self.slots.release(slot);
         if is_last {
             self.sets.formulas.forget_slot(slot);
-        }
-        if let Aspect::Pattern(test) = aspect {
-            self.sets.release(test, self.slots);
+            if let Aspect::Search(search) = aspect {
+                self.sets.searches.remove(search);
+            }
         }
         if predicate.kind == Kind::Formula {
             self.sets.formulas.release_test(predicate.words[2], self.slots);

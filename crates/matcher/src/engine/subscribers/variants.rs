@@ -174,6 +174,10 @@ impl Variants {
         });
     }
 
+    pub(crate) fn any_id(&self) -> Option<SubscriptionId> {
+        self.ids.first().copied()
+    }
+
     fn constants(&self) -> Constants<'_> {
         let (room, count) = (self.room as usize, self.members.len());
         Constants { columns: &self.constants, room, count, largest: self.largest, alike: self.alike }
