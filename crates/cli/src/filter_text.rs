@@ -36,12 +36,16 @@ impl Parameters {
     /// Parses filters given as arguments, and warns of those that are unlikely to match.
     pub(crate) fn parse_all(&self, texts: &[String]) -> Result<Vec<Filter>, Failure> {
         let filters = texts.iter().map(|text| self.parse(text)).collect::<Result<_, _>>()?;
-        for text in texts {
-            for warning in self.explain(text)?.warnings.iter().filter(|it| it.kind.may_miss()) {
-                tell(format_args!("warning: {}", warning.message));
-            }
+        for warning in texts.iter().flat_map(|text| self.warnings(text)) {
+            tell(format_args!("warning: {warning}"));
         }
         Ok(filters)
+    }
+
+    /// Returns the warnings that suggest that a filter will miss events.
+    pub(crate) fn warnings(&self, text: &str) -> Vec<String> {
+        let warnings = self.explain(text).map_or_else(|_| Vec::new(), |it| it.warnings);
+        warnings.into_iter().filter(|it| it.kind.may_miss()).map(|warning| warning.message).collect()
     }
 
     /// Parses a filter given as an argument.
@@ -60,10 +64,9 @@ impl Parameters {
     }
 }
 
-/// Returns the warnings that suggest that a filter will miss events.
+/// Returns the [warnings](Parameters::warnings) for a filter without parameters.
 pub(crate) fn filter_warnings(text: &str) -> Vec<String> {
-    let warnings = Explanation::of(text, &Limits::default()).map_or_else(|_| Vec::new(), |it| it.warnings);
-    warnings.into_iter().filter(|it| it.kind.may_miss()).map(|warning| warning.message).collect()
+    Parameters { values: Vec::new() }.warnings(text)
 }
 
 /// Parses a filter without parameters.

@@ -393,9 +393,7 @@ impl Caller {
     /// If the result would exceed a limit, the filter is unchanged, and only the deliveries are checked.
     pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Filter {
         let readable = self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter());
-        let narrowed = readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok());
-        // A durable filter is also read back from its text, which has limits of its own.
-        narrowed.filter(|narrowed| Filter::parse(&narrowed.to_string()).is_ok()).unwrap_or(filter)
+        readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok()).unwrap_or(filter)
     }
 
     fn authorize_without_denials(&self, requested: Filter) -> Result<Filter, Problem> {

@@ -58,6 +58,7 @@ mod error;
 mod http;
 mod jwt;
 mod mqtt;
+mod parsing;
 mod payload;
 mod policy;
 mod probes;

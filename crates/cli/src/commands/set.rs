@@ -14,6 +14,7 @@ use enroute_client::filter_set::FilterSet;
 use enroute_client::{ClientError, Refusal};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 #[derive(Subcommand)]
@@ -142,23 +143,35 @@ fn put(Put { target, name, filter, file, parameters }: Put) -> Result<(), Failur
     })
 }
 
-/// Appends the filters of a file, reports its bad lines, and returns their number.
+/// Appends the filters of a file, reports its warnings and its bad lines, and returns the number of the latter.
 fn read_filters(file: &Path, parameters: &Parameters, filters: &mut Vec<(String, Filter)>) -> Result<u64, Failure> {
     let parse = |text: &str| {
-        let FilterLine { name, filter } = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let FilterLine { name, filter: text } = serde_json::from_str(text).map_err(|error| error.to_string())?;
         let filter =
-            Filter::parse_bound(&filter, parameters.values()).map_err(|error| format!("filter {name:?}: {error}"))?;
-        Ok::<_, String>((name, filter))
+            Filter::parse_bound(&text, parameters.values()).map_err(|error| format!("filter {name:?}: {error}"))?;
+        Ok::<_, String>((name, filter, parameters.warnings(&text)))
     };
-    let (mut lines, mut skipped) = (Lines::of(Source::open(Some(file))?.text()?), 0);
+    let (mut lines, mut skipped, mut places) = (Lines::of(Source::open(Some(file))?.text()?), 0, HashMap::new());
     while let Some(line) = lines.next().context("cannot read the filters")? {
         if line.text.as_ref().is_ok_and(|text| text.trim().is_empty()) {
             continue;
         }
+        let starts_array = line.text.as_ref().is_ok_and(|text| text.trim_start().starts_with('['));
         match line.text.and_then(parse) {
-            Ok(filter) => filters.push(filter),
+            Ok((name, filter, mut warnings)) => {
+                let place = *places.entry(name.clone()).or_insert(filters.len());
+                warnings
+                    .extend((place < filters.len()).then(|| "it replaces an earlier line with this name".to_owned()));
+                for warning in warnings {
+                    tell(format_args!("warning: line {}: filter {name:?}: {warning}", line.number));
+                }
+                if place < filters.len() { filters[place].1 = filter } else { filters.push((name, filter)) }
+            }
             Err(reason) => {
                 tell(format_args!("line {}: {reason}", line.number));
+                if starts_array && skipped == 0 && filters.is_empty() {
+                    tell(format_args!("hint: write one object on each line; `jq -c '.[]'` converts a JSON array"));
+                }
                 skipped += 1;
             }
         }

@@ -161,18 +161,10 @@ fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
     !caller.is_restricted_reader() || info.filter.parse().is_ok_and(|filter| caller.may_read_all(&filter))
 }
 
-/// Returns the filter to store for the caller. It must fit the limits as text, because the broker receives it that way.
-pub(super) fn stored_filter(caller: &Caller, requested: Filter) -> Result<Filter, Problem> {
-    let filter = caller.authorize_exclusive(requested)?;
-    let Err(error) = Filter::parse(&filter.to_string()) else { return Ok(filter) };
-    let detail = format!("the filter is too large with its values written out: {}", error.message());
-    Err(Problem::bad(&error.kind.name(), detail).hint("use shorter lists, or a filter set"))
-}
-
 impl Definition {
     pub(super) fn filter(&self, caller: &Caller) -> Result<Option<Filter>, Problem> {
         let filter = BoundFilter::of_fields(self.filter.as_deref(), self.params.as_ref(), self.narrowed_by.as_deref())?;
-        filter.map(|filter| stored_filter(caller, filter.parse()?)).transpose()
+        filter.map(|filter| caller.authorize_exclusive(filter.parse()?)).transpose()
     }
 
     pub(super) fn options(&self) -> Result<DurableOptions, Problem> {

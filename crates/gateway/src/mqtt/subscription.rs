@@ -4,6 +4,7 @@ use super::packet::{QoS, SubscribeAckReason};
 use super::stored::{self, Put, SubscriptionEntry};
 use crate::access::Caller;
 use crate::config::View;
+use crate::parsing::without_blocking;
 use crate::problem::Problem;
 use crate::topics;
 use enroute_filter::{Conjunction, Event, Filter, Limits, ValueRef};
@@ -124,7 +125,7 @@ impl Selection {
         let mut filter = whole.clone();
         let unclear = |detail: String| Refused::new(SubscribeAckReason::ImplementationSpecificError, detail);
         for text in filters {
-            let own = Filter::parse(text).map_err(|error| unclear(format!("{WHERE}: {error}")))?;
+            let own = without_blocking(text, Filter::parse).map_err(|error| unclear(format!("{WHERE}: {error}")))?;
             filter = filter.and(&own, &limits).map_err(|excess| unclear(excess.to_string()))?;
         }
         let denied = |problem: Problem| match problem.is_forbidden() {

@@ -161,12 +161,17 @@ impl<'a> RequestReader<'a> {
                 tokio::task::yield_now().await;
                 self.apply_new_rules().await?;
             }
-            if frame.kind == Kind::Request && frame.size() > LONG_COMMAND_BYTES {
+            let extension = if frame.kind == Kind::Request && frame.size() > LONG_COMMAND_BYTES {
                 self.submit(std::mem::take(batch)).await?;
                 self.context.long_filters.wait_for_turn(frame.size()).await;
-            }
+                // It may have the text of a long filter, or a batch of filters, which take milliseconds to read.
+                let long = frame.clone();
+                tokio::task::spawn_blocking(move || ClientFrameExt::decode(&long)).await.map_err(stopped)?
+            } else {
+                ClientFrameExt::decode(&frame)
+            };
             bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
-            let authorized = match ClientFrameExt::decode(&frame).map_err(unreadable)? {
+            let authorized = match extension.map_err(unreadable)? {
                 Some(frame) if supports_extensions(self.authorizer.version) => self.on_extension(frame).await?,
                 _ => self.on_frame(frame).await?,
             };

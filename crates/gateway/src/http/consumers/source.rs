@@ -98,7 +98,7 @@ impl Definition {
     ) -> Result<(Consumer, Subscribed), Problem> {
         let mut builder = if let Some(name) = &self.durable {
             durable::authorize_change(caller, name)?;
-            let filter = filter.map(|filter| durable::stored_filter(caller, filter)).transpose()?;
+            let filter = filter.map(|filter| caller.authorize_exclusive(filter)).transpose()?;
             let handle = durable::open(client, caller, name, filter.is_some()).await?.force(self.force == Some(true));
             if self.is_shared() {
                 handle.consumer(filter).shared().max_in_flight(settings.max_in_flight)

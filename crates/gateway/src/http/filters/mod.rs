@@ -6,6 +6,7 @@ pub(super) use params::Params;
 
 use super::input::{Object, read_options_within};
 use super::parameters::Parameters;
+use crate::parsing::without_blocking;
 use crate::problem::Problem;
 use axum::extract::Request;
 use axum::http::Method;
@@ -70,11 +71,11 @@ impl Part {
     }
 
     fn parse(&self) -> Result<Filter, Problem> {
-        self.bindings.parse(&self.text).map_err(|error| self.invalid(error))
+        without_blocking(&self.text, |text| self.bindings.parse(text)).map_err(|error| self.invalid(error))
     }
 
     fn explain(&self) -> Result<Explanation, Problem> {
-        self.bindings.explain(&self.text).map_err(|error| self.invalid(error))
+        without_blocking(&self.text, |text| self.bindings.explain(text)).map_err(|error| self.invalid(error))
     }
 
     fn invalid(&self, error: ParseError) -> Problem {
@@ -166,7 +167,11 @@ impl BoundFilter {
     }
 
     pub(super) fn hints(&self, event: &Event) -> Vec<Hint> {
-        [&self.first].into_iter().chain(&self.others).flat_map(|part| part.bindings.hints(&part.text, event)).collect()
+        [&self.first]
+            .into_iter()
+            .chain(&self.others)
+            .flat_map(|part| without_blocking(&part.text, |text| part.bindings.hints(text, event)))
+            .collect()
     }
 }
 

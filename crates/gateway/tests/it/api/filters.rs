@@ -39,14 +39,14 @@ async fn invalid_filters_in_bodies_are_refused() {
 }
 
 #[tokio::test]
-async fn a_list_that_is_too_long_for_a_durable_subscription_fits_a_set() {
+async fn the_longest_list_fits_a_set_and_a_durable_subscription() {
     let site = site("long-list", "").await;
     let api = Api::new(&site);
     let mut body = json!({ "filter": "n IN :n", "params": { "n": (1..=1_000).collect::<Vec<_>>() } });
     api.ok("PUT /v1/sets/alerts/filters?name=long", body.clone()).await;
-    assert_eq!(api.error("PUT /v1/durable/long", body.clone()).await, "400 limit_tokens");
+    api.ok("PUT /v1/durable/long", body.clone()).await;
     body["durable"] = "long".into();
-    assert_eq!(api.error("POST /v1/consumers", body).await, "400 limit_tokens");
+    api.ok("POST /v1/consumers", body).await;
 }
 
 #[tokio::test]
