@@ -139,6 +139,10 @@ impl Broker {
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         status.scanned_filters = self.net.interest.local().scanned as u64;
         status.widened_filters = (self.net.interest.widened_count() + self.local.clients.index.widened()) as u64;
+        let (clients, groups) = (&self.local.clients.index, &self.local.groups);
+        status.counters.forwarded_untested = self.net.interest.untested() + clients.untested() + groups.untested();
+        let expenses = [clients.most_expensive(), groups.most_expensive()].into_iter().flatten();
+        status.most_expensive = expenses.max_by_key(|it| it.steps).map(|it| it.into_status());
         self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));
         status.problems.extend(self.local.clients.problem(&self.net.cx));

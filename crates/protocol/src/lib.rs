@@ -36,9 +36,9 @@ pub use denial::{Denial, Right};
 pub use extension::KeyedEvent;
 pub use extension::RevocationInfo;
 pub use extension::{
-    Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange,
-    PeekedEvent, Problem, ProducerClaim, ProducerInfo, Rejection, RejectionKind, ReplyExt, StartPosition, StatusExt,
-    chain_digest,
+    Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage,
+    ExpensiveSubscription, FilterChange, PeekedEvent, Problem, ProducerClaim, ProducerInfo, Rejection, RejectionKind,
+    ReplyExt, StartPosition, StatusExt, chain_digest,
 };
 pub use extension::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use extension::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};

@@ -1,7 +1,7 @@
 //! Parts that durable subscriptions, replays and groups share: a filter index, the window of unacknowledged deliveries,
 //! and the expiry of events.
 
-use super::PeerIndex;
+use super::{Expense, PeerIndex};
 use crate::Position;
 use crate::envelope::has_tests;
 use crate::envelope::reserved::attribute::TTL;
@@ -110,6 +110,17 @@ impl<K: Ord + Clone> FilterIndex<K> {
             self.matcher = None;
         }
         removed
+    }
+
+    /// See [`PeerIndex::untested`].
+    pub(crate) fn untested(&self) -> u64 {
+        self.peer_tests.untested()
+    }
+
+    pub(crate) fn most_expensive(&self, describe: impl FnOnce(&K) -> String) -> Option<Expense<'_>> {
+        let (id, steps) = self.matcher.as_ref()?.engine.costliest()?;
+        let key = self.keys.get(&id)?;
+        Some(Expense { name: describe(key), filter: &self.filters.get(key)?.1, steps })
     }
 
     pub(crate) fn matches(&mut self, event: &Event) -> Vec<K> {

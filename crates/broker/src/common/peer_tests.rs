@@ -14,8 +14,11 @@
 //!    of such a value, or a bound that another test implies for it, then costs what a constraint on an attribute does,
 //!    and goes into a matcher. The other tests of its conjunction fall under rule 2.
 //! 5. A conjunction whose only test is `'text' IN array` goes into a matcher, which looks up each element once.
+//! 6. The [searches] of tests on text go into a matcher, which reads each form of a text once. A test that they decide
+//!    needs nothing else. One that they only narrow down falls under rule 2.
 
-use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part};
+use crate::envelope::{and_tests, as_written, has_tests, marked_tests, plain_part, without_implied};
+use enroute_filter::keys::{Searched, searches};
 use enroute_filter::{ArrayCache, Conjunction, Constraint, Event, Filter, Formula, FormulaTest, Value, ValueRef};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use enroute_tables::Pages;
@@ -24,8 +27,10 @@ use std::sync::Arc;
 
 const MAX_INDEXED_STEPS: u64 = 250_000;
 const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
-/// Enough for about 100,000 array tests, or 2,000 of the largest regular expressions.
+/// Enough for about 100,000 array tests, or 256 MiB of compiled regular expressions.
 const MAX_HELD_WEIGHT: u64 = 1 << 30;
+/// The fixed cost of a test that reads strings grows with its memory, and weighs this many times.
+const FIXED_WEIGHT: u64 = 16;
 /// A matcher indexes this many computed values.
 const MAX_SIMPLE_VALUES: usize = 16;
 /// The weight of the tests that are decoded for one replay or trace.
@@ -39,23 +44,32 @@ struct CostedTest {
     test: FormulaTest,
     /// The cost without any input.
     fixed: u64,
-    /// The cost for 1 KiB of input, which also grows with the memory that the test takes.
+    /// The further cost for each KiB of input.
+    per_kib: u64,
+    /// A measure of both its cost and its memory.
     weight: u64,
 }
 
 impl CostedTest {
     fn new(test: FormulaTest) -> CostedTest {
-        CostedTest { fixed: test.cost(0), weight: test.cost(1 << 10), test }
+        let (fixed, for_one_kib) = (test.cost(0), test.cost(1 << 10));
+        let per_kib = for_one_kib - fixed;
+        CostedTest {
+            fixed,
+            per_kib,
+            weight: if per_kib == 0 { fixed } else { for_one_kib.max(FIXED_WEIGHT * fixed) },
+            test,
+        }
     }
 
     /// Whether the test is of the kind that rule 1 describes.
     fn suits_matcher(&self) -> bool {
-        self.weight == self.fixed && (self.test.outline().is_some() || self.test.bounds().is_empty())
+        self.per_kib == 0 && (self.test.outline().is_some() || self.test.bounds().is_empty())
     }
 
     /// The steps for measuring the test's input in an event, and those for evaluating it.
     fn steps_for(&self, event: &Event) -> (u64, u64) {
-        if self.weight == self.fixed {
+        if self.per_kib == 0 {
             return (0, self.fixed);
         }
         let event = event.expanded();
@@ -67,7 +81,7 @@ impl CostedTest {
         let (names, bytes) = attributes.fold((0, 0), |(n, bytes), name| (n + 1, bytes + length(name)));
         // `EXISTS a.*` names no attribute, and may read all of them.
         let bytes = if names == 0 { event.as_bytes().len() - event.payload().len() } else { bytes };
-        (names, self.fixed + (self.weight - self.fixed).saturating_mul(bytes as u64).div_ceil(1 << 10))
+        (names, self.fixed + self.per_kib.saturating_mul(bytes as u64).div_ceil(1 << 10))
     }
 }
 
@@ -93,11 +107,13 @@ struct Evaluation<'a> {
     event: &'a Event,
     steps: u64,
     arrays: ArrayCache,
+    /// Whether a conjunction has passed although one of its tests was skipped.
+    has_passed_untested: bool,
 }
 
 impl<'a> Evaluation<'a> {
     fn new(event: &'a Event) -> Evaluation<'a> {
-        Evaluation { event, steps: MAX_STEPS_PER_EVENT, arrays: ArrayCache::default() }
+        Evaluation { event, steps: MAX_STEPS_PER_EVENT, arrays: ArrayCache::default(), has_passed_untested: false }
     }
 
     /// Charges one evaluation of a test. Returns false if too little is left for it.
@@ -115,13 +131,25 @@ impl<'a> Evaluation<'a> {
 
     /// Returns false if the event is known to fail one of the tests.
     fn may_pass(&mut self, tests: &[CostedTest]) -> bool {
-        tests.iter().all(|it| !self.charge(it) || it.test.matches_with(self.event, &mut self.arrays))
+        let mut has_skipped = false;
+        for it in tests {
+            if !self.charge(it) {
+                has_skipped = true;
+            } else if !it.test.matches_with(self.event, &mut self.arrays) {
+                return false;
+            }
+        }
+        self.has_passed_untested |= has_skipped;
+        true
     }
 }
 
 /// A matcher for the filters of peers that have expression tests. It takes no memory while there are none.
 #[derive(Default)]
-pub(crate) struct PeerIndex(Option<Box<Contents>>);
+pub(crate) struct PeerIndex {
+    contents: Option<Box<Contents>>,
+    untested: u64,
+}
 
 #[derive(Default)]
 struct Contents {
@@ -163,9 +191,15 @@ impl Contents {
         if matches!(&tests[..], [only] if matches!(only.membership(), Some((_, Value::String(_))))) {
             plain = as_written(&plain, std::mem::take(&mut tests));
         }
-        let (mut indexed, values) = self.values.acquire(&tests);
+        let (searches, searched) = searches(&tests);
+        let those = |kind: Searched| tests.iter().zip(&searched).filter(move |it| *it.1 == kind).map(|it| it.0.clone());
+        if !searches.is_empty() && plain.has_patterns() {
+            // The patterns that were announced for older brokers would repeat the searches.
+            plain = without_implied(&plain, those(Searched::Partly).chain(those(Searched::Fully)));
+        }
+        let (mut indexed, values) = self.values.acquire(those(Searched::No));
         let mut entry = Entry { owner, values, indexed_steps: 0, tests: Vec::new(), is_widened };
-        for costed in tests.into_iter().map(CostedTest::new) {
+        for costed in those(Searched::No).chain(those(Searched::Partly)).map(CostedTest::new) {
             let weight = costed.weight;
             if entry.values.is_empty() && self.indexed_steps + weight <= MAX_INDEXED_STEPS && costed.suits_matcher() {
                 self.indexed_steps += weight;
@@ -183,7 +217,7 @@ impl Contents {
         self.widened += usize::from(entry.is_widened);
         *self.owners.entry(owner).or_default() += 1;
         let id = SubscriptionId(self.entries.insert(None).into());
-        self.matcher_of(&entry).insert(id, owner, &and_tests(plain, indexed).into());
+        self.matcher_of(&entry).insert_with_searches(id, owner, &and_tests(plain, indexed).into(), &searches);
         self.entries[id.0 as u32] = Some(entry);
         id
     }
@@ -204,15 +238,14 @@ impl Contents {
         &mut self.matchers[usize::from(!entry.values.is_empty())].0
     }
 
-    fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
-        let mut evaluation = Evaluation::new(event);
+    fn add_owners(&mut self, evaluation: &mut Evaluation<'_>, owners: &mut Vec<Owner>) {
         // One match for each owner is enough, however many candidates are left.
         let mut missing = self.owners.len() - owners.iter().filter(|it| self.owners.contains_key(it)).count();
         for (matcher, scratch) in self.matchers.iter_mut().filter(|(matcher, _)| !matcher.is_empty()) {
             if missing == 0 {
                 return;
             }
-            matcher.matches(event, scratch, &mut self.candidates);
+            matcher.matches(evaluation.event, scratch, &mut self.candidates);
             for entry in self.candidates.iter().filter_map(|id| self.entries[id.0 as u32].as_ref()) {
                 if let Err(place) = owners.binary_search(&entry.owner)
                     && evaluation.may_pass(&entry.tests)
@@ -235,9 +268,9 @@ struct SimpleValues(BTreeMap<Formula, usize>);
 impl SimpleValues {
     /// Returns one bound for each simple value that the tests read and that is within the limit, and counts its use.
     /// Also returns those values, which all conjunctions share.
-    fn acquire(&mut self, tests: &[FormulaTest]) -> (Vec<FormulaTest>, Vec<Formula>) {
+    fn acquire(&mut self, tests: impl Iterator<Item = FormulaTest>) -> (Vec<FormulaTest>, Vec<Formula>) {
         let (mut bounds, mut values) = (Vec::new(), Vec::new());
-        for bound in tests.iter().flat_map(FormulaTest::simple_bounds) {
+        for bound in tests.flat_map(|test| test.simple_bounds()) {
             let has_room = self.0.len() < MAX_SIMPLE_VALUES || self.0.contains_key(bound.formula());
             if has_room && !values.contains(bound.formula()) {
                 let uses = self.0.entry(bound.formula().clone());
@@ -266,37 +299,49 @@ fn uncount<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K) {
 impl PeerIndex {
     /// The number of filters.
     pub(crate) fn len(&self) -> usize {
-        self.0.as_ref().map_or(0, |contents| contents.filters.len())
+        self.contents.as_ref().map_or(0, |contents| contents.filters.len())
     }
 
     /// The number of conjunctions whose tests were not all kept.
     pub(crate) fn widened(&self) -> usize {
-        self.0.as_ref().map_or(0, |contents| contents.widened)
+        self.contents.as_ref().map_or(0, |contents| contents.widened)
+    }
+
+    /// The number of events for which an owner was added without all its tests, because of rule 2.
+    pub(crate) fn untested(&self) -> u64 {
+        self.untested
+    }
+
+    /// Returns an index without filters that continues this one's count.
+    pub(crate) fn emptied(&self) -> PeerIndex {
+        PeerIndex { contents: None, untested: self.untested }
     }
 
     /// Adds a filter under a new id.
     pub(crate) fn insert(&mut self, id: SubscriptionId, owner: Owner, conjunctions: &[Conjunction]) {
-        let contents = self.0.get_or_insert_default();
+        let contents = self.contents.get_or_insert_default();
         let entries = conjunctions.iter().map(|conjunction| contents.insert(owner, conjunction)).collect();
         contents.filters.insert(id, entries);
     }
 
     /// Removes a filter, if it is here.
     pub(crate) fn remove(&mut self, id: SubscriptionId) {
-        let Some(contents) = &mut self.0 else { return };
+        let Some(contents) = &mut self.contents else { return };
         for entry in contents.filters.remove(&id).unwrap_or_default() {
             contents.remove(entry);
         }
         if contents.filters.is_empty() {
-            self.0 = None;
+            self.contents = None;
         }
     }
 
     /// Adds the owners of the filters that may match an event to a sorted list of distinct owners.
     #[inline]
     pub(crate) fn add_owners(&mut self, event: &Event, owners: &mut Vec<Owner>) {
-        if let Some(contents) = &mut self.0 {
-            contents.add_owners(event, owners);
+        if let Some(contents) = &mut self.contents {
+            let mut evaluation = Evaluation::new(event);
+            contents.add_owners(&mut evaluation, owners);
+            self.untested += u64::from(evaluation.has_passed_untested);
         }
     }
 }
@@ -372,126 +417,4 @@ impl<'a> TestRestorer<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::envelope::{for_request, with_marks};
-    use enroute_testkit::{Random, clustered, seed};
-
-    fn conjunction(text: &str) -> Conjunction {
-        Filter::parse(text).expect("a filter").conjunctions()[0].clone()
-    }
-
-    /// An index in which each conjunction has its position as id and owner.
-    fn index_of(conjunctions: impl IntoIterator<Item = Conjunction>) -> PeerIndex {
-        let mut index = PeerIndex::default();
-        for (number, conjunction) in (0..).zip(conjunctions) {
-            index.insert(SubscriptionId(number), Owner(number), &[conjunction]);
-        }
-        index
-    }
-
-    fn owners(index: &mut PeerIndex, event: &Event) -> Vec<Owner> {
-        let mut owners = Vec::new();
-        index.add_owners(event, &mut owners);
-        owners
-    }
-
-    fn text_event(letters: usize) -> Event {
-        Event::builder().attribute("text", "a".repeat(letters)).build().expect("an event")
-    }
-
-    #[test]
-    fn tests_beyond_the_work_for_one_event_count_as_passed_with_or_without_marks() {
-        let exact: Vec<_> = (0..200).map(|number| conjunction(&format!("LOWER(UPPER(text)) = 'b{number}'"))).collect();
-        for mut index in [index_of(exact.iter().map(with_marks)), index_of(exact.clone())] {
-            assert_eq!(owners(&mut index, &text_event(10)), []);
-            let evaluated = 200 - owners(&mut index, &text_event(60_000)).len() as u64;
-            assert!(evaluated > 0 && evaluated * exact[0].formulas()[0].cost(60_000) <= MAX_STEPS_PER_EVENT);
-        }
-    }
-
-    #[test]
-    fn an_expensive_test_does_not_widen_cheap_ones() {
-        let texts = ["text MATCHES '(a|b)*c[a-z]{30}'", "LOWER(UPPER(text)) = 'b'"];
-        let mut index = index_of(texts.map(|text| with_marks(&conjunction(text))));
-        assert_eq!(owners(&mut index, &text_event(10)), []);
-        assert_eq!(owners(&mut index, &text_event(60_000)), [Owner(0)]);
-    }
-
-    #[test]
-    fn the_matcher_takes_a_limited_number_of_steps_and_the_rest_stays_exact() {
-        let sum = " + a * b".repeat(100);
-        let mut index = index_of((1..=700).map(|number| with_marks(&conjunction(&format!("a{sum} > {number}")))));
-        let contents = index.0.as_ref().expect("there are filters");
-        assert!(contents.indexed_steps <= MAX_INDEXED_STEPS && contents.held_weight > 0);
-        let event = Event::builder().attribute("a", 690).attribute("b", 0).build().expect("an event");
-        assert_eq!(owners(&mut index, &event), (0..689).map(Owner).collect::<Vec<_>>());
-        for number in 1..700 {
-            index.remove(SubscriptionId(number));
-        }
-        assert_eq!(index.0.as_ref().map(|contents| (contents.held_weight, contents.entries.len())), Some((0, 1)));
-    }
-
-    #[test]
-    fn tests_beyond_the_held_weight_are_not_kept() {
-        let marked = with_marks(&conjunction("LOWER(UPPER(text)) = 'b'"));
-        let mut index = index_of([marked.clone()]);
-        index.0.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
-        index.insert(SubscriptionId(1), Owner(1), &[marked]);
-        assert_eq!(owners(&mut index, &text_event(1)), [Owner(1)]);
-        assert_eq!(index.widened(), 1);
-        index.remove(SubscriptionId(1));
-        assert_eq!(index.widened(), 0);
-    }
-
-    #[test]
-    fn tests_of_simple_values_are_not_charged_one_by_one() {
-        for shape in ["text ILIKE '%W#X%'", "text MATCHES '(?i).*w#x.*'"] {
-            let marked = |number: u64| with_marks(&conjunction(&shape.replace('#', &number.to_string())));
-            let mut index = index_of((0..500).map(marked));
-            let event = Event::builder().attribute("text", "a".repeat(60_000) + "w77X").build().expect("an event");
-            assert_eq!(owners(&mut index, &event), [Owner(77)], "{shape}");
-        }
-    }
-
-    #[test]
-    fn memberships_are_exact_without_being_held() {
-        let mut index = index_of((0..50).map(|number| with_marks(&conjunction(&format!("'u{number}' IN tags")))));
-        let event = Event::builder().attribute("tags[]", r#"["u7",["u8"]]"#).build().expect("an event");
-        assert_eq!(owners(&mut index, &event), [Owner(7)]);
-        assert_eq!(index.0.map(|contents| contents.held_weight), Some(0));
-    }
-
-    #[test]
-    fn simple_values_are_limited_and_the_rest_stays_exact() {
-        let mut index = index_of((0..40).map(|number| with_marks(&conjunction(&format!("a[{}] = 1", number / 2)))));
-        let values = |index: &PeerIndex| index.0.as_ref().map(|contents| contents.values.0.len());
-        assert_eq!(values(&index), Some(MAX_SIMPLE_VALUES));
-        let event = Event::builder().attribute("a[]", format!("[1,{}1]", "0,".repeat(18))).build().expect("an event");
-        assert_eq!(owners(&mut index, &event), [0, 1, 38, 39].map(Owner));
-        for number in 1..40 {
-            index.remove(SubscriptionId(number));
-        }
-        assert_eq!((values(&index), owners(&mut index, &event)), (Some(1), vec![Owner(0)]));
-    }
-
-    #[test]
-    fn within_the_limits_the_index_agrees_with_the_filters() {
-        let random = &mut Random(seed(1));
-        let all: Vec<_> = (0..500).flat_map(|_| clustered::expression(random).conjunctions().to_vec()).collect();
-        let mut index = index_of(all.iter().map(with_marks));
-        for event in (0..200).map(|_| clustered::document(random)) {
-            let matching = (0..).zip(&all).filter(|(_, it)| it.matches(&event)).map(|(number, _)| Owner(number));
-            assert_eq!(owners(&mut index, &event), matching.collect::<Vec<_>>(), "{event:?}");
-        }
-    }
-
-    #[test]
-    fn a_request_is_widened_only_in_tests_that_its_sender_matches_again() {
-        let request = |text: &str| PeerFilter::new(for_request(&Filter::parse(text).expect("a filter")).into());
-        let new = request("text MATCHES '(a|b)*c[a-z]{30}'");
-        assert!(!new.may_match(&text_event(10)) && new.may_match(&text_event(60_000)));
-        let old = request(&format!("LENGTH(text){} = 1", " + LENGTH(LOWER(text))".repeat(20)));
-        assert!(!old.may_match(&text_event(60_000)));
-    }
-}
+mod tests;

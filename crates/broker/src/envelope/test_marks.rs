@@ -22,8 +22,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const MAX_SHORT_TEST_BYTES: usize = 186;
 /// The bytes of a longer test that each of its marks carries.
 const PART_BYTES: usize = 171;
-/// The most bytes of tests that the marks of one conjunction carry. The largest polygon has a quarter of this.
-const MAX_MARKED_BYTES: usize = 16 << 10;
+/// The most bytes of tests that the marks of one conjunction carry. It exceeds the longest list of words.
+const MAX_MARKED_BYTES: usize = 36 << 10;
 /// The most tests of one conjunction that are marked, and that are read.
 const MAX_MARKED_TESTS: usize = 64;
 /// The room that a marked conjunction leaves for the marker of a group.
@@ -63,7 +63,9 @@ pub(crate) fn for_request(filter: &Filter) -> Filter {
 
 /// Adds the marks of as many tests as the limits allow.
 fn attach<'a>(conjunction: Conjunction, tests: impl IntoIterator<Item = &'a FormulaTest>) -> Conjunction {
-    let (mut names, mut room) = (Vec::new(), MAX_MARKED_BYTES);
+    let free = Limit::FilterBytes.default_maximum().saturating_sub(conjunction.to_bytes().len() + GROUP_MARKER_BYTES);
+    // The marks of a long test take one and a half times its bytes.
+    let (mut names, mut room) = (Vec::new(), MAX_MARKED_BYTES.min(free * 5 / 8));
     for bytes in tests.into_iter().take(MAX_MARKED_TESTS).map(FormulaTest::to_bytes) {
         let Some(left) = room.checked_sub(bytes.len()) else { continue };
         room = left;
@@ -150,10 +152,14 @@ pub(crate) fn and_tests(conjunction: Conjunction, tests: impl IntoIterator<Item 
 
 /// Replaces the marks of an announced conjunction with tests, and removes the constraints that those tests imply.
 pub(crate) fn as_written(announced: &Conjunction, tests: Vec<FormulaTest>) -> Conjunction {
-    let implied = and_tests(Conjunction::always(), tests.iter().cloned()).with_bounds();
+    and_tests(without_implied(announced, tests.iter().cloned()), tests)
+}
+
+/// Removes the marks, and the constraints that are exactly what these tests imply. The result is wider.
+pub(crate) fn without_implied(plain: &Conjunction, tests: impl IntoIterator<Item = FormulaTest>) -> Conjunction {
+    let implied = and_tests(Conjunction::always(), tests).with_bounds();
     let is_own = |it: &&Constraint| !is_mark(it.attribute()) && implied.test(it.attribute()) != Some(it.test());
-    let own = Conjunction::new(announced.constraints().iter().filter(is_own).cloned());
-    and_tests(own.unwrap_or_else(Conjunction::always), tests)
+    Conjunction::new(plain.constraints().iter().filter(is_own).cloned()).unwrap_or_else(Conjunction::always)
 }
 
 /// Returns an announced conjunction with the expression tests that it carries as marks.

@@ -31,7 +31,7 @@ const FULL_BROKER_BACKOFF: Duration = Duration::from_millis(250);
 /// The group members at other brokers.
 #[derive(Debug, Default)]
 pub(super) struct RemoteMembers {
-    index: FilterIndex<(GroupMarker, AnnouncedFilter)>,
+    pub(super) index: FilterIndex<(GroupMarker, AnnouncedFilter)>,
     /// A reference count for each filter, because a filter can be announced again before its old copy is removed.
     refcounts: BTreeMap<AnnouncedFilter, usize>,
     last_id: u64,

@@ -19,7 +19,7 @@ mod members;
 mod queues;
 mod rights;
 
-use crate::common::FilterIndex;
+use crate::common::{Expense, FilterIndex};
 use crate::interest::Network;
 use crate::requests::Requests;
 use crate::{Changes, ClientId, GroupStatus, LinkId};
@@ -51,6 +51,8 @@ pub(crate) struct Groups {
     remote_members: RemoteMembers,
     /// The number of deliveries to local members.
     deliveries: u64,
+    /// The [untested](Groups::untested) events of remote members that have been cleared.
+    earlier_untested: u64,
     keyed: Keyed,
     /// For each restricted leaf broker, the filters that an event must all match for the leaf to read it.
     readable: BTreeMap<LinkId, Vec<Filter>>,
@@ -64,7 +66,16 @@ impl Groups {
 
     /// Removes all remote members, because the interest of all other brokers is about to be synchronised again.
     pub(crate) fn clear_remote_members(&mut self) {
-        self.remote_members = RemoteMembers::default();
+        self.earlier_untested += std::mem::take(&mut self.remote_members).index.untested();
+    }
+
+    /// See [`PeerIndex::untested`](crate::common::PeerIndex::untested).
+    pub(crate) fn untested(&self) -> u64 {
+        self.earlier_untested + self.remote_members.index.untested() + self.index.untested()
+    }
+
+    pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
+        self.index.most_expensive(|(group, ..)| format!("a member of the queue group '{group}'"))
     }
 
     /// The status of each group that has local members or waiting assignments.

@@ -129,6 +129,11 @@ impl Interests {
         self.local.marked.widened + self.marked_members.widened() + for_one + self.remote.filters.widened()
     }
 
+    /// See [`RemoteFilters::untested`](crate::RemoteFilters::untested).
+    pub(crate) fn untested(&self) -> u64 {
+        self.remote.filters.untested()
+    }
+
     /// Whether filters are or will be widened between this and another core broker, for lack of a statement.
     pub(crate) fn needs_statements(&self, with: BrokerId) -> bool {
         let Announcements { with_tests, stated, .. } = &self.announcements;

@@ -57,6 +57,11 @@ pub trait RemoteFilters: Send {
         0
     }
 
+    /// The number of events that have matched an origin only because its tests exceeded the work for one event.
+    fn untested(&self) -> u64 {
+        0
+    }
+
     /// Matches the next events on several threads. This is an optional optimisation.
     fn look_ahead(&mut self, _events: &[Event], _threads: usize) {}
 
@@ -156,7 +161,7 @@ impl RemoteFilters for PrivateFilters {
     }
 
     fn clear(&mut self) {
-        *self = PrivateFilters { last_id: self.last_id, ..PrivateFilters::default() };
+        *self = PrivateFilters { last_id: self.last_id, tests: self.tests.emptied(), ..PrivateFilters::default() };
     }
 
     fn filters(&self) -> Box<dyn Iterator<Item = AnnouncedFilter> + '_> {
@@ -179,6 +184,10 @@ impl RemoteFilters for PrivateFilters {
 
     fn widened(&self) -> usize {
         self.tests.widened()
+    }
+
+    fn untested(&self) -> u64 {
+        self.tests.untested()
     }
 
     fn expect_events(&mut self, events: &[&Event]) {

@@ -2,7 +2,7 @@
 
 use super::insertions::DeferredMatcher;
 use super::owners::{Audience, Holder, Owners, Receiver};
-use crate::common::{MatchCache, PeerIndex};
+use crate::common::{Expense, MatchCache, PeerIndex};
 use crate::envelope::has_tests;
 use crate::interest::Subscribed;
 use crate::{ClientId, LinkId, Time};
@@ -113,6 +113,18 @@ impl SubscriptionIndex {
     /// The number of leaves' filters that are matched without some of their tests.
     pub(crate) fn widened(&self) -> usize {
         self.leaf_tests.widened()
+    }
+
+    /// See [`PeerIndex::untested`].
+    pub(crate) fn untested(&self) -> u64 {
+        self.leaf_tests.untested()
+    }
+
+    pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
+        let (id, steps) = self.matcher.possibly_stale().costliest()?;
+        let slot = Slot::of(id)?;
+        let name = format!("subscription '{}' of client {}", self[slot].name.text(), self.client(slot).0);
+        Some(Expense { name, filter: &self[slot].filter, steps })
     }
 
     /// Prefetches the memory for inserting these filters.

@@ -38,6 +38,7 @@ const HELP: &[(&str, &str)] = &[
     ("evicted", "Unacknowledged events deleted by retention, counted once per durable subscription."),
     ("expired", "Events whose TTL ended before a durable subscription delivered them."),
     ("forwarded", "Events forwarded to neighbouring brokers."),
+    ("forwarded_untested", "Events forwarded because the tests of other brokers exceeded the work for one event."),
     ("gaps", "Ranges of reliable or durable events that their source could no longer supply."),
     ("given_up", "Events that became dead letters."),
     ("healthy", "1 if the broker is healthy, 0 if it is degraded."),

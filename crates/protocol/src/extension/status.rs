@@ -28,6 +28,9 @@ pub struct StatusExt {
     pub scanned_filters: u64,
     /// The conjunctions that this broker announces or matches without their expression tests, because of a limit.
     pub widened_filters: u64,
+    /// The subscription whose tests of strings and arrays have cost the most, if any had to be evaluated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub most_expensive: Option<ExpensiveSubscription>,
     /// The map of retained messages. It is all zeros if this broker keeps none.
     pub retained: RetainedStatus,
     /// The brokers of the network, and whether they are online.
@@ -59,6 +62,21 @@ pub struct CountersExt {
     pub source_outages: u64,
     /// Messages of streams, sessions and lookups that were dropped for lack of a route. They are repeated, and not lost.
     pub unrouted_messages: u64,
+    /// Events that counted as matching another broker's filter, because its tests exceeded the work for one event.
+    pub forwarded_untested: u64,
+}
+
+/// A subscription with tests that the index cannot decide.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ExpensiveSubscription {
+    /// Its description for an operator, such as `filter 'ann/17' of the set 'alerts'`.
+    pub name: String,
+    /// The start of its filter's text.
+    pub filter: String,
+    /// An estimate of the work on its tests so far, in steps of at most about 10 ns.
+    pub steps: u64,
 }
 
 /// A condition that makes a broker degraded.

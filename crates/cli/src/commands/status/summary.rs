@@ -55,6 +55,10 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
             ("scanned filters (no index key)", extension.scanned_filters),
             ("widened filters (more events cross links)", extension.widened_filters),
         ]);
+        if let Some(it) = &extension.most_expensive {
+            let text = format!("{}, {} steps so far: {}", it.name, count(it.steps), it.filter);
+            lines.add("most expensive", text.replace(char::is_control, " "));
+        }
     }
     let (subscriptions, backlog) = match &report.extension {
         Some(extension) => (extension.durable_subscriptions, extension.durable_waiting),
@@ -121,6 +125,7 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     ];
     lines.counter("refused", refused.iter().map(|(_, value)| value).sum(), "");
     lines.parts(&refused);
+    lines.counter("forwarded untested", extension.forwarded_untested, "(other brokers' filters were too expensive)");
     lines.counter("gaps", counters.gaps, "");
     lines.counter("unrouted messages", extension.unrouted_messages, "(they are repeated)");
     lines.counter("source outages", extension.source_outages, "(gaps for an unreachable source)");

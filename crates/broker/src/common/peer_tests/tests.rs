@@ -1,0 +1,136 @@
+use super::*;
+use crate::envelope::{for_request, with_marks};
+use enroute_testkit::{Random, clustered, seed};
+
+fn conjunction(text: &str) -> Conjunction {
+    Filter::parse(text).expect("a filter").conjunctions()[0].clone()
+}
+
+/// An index in which each conjunction has its position as id and owner.
+fn index_of(conjunctions: impl IntoIterator<Item = Conjunction>) -> PeerIndex {
+    let mut index = PeerIndex::default();
+    for (number, conjunction) in (0..).zip(conjunctions) {
+        index.insert(SubscriptionId(number), Owner(number), &[conjunction]);
+    }
+    index
+}
+
+fn owners(index: &mut PeerIndex, event: &Event) -> Vec<Owner> {
+    let mut owners = Vec::new();
+    index.add_owners(event, &mut owners);
+    owners
+}
+
+fn text_event(letters: usize) -> Event {
+    Event::builder().attribute("text", "a".repeat(letters)).build().expect("an event")
+}
+
+#[test]
+fn tests_beyond_the_work_for_one_event_count_as_passed_with_or_without_marks() {
+    let exact: Vec<_> = (0..200).map(|number| conjunction(&format!("LOWER(UPPER(text)) = 'b{number}'"))).collect();
+    for mut index in [index_of(exact.iter().map(with_marks)), index_of(exact.clone())] {
+        assert_eq!(owners(&mut index, &text_event(10)), []);
+        let evaluated = 200 - owners(&mut index, &text_event(60_000)).len() as u64;
+        assert!(evaluated > 0 && evaluated * exact[0].formulas()[0].cost(60_000) <= MAX_STEPS_PER_EVENT);
+    }
+}
+
+#[test]
+fn an_expensive_test_does_not_widen_cheap_ones() {
+    let texts = ["text MATCHES '(a|b)*c[a-z]{30}'", "LOWER(UPPER(text)) = 'b'"];
+    let mut index = index_of(texts.map(|text| with_marks(&conjunction(text))));
+    assert_eq!(owners(&mut index, &text_event(10)), []);
+    assert_eq!(index.untested(), 0);
+    assert_eq!(owners(&mut index, &text_event(60_000)), [Owner(0)]);
+    assert_eq!(index.emptied().untested(), 1);
+}
+
+#[test]
+fn only_the_survivors_of_all_literals_are_charged() {
+    for shape in [
+        r"text MATCHES '(?is).*\bcommon\w*.*' AND text MATCHES '(?is).*\b(w#x\W+y|other)\b.*'",
+        "text MATCHES '[-[:alnum:] ]+ w#x [a-z]'",
+        "text CONTAINS WORD 'common' AND text CONTAINS WORD ('w#x y', 'other*') AND text NOT CONTAINS WORD 'no'",
+    ] {
+        let mut index = index_of((0..200).map(|it| with_marks(&conjunction(&shape.replace('#', &it.to_string())))));
+        let event = Event::builder().attribute("text", "common ".repeat(300) + "w5x w77x y").build().expect("an event");
+        assert_eq!((owners(&mut index, &event), index.untested()), (vec![Owner(77)], 0), "{shape}");
+    }
+}
+
+#[test]
+fn the_matcher_takes_a_limited_number_of_steps_and_the_rest_stays_exact() {
+    let sum = " + a * b".repeat(100);
+    let mut index = index_of((1..=700).map(|number| with_marks(&conjunction(&format!("a{sum} > {number}")))));
+    let contents = index.contents.as_ref().expect("there are filters");
+    assert!(contents.indexed_steps <= MAX_INDEXED_STEPS && contents.held_weight > 0);
+    let event = Event::builder().attribute("a", 690).attribute("b", 0).build().expect("an event");
+    assert_eq!(owners(&mut index, &event), (0..689).map(Owner).collect::<Vec<_>>());
+    for number in 1..700 {
+        index.remove(SubscriptionId(number));
+    }
+    assert_eq!(index.contents.as_ref().map(|contents| (contents.held_weight, contents.entries.len())), Some((0, 1)));
+}
+
+#[test]
+fn tests_beyond_the_held_weight_are_not_kept() {
+    let marked = with_marks(&conjunction("LOWER(UPPER(text)) = 'b'"));
+    let mut index = index_of([marked.clone()]);
+    index.contents.as_mut().expect("there is a filter").held_weight = MAX_HELD_WEIGHT;
+    index.insert(SubscriptionId(1), Owner(1), &[marked]);
+    assert_eq!(owners(&mut index, &text_event(1)), [Owner(1)]);
+    assert_eq!(index.widened(), 1);
+    index.remove(SubscriptionId(1));
+    assert_eq!(index.widened(), 0);
+}
+
+#[test]
+fn tests_of_simple_values_are_not_charged_one_by_one() {
+    for shape in ["text ILIKE '%W#X%'", "text MATCHES '(?i).*w#x.*'"] {
+        let marked = |number: u64| with_marks(&conjunction(&shape.replace('#', &number.to_string())));
+        let mut index = index_of((0..500).map(marked));
+        let event = Event::builder().attribute("text", "a".repeat(60_000) + "w77X").build().expect("an event");
+        assert_eq!(owners(&mut index, &event), [Owner(77)], "{shape}");
+    }
+}
+
+#[test]
+fn memberships_are_exact_without_being_held() {
+    let mut index = index_of((0..50).map(|number| with_marks(&conjunction(&format!("'u{number}' IN tags")))));
+    let event = Event::builder().attribute("tags[]", r#"["u7",["u8"]]"#).build().expect("an event");
+    assert_eq!(owners(&mut index, &event), [Owner(7)]);
+    assert_eq!(index.contents.map(|contents| contents.held_weight), Some(0));
+}
+
+#[test]
+fn simple_values_are_limited_and_the_rest_stays_exact() {
+    let mut index = index_of((0..40).map(|number| with_marks(&conjunction(&format!("a[{}] = 1", number / 2)))));
+    let values = |index: &PeerIndex| index.contents.as_ref().map(|contents| contents.values.0.len());
+    assert_eq!(values(&index), Some(MAX_SIMPLE_VALUES));
+    let event = Event::builder().attribute("a[]", format!("[1,{}1]", "0,".repeat(18))).build().expect("an event");
+    assert_eq!(owners(&mut index, &event), [0, 1, 38, 39].map(Owner));
+    for number in 1..40 {
+        index.remove(SubscriptionId(number));
+    }
+    assert_eq!((values(&index), owners(&mut index, &event)), (Some(1), vec![Owner(0)]));
+}
+
+#[test]
+fn within_the_limits_the_index_agrees_with_the_filters() {
+    let random = &mut Random(seed(1));
+    let all: Vec<_> = (0..500).flat_map(|_| clustered::expression(random).conjunctions().to_vec()).collect();
+    let mut index = index_of(all.iter().map(with_marks));
+    for event in (0..200).map(|_| clustered::document(random)) {
+        let matching = (0..).zip(&all).filter(|(_, it)| it.matches(&event)).map(|(number, _)| Owner(number));
+        assert_eq!(owners(&mut index, &event), matching.collect::<Vec<_>>(), "{event:?}");
+    }
+}
+
+#[test]
+fn a_request_is_widened_only_in_tests_that_its_sender_matches_again() {
+    let request = |text: &str| PeerFilter::new(for_request(&Filter::parse(text).expect("a filter")).into());
+    let new = request("text MATCHES '(a|b)*c[a-z]{30}'");
+    assert!(!new.may_match(&text_event(10)) && new.may_match(&text_event(60_000)));
+    let old = request(&format!("LENGTH(text){} = 1", " + LENGTH(LOWER(text))".repeat(20)));
+    assert!(!old.may_match(&text_event(60_000)));
+}
