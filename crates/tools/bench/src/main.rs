@@ -9,8 +9,8 @@ use enroute_bench::driver::{Driver, cannot_write, count};
 use enroute_bench::machine::Circumstances;
 use enroute_bench::paper::{self, Part};
 use enroute_bench::{
-    arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, replay, restart, siege, steps,
-    threads, uplink,
+    arrays, churn, covering, formulas, forward, leaves, measure, merging, placing, replay, restart, rules, siege,
+    steps, threads, uplink,
 };
 use enroute_bench::{catch_up, fan_out, filtering, mqtt, shapes};
 use enroute_covering::{Budget, MergingConfig};
@@ -35,6 +35,8 @@ enum Command {
     Formulas(formulas::Options),
     /// Measure filters that look for an element of an array, compared with equality filters
     Arrays(arrays::Options),
+    /// Measure sets of regular expressions, keyword searches and URL rules
+    Rules(rules::Options),
     /// Measure the covering forest on one workload
     Covering(Benchmark<covering::Plan>),
     /// Measure how far merging reduces the announced filters
@@ -161,7 +163,12 @@ fn main() -> ExitCode {
 fn run(command: Command) -> Result<(), String> {
     if matches!(
         command,
-        Command::Formulas(_) | Command::Arrays(_) | Command::Restart(_) | Command::Place(_) | Command::Steps
+        Command::Formulas(_)
+            | Command::Arrays(_)
+            | Command::Rules(_)
+            | Command::Restart(_)
+            | Command::Place(_)
+            | Command::Steps
     ) {
         println!("{}", Circumstances::now());
     }
@@ -209,6 +216,7 @@ fn run(command: Command) -> Result<(), String> {
         Command::Siege(options) => siege::run(&options),
         Command::Formulas(options) => formulas::run(&options),
         Command::Arrays(options) => arrays::run(&options),
+        Command::Rules(options) => rules::run(&options),
         Command::Restart(options) => restart::run(&options),
         Command::Replay(options) => replay::run(&options),
         Command::Place(options) => placing::run(&options),

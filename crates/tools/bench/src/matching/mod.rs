@@ -8,5 +8,6 @@ pub mod formulas;
 pub mod measure;
 pub mod paper;
 pub mod report;
+pub mod rules;
 pub mod shapes;
 pub mod threads;

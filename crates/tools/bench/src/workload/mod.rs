@@ -12,6 +12,7 @@
 pub mod flights;
 pub mod predicates;
 pub mod ranges;
+pub(crate) mod rule_sets;
 pub mod stocks;
 pub mod zipf;
 
