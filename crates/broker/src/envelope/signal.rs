@@ -13,7 +13,7 @@
 //! | missed | source, after, until, first, microseconds; a [`RunScope`] may follow |
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
-//! | audited | id |
+//! | audited | id; since 0.1.4, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
 //! | capabilities | kind and number of an echo that answers no probe; the last hop, the capabilities |
@@ -177,8 +177,8 @@ pub(crate) enum Signal {
         source: BrokerId,
         after: Position,
     },
-    /// The audit with this id has reported everything.
-    Audited(Position),
+    /// The audit with this id has reported everything, this long after its request arrived.
+    Audited(Position, Option<Duration>),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
     Standby(u64),
     /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
@@ -239,7 +239,9 @@ impl Signal {
             Signal::ContinueAudit { id, source, after } => {
                 (CONTINUE_AUDIT, smallvec![id.incarnation, id.number, source.0, after.incarnation, after.number])
             }
-            Signal::Audited(id) => (AUDITED, smallvec![id.incarnation, id.number]),
+            Signal::Audited(id, age) => {
+                (AUDITED, [id.incarnation, id.number].into_iter().chain(age.map(micros)).collect())
+            }
         }
     }
 
@@ -277,7 +279,7 @@ impl Signal {
                 source: BrokerId(numbers.number()?),
                 after: numbers.position()?,
             },
-            AUDITED => Signal::Audited(numbers.position()?),
+            AUDITED => Signal::Audited(numbers.position()?, numbers.duration()),
             _ => return None,
         })
     }

@@ -74,7 +74,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             number: 7,
             is_lost: true,
         },
-        Signal::Audited(a),
+        Signal::Audited(a, None),
         Signal::Standby(3),
         Signal::Capabilities { hop: BrokerId(1), capabilities: stated },
         Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),

@@ -7,9 +7,10 @@
 //! 2. That holds only once the source has the interest. The earlier copies of a path are therefore listed singly.
 //! 3. The place before a new span is a **seam**. An audit starts before the seams that are as recent as its outage.
 
-use crate::envelope::is_same_run;
+use crate::envelope::{Reported, is_same_run};
 use crate::{Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 /// After an audit's request, this many further copies are listed. They may have been queued before the interest arrived.
 const QUEUED_COPIES: usize = 64;
@@ -76,8 +77,8 @@ pub(super) struct Arrivals {
     chain: Option<Position>,
     /// The end of the last gap on the current path.
     reported_until: Position,
-    /// The end and the time of the last gap on any path.
-    pub(super) last_gap: (Position, Time),
+    /// The range from the first gap on any path to the end of the last one, and the time of that.
+    gaps: Option<(Range<Position>, Time)>,
     listed: BTreeSet<Position>,
     /// The copies with [`Trust::Interest`] on the current path.
     queued_copies: usize,
@@ -172,9 +173,15 @@ impl Arrivals {
         self.seam.take_if(|seam| seam.time <= time);
     }
 
+    /// The gaps that a finding after this position may repeat.
+    pub(super) fn reported(&self, after: Position, now: Time) -> Option<Reported> {
+        let (range, time) = self.gaps.as_ref().filter(|(range, _)| range.contains(&after))?;
+        Some(Reported { until: range.end, age: now.since(*time) })
+    }
+
     /// Records a gap from the first missing event on, which makes the seams up to its end irrelevant.
-    pub(super) fn note_gap(&mut self, until: Position, time: Time) {
-        self.last_gap = (until, time);
+    pub(super) fn note_gap(&mut self, [after, until]: [Position; 2], time: Time) {
+        self.gaps = Some((self.gaps.as_ref().map_or(after, |(range, _)| range.start.min(after))..until, time));
         let has_later_span = until < self.highest();
         self.seam = self.seam.filter(|_| has_later_span).map(|seam| Seam { after: until, ..seam });
         self.reported_until = until;

@@ -12,7 +12,7 @@ use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::is_internal_client;
-use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Reported, Signal, Stream, StreamMessage};
+use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
@@ -92,7 +92,9 @@ impl LeafStreams {
     /// Records that the clients have been given the gap of a finding.
     pub(crate) fn note_reported(&mut self, stream: Stream, missed: Missed, net: &Network) {
         if missed.first != Position::default() {
-            self.audits.arrivals_of((missed.source, stream), &net.cx).note_gap(missed.until, net.cx.now);
+            self.audits
+                .arrivals_of((missed.source, stream), &net.cx)
+                .note_gap([missed.after, missed.until], net.cx.now);
         }
     }
 
@@ -107,14 +109,14 @@ impl LeafStreams {
     ) -> bool {
         let (audits, origin, plain) =
             (&mut self.audits, (after.origin, Stream::Durable), plain_filters(clients, latest));
-        let may_repeat = audits.arrivals.get(&origin).is_some_and(|it| Position::from(after) < it.last_gap.0);
+        let may_repeat = audits.arrivals.get(&origin).is_some_and(|it| it.reported(after.into(), net.cx.now).is_some());
         let is_exact = matches!(&plain[..], [(_, only)] if audits.filter.as_ref() == Some(only)) && !may_repeat;
         if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) {
             return false;
         }
         let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
         if self.audits.plain_filters != plain {
-            let margin = net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN);
+            let margin = self.audits.margin(net);
             let to_start = |(created, filter)| FeedStart { age: net.cx.now.since(created) + margin, filter };
             request.starts = plain.iter().cloned().map(to_start).collect();
             self.audits.plain_filters = plain;
@@ -165,10 +167,10 @@ impl LeafStreams {
         }
         let id = net.cx.own_position(audits.last_request);
         let arrivals = audits.arrivals_of(origin, &net.cx);
-        let (until, reported_at) = arrivals.last_gap;
+
         Recheck {
             received: arrivals.listed_after(after).take(Recheck::MAX_RECEIVED).collect(),
-            narrow: (concerned == Concerned::Plain).then_some(Reported { until, age: net.cx.now.since(reported_at) }),
+            narrow: (concerned == Concerned::Plain).then(|| arrivals.reported(after, net.cx.now).unwrap_or_default()),
             ..Recheck::after(id, source, after)
         }
     }

@@ -7,7 +7,7 @@ use crate::{BrokerId, Time};
 use std::time::Duration;
 
 /// An audit reaches back this much further than the link's timeout, for the events that were queued.
-pub(super) const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
+const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
 /// The time for which the audit of a new or restarted core broker stays provisional.
 const DISCOVERY_TIME: Duration = Duration::from_secs(300);
 
