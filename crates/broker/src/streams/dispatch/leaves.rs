@@ -150,7 +150,7 @@ impl Streams {
         local: &Recipients,
         net: &mut Network,
     ) {
-        let Some((gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
+        let Some((mut gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
         else {
             return;
         };
@@ -170,6 +170,7 @@ impl Streams {
         {
             others.retain(|client| is_internal_client(*client));
         } else {
+            gap.after = self.leaf_streams.start_of_gap(gap.after, net);
             self.leaf_streams.note_reported(stream, missed, net);
         }
         report(gap, Cause::Loss, Audience::of(others), &mut net.cx);
@@ -366,10 +367,11 @@ fn refuse_relay(link: LinkId, leaf: BrokerId, relay: Request, net: &mut Network)
     }
 }
 
-/// Makes a leaf below a link repeat its offers and requests, which the messages of its old path have undone.
+/// Makes a leaf below a link repeat its offers and requests, which the messages of its old path have undone. A leaf
+/// of release 0.1.2 only passes this on.
 fn renew_path(leaf: BrokerId, link: Option<LinkId>, net: &mut Network) {
     let leaves = &net.interest.leaves;
-    if let Some(link) = link.filter(|link| leaves.stated(*link).supports(Capability::Roster)) {
+    if let Some(link) = link.filter(|link| leaves.capabilities(*link).supports(Capability::Signals)) {
         let body = StreamMessage::ProxyEnded { prompt: Position::default() }.to_bytes(Stream::Durable, Some(leaf));
         leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }

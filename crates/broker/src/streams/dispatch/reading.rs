@@ -13,6 +13,7 @@ use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::CURSOR_STORE_INTERVAL;
 use crate::streams::readers::{FollowUp, GivenUp, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
+use crate::streams::sources::is_same_offer;
 use crate::subscribers::Passage;
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
 use bytes::Bytes;
@@ -71,6 +72,9 @@ impl Streams {
             self.replays.classify(origin.0, Some((proxy, prompt)), base!(self), net);
         }
         if proxy != origin.0 {
+            if !is_same_offer(known, prompt) {
+                self.replays.note_answer(origin.0);
+            }
             self.roster.on_proxy_changed((origin.0, proxy), Some(prompt.incarnation), &mut self.journal, net);
             self.replays.fetch_for_replays(origin.0, base!(self), net);
         }

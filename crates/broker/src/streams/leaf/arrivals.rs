@@ -157,6 +157,11 @@ impl Arrivals {
         self.listed.range(after..).copied().filter(move |at| *at != after)
     }
 
+    /// The end of the last span before a position, or that position if a span includes it.
+    pub(super) fn last_upto(&self, at: Position) -> Position {
+        self.spans.range(..=at).next_back().map(|(_, span)| span.last.min(at)).unwrap_or_default()
+    }
+
     pub(super) fn highest(&self) -> Position {
         self.spans.values().next_back().map(|span| span.last).unwrap_or_default()
     }

@@ -89,6 +89,19 @@ impl LeafStreams {
         Some((Gap { after: event_id(source, after), until: event_id(source, until) }, net.cx.latest_publish_time(age)))
     }
 
+    /// The start of the gap for durable events that an audit has found after a position. A new core broker may have
+    /// skipped a backlog from before the audit's window, so the gap then begins at the last event that has arrived.
+    pub(crate) fn start_of_gap(&self, after: EventId, net: &Network) -> EventId {
+        let outage = self.audits.outages[Stream::Durable as usize].as_ref();
+        if after.origin == core_of(net)
+            || !outage.is_some_and(|it| it.is_provisional(net.cx.now) || !it.has_same_core(net))
+        {
+            return after;
+        }
+        let arrivals = self.audits.arrivals.get(&(after.origin, Stream::Durable));
+        event_id(after.origin, arrivals.map(|it| it.last_upto(after.into())).unwrap_or_default())
+    }
+
     /// Records that the clients have been given the gap of a finding.
     pub(crate) fn note_reported(&mut self, stream: Stream, missed: Missed, net: &Network) {
         if missed.first != Position::default() {

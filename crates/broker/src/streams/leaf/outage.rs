@@ -66,7 +66,7 @@ impl Outage {
         self.provisional.is_some_and(|it| now < it.until)
     }
 
-    fn has_same_core(&self, net: &Network) -> bool {
+    pub(super) fn has_same_core(&self, net: &Network) -> bool {
         self.core == Some(core_of(net)) && !self.has_core_restarted
     }
 

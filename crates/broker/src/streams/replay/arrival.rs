@@ -46,7 +46,7 @@ impl Replays {
         Some((key.clone(), self.replays[key].delivered))
     }
 
-    /// Notes that a leaf has answered a fetch, if only late.
+    /// Notes that a leaf has answered a fetch, if only late, or has offered its stream again.
     pub(crate) fn note_answer(&mut self, leaf: BrokerId) {
         self.overdue.remove(&leaf);
     }

@@ -24,6 +24,7 @@ mod waiting;
 pub(crate) use leaf_proxy::barrier;
 pub(crate) use outlets::{LocalRequester, Outlets};
 pub(crate) use response::Response;
+pub(crate) use upstream::is_same_offer;
 
 use super::journal::Journal;
 use super::pacing::{Destination, Flow, Outgoing, Pacer};

@@ -36,6 +36,8 @@ const POSITION_INTERVAL: Duration = Duration::from_secs(3_600);
 const BACKLOG_ALERT_DELAY: Duration = Duration::from_secs(5);
 /// The most barriers that wait for an answer.
 const MAX_BARRIERS: usize = 4_096;
+/// The bits of a prompt's number below this count the prompts for one offer.
+const OFFER_SHIFT: u32 = 32;
 
 /// The state of one stream of this leaf broker on the current path.
 #[derive(Debug, Default)]
@@ -87,6 +89,11 @@ pub(super) fn is_unwanted(event: &Event, below: &LowerReaders, net: &mut Network
 /// Whether this leaf counts a retained message as unwanted if only the maps of other brokers want it.
 pub(super) fn withholds_retained(net: &Network) -> bool {
     net.cx.withholds_retained() && net.parent_supports(Capability::RetainedMessages)
+}
+
+/// Whether two prompts for a leaf's stream follow from one offer.
+pub(crate) fn is_same_offer(one: Position, other: Position) -> bool {
+    one.incarnation == other.incarnation && one.number.abs_diff(other.number) < 1 << (OFFER_SHIFT - 1)
 }
 
 fn is_partial(stream: Stream, net: &Network) -> bool {
@@ -208,7 +215,7 @@ impl Sources {
         }
         self.extend_hold(stream, net);
         self.offers += 1;
-        let number = (self.offers << 32) + net.cx.ids.base;
+        let number = (self.offers << OFFER_SHIFT) + net.cx.ids.base;
         let prompt = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
         let offer = StreamMessage::Offer { prompt, head, scope: self.run_scopes.get(net.cx.own_stream(stream)) };
         net.interest.send_stream_message_up(offer.to_bytes(stream, None), &mut net.cx);
