@@ -142,6 +142,7 @@ impl Broker {
         let (clients, groups) = (&self.local.clients.index, &self.local.groups);
         status.counters.forwarded_untested = self.net.interest.untested() + clients.untested() + groups.untested();
         let expenses = [clients.most_expensive(), groups.most_expensive()].into_iter().flatten();
+        let expenses = expenses.chain(self.streams.durables.expenses());
         status.most_expensive = expenses.max_by_key(|it| it.steps).map(|it| it.into_status());
         self.streams.durables.add_storage_status(&mut status, &self.streams.journal, &self.net);
         status.problems.extend(self.streams.backlog_problem(&self.net));

@@ -68,3 +68,19 @@ fn bad_filters_are_named_and_a_backup_has_the_good_ones() {
     assert_eq!(broker.run(&["set", "match", "alerts", r#"{"n":1}"#], "").json(), json!(["good"]));
     assert_eq!(matches_in(&broker.run(&["durable", "peek", "alerts"], "").stdout), [(1, "good".into())]);
 }
+
+#[test]
+fn an_import_warns_and_the_status_names_its_most_expensive_filter() {
+    let scratch = TempDir::new("set-import");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    let input = [("slow", "n = 1"), ("bare", "dest = SFO"), ("slow", "text MATCHES '[a-z]+'")]
+        .map(|(name, filter)| json!({ "name": name, "filter": filter }).to_string());
+    let put = broker.run(&["set", "put", "alerts", "--file", "-"], input.join("\n"));
+    for part in ["warning: line 2: filter \"bare\"", "warning: line 3: filter \"slow\"", "stored 2 filters"] {
+        assert!(put.stderr.contains(part), "{}", put.stderr);
+    }
+    put.succeeds();
+    assert_eq!(broker.run(&["set", "match", "alerts", r#"{"text":"abc"}"#], "").json(), json!(["slow"]));
+    let status = broker.run(&["status", "--json"], "").json();
+    assert_eq!(status["extension"]["most_expensive"]["name"], "filter 'slow' of the set 'alerts'");
+}

@@ -4,6 +4,7 @@ use super::Durables;
 use super::retention::UNSENT_EVICTION;
 use super::state::crowding_problem;
 use super::subscriptions::check_readable;
+use crate::common::Expense;
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::journal::{Journal, Subscription};
@@ -111,6 +112,12 @@ impl Durables {
             }
         }
         page
+    }
+
+    /// The most expensive filter of the subscriptions, of the sets and of the sessions.
+    pub(crate) fn expenses(&self) -> impl Iterator<Item = Expense<'_>> {
+        let subscription = self.subscriptions.most_expensive(|name| format!("durable subscription '{name}'"));
+        [subscription, self.sets.most_expensive(), self.sessions.most_expensive()].into_iter().flatten()
     }
 
     pub(crate) fn add_storage_status(&self, status: &mut StatusExt, journal: &Journal, net: &Network) {

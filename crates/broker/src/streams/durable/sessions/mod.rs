@@ -14,7 +14,7 @@ mod queue;
 pub(crate) use queue::Body;
 
 use super::state::checkpoint_room;
-use crate::common::FilterIndex;
+use crate::common::{Expense, FilterIndex};
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
@@ -103,6 +103,10 @@ fn change_size(Change { put, remove, ack, .. }: &Change) -> usize {
 }
 
 impl SessionStore {
+    pub(super) fn most_expensive(&self) -> Option<Expense<'_>> {
+        self.filters.most_expensive(|(session, _)| format!("a subscription of the session '{session}'"))
+    }
+
     pub(super) fn add_session_status(&self, status: &mut StatusExt, journal: &Journal, cx: &Context) {
         status.sessions = journal.ledger().sessions.sessions.len() as u64;
         status.sessions_waiting = self.queues.total() as u64;

@@ -2,7 +2,7 @@
 
 use super::outline::{MAX_CONJUNCTIONS, Outline};
 use crate::Time;
-use crate::common::CleanupBudget;
+use crate::common::{CleanupBudget, Expense};
 use enroute_covering::filter_covers;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -191,6 +191,13 @@ impl SetIndex {
             (self.matcher, self.members, self.free_slots) = Default::default();
         }
         Some(member)
+    }
+
+    pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
+        let (slot, steps) = self.matcher.as_ref()?.0.costliest()?;
+        let (set, member) = self.members[slot.0 as usize].as_ref()?;
+        let name = format!("filter '{}' of the set '{}'", member.name, self.names.get(set)?);
+        Some(Expense { name, filter: &member.filter, steps })
     }
 
     /// The names of one set's filters that match an event, in any order.
