@@ -308,7 +308,7 @@ fn report_progress(mut first: usize, progress_lines: &[String], are_few: bool, i
 /// Reports if the broker's access rules have narrowed a subscription.
 fn report_narrowed(client: &Client, name: &str) {
     if let Some(filter) = client.narrowed(name) {
-        tell(format_args!("the broker's access rules narrow subscription {name} to: {filter}"));
+        tell(format_args!("the broker's access rules narrow subscription {name} to: {filter:#}"));
     }
 }
 
@@ -361,7 +361,7 @@ async fn report_notices_without_names(client: &Client) {
             Notice::Resubscribed { name, result: Ok(answer) } => {
                 tell(progress("subscribed", answer, client.broker()));
                 if let Some(filter) = client.narrowed(name) {
-                    tell(format_args!("the broker's access rules narrow the subscription to: {filter}"));
+                    tell(format_args!("the broker's access rules narrow the subscription to: {filter:#}"));
                 }
             }
             Notice::Resubscribed { result: Err(error), .. } => tell(format_args!("cannot subscribe again: {error}")),

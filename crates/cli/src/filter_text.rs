@@ -3,28 +3,33 @@
 use crate::failure::Failure;
 use crate::output::tell;
 use clap::Args;
-use enroute_filter::{Comparison, Explanation, Expression, Filter, Limits, Operator, ParseError, Value};
+use enroute_filter::{Bindings, Comparison, Explanation, Expression, Filter, Operator, ParseError, Value};
 
 /// Values for the parameters of filters.
 #[derive(Args)]
 pub(crate) struct Parameters {
     /// Bind the filter parameter :NAME to a string, or to a literal with NAME:=60; repeatable
     ///
-    /// NAME=TEXT needs no quoting or escaping. After := comes a number, a quoted string, TRUE, FALSE or TIMESTAMP '…'.
+    /// NAME=TEXT needs no quoting or escaping. After := comes a number, a quoted string, TRUE, FALSE, TIMESTAMP '…'
+    /// or a list such as ('a', 'b').
     #[arg(long = "set", value_name = "NAME=TEXT", value_parser = parameter)]
-    values: Vec<(String, Value)>,
+    values: Vec<(String, Vec<Value>)>,
 }
 
-fn parameter(text: &str) -> Result<(String, Value), String> {
+fn parameter(text: &str) -> Result<(String, Vec<Value>), String> {
     let (name, value) =
         text.split_once('=').ok_or("expected NAME=TEXT or NAME:=LITERAL, such as owner=ann or warm:=25.5")?;
-    let Some(name) = name.strip_suffix(':') else { return Ok((name.to_owned(), value.into())) };
-    // Parse it as a comparison, which any text other than a single literal would not yield.
-    match Expression::parse(&format!("{name} = {value}")) {
+    let Some(name) = name.strip_suffix(':') else { return Ok((name.to_owned(), vec![value.into()])) };
+    // Parse it as a comparison, which any text other than a literal or a list would not yield.
+    let parse = |operator| Expression::parse(&format!("{name} {operator} {value}"));
+    match parse("=").or_else(|_| parse("IN")) {
+        Ok(Expression::Constraint { operator: Operator::In(values), .. }) => Ok((name.to_owned(), values)),
         Ok(Expression::Constraint { operator: Operator::Compare(Comparison::Eq, value), .. }) => {
-            Ok((name.to_owned(), value))
+            Ok((name.to_owned(), vec![value]))
         }
-        Ok(_) | Err(_) => Err(format!("{value} is not a number, a quoted string, TRUE, FALSE or TIMESTAMP '…'")),
+        Ok(_) | Err(_) => Err(format!(
+            "{value} is not a number, a quoted string, TRUE, FALSE, TIMESTAMP '…' or a list such as ('a', 'b')"
+        )),
     }
 }
 
@@ -50,17 +55,23 @@ impl Parameters {
 
     /// Parses a filter given as an argument.
     pub(crate) fn parse(&self, text: &str) -> Result<Filter, Failure> {
-        Filter::parse_bound(text, self.values()).map_err(|error| explain(&error, text))
+        self.bindings().parse(text).map_err(|error| explain(&error, text))
     }
 
     /// Explains a filter given as an argument.
     pub(crate) fn explain(&self, text: &str) -> Result<Explanation, Failure> {
-        Explanation::of_bound(text, self.values(), &Limits::default()).map_err(|error| explain(&error, text))
+        self.bindings().explain(text).map_err(|error| explain(&error, text))
     }
 
-    /// Returns the names and values of the parameters.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (&str, Value)> {
-        self.values.iter().map(|(name, value)| (name.as_str(), value.clone()))
+    pub(crate) fn bindings(&self) -> Bindings {
+        let mut bindings = Bindings::new();
+        for (name, values) in &self.values {
+            match &values[..] {
+                [value] => bindings.bind(name, value.clone()),
+                list => bindings.bind_list(name, list.iter().cloned()),
+            };
+        }
+        bindings
     }
 }
 
@@ -84,6 +95,13 @@ fn explain(error: &ParseError, text: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_parameter_may_be_a_list() {
+        let parameters = Parameters { values: ["t:=('a', 'b*')", "n:=(1)"].map(|it| parameter(it).unwrap()).into() };
+        let written = Filter::parse("x CONTAINS WORD ('a', 'b*') AND y = 1").unwrap();
+        assert_eq!(parameters.parse("x CONTAINS WORD :t AND y = :n").ok(), Some(written));
+    }
 
     #[test]
     fn filters_that_are_unlikely_to_match_cause_warnings() {

@@ -100,7 +100,7 @@ impl Limit {
 
 /// The error returned when a limit is exceeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("limit {} exceeded: {found} {}, at most {maximum} allowed", .limit.name(), .limit.description())]
+#[error("limit {} exceeded: {found} {}, at most {maximum} allowed", .limit.name(), self.quantity())]
 pub struct LimitExceeded {
     /// The exceeded limit.
     pub limit: Limit,
@@ -108,6 +108,19 @@ pub struct LimitExceeded {
     pub found: usize,
     /// The allowed maximum.
     pub maximum: usize,
+}
+
+impl LimitExceeded {
+    /// [`Limit`] is exhaustive, so some totals are reported under a related limit. Their maxima
+    /// exceed that limit's own, which tells them apart.
+    fn quantity(&self) -> &'static str {
+        match (self.limit, self.maximum > self.limit.default_maximum()) {
+            (Limit::FilterBytes, true) => "bytes of compiled regular expressions",
+            (Limit::Patterns, true) => "steps of regular expressions for each byte of text",
+            (Limit::Conjunctions, true) => "conjunctions and patterns copied during normalisation",
+            (limit, _) => limit.description(),
+        }
+    }
 }
 
 /// Limits on the size of filters and events. Each can be lowered from its default, but not raised.

@@ -9,7 +9,7 @@ use crate::token::{self, TokenHash};
 use axum::extract::{FromRequestParts, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use enroute_filter::{Event, Filter, Limits, ValueRef};
+use enroute_filter::{Event, Filter, Limit, Limits, ValueRef};
 use enroute_protocol::attribute::ROWS;
 use enroute_protocol::rights::{granted_rows, guard_publish, guard_read, guard_unseen, may_publish};
 use enroute_protocol::{
@@ -393,7 +393,11 @@ impl Caller {
     /// If the result would exceed a limit, the filter is unchanged, and only the deliveries are checked.
     pub(crate) fn narrow_to_readable(&self, filter: Filter) -> Filter {
         let readable = self.readable.as_deref().filter(|readable| Some(*readable) != self.read_filter());
-        readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok()).unwrap_or(filter)
+        let narrowed = readable.and_then(|readable| readable.and(&filter, &Limits::default()).ok());
+        // The home of a durable subscription reads the filter as text, and may have the limits of release 0.1.3.
+        let older = Limits::default().lowered(Limit::FilterText, 16 << 10).lowered(Limit::Tokens, 1_000);
+        let fits = |filter: &Filter| Filter::parse_with(&format!("{filter:#}"), &older).is_ok();
+        narrowed.filter(fits).unwrap_or(filter)
     }
 
     fn authorize_without_denials(&self, requested: Filter) -> Result<Filter, Problem> {

@@ -89,9 +89,12 @@ impl Invitation {
     /// The key cannot sign, the invitation exceeds 2 KiB, or a filter has a test that release 0.1.1 cannot enforce.
     pub fn sign(&self, key: &Keypair) -> Result<String, String> {
         if !self.is_enforceable() {
-            return Err("an invitation's filter cannot have array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT \
-                        FROM, COALESCE or EXISTS with `.*`, because older brokers could not enforce it: use an access rule"
-                .into());
+            return Err(
+                "an invitation's filter cannot have array tests, MATCHES, IN_CIDR, IN_POLYGON, ILIKE, IS DISTINCT \
+                        FROM, COALESCE, CONTAINS WORD or EXISTS with `.*`, because older brokers could not enforce it: \
+                        use an access rule"
+                    .into(),
+            );
         }
         let signed = sign_statement(key, INVITATION_PREFIX, self)?;
         match signed.len() {

@@ -81,7 +81,7 @@ impl fmt::Display for Denial {
 }
 
 fn abbreviate(filter: &Filter) -> String {
-    let text = filter.to_string();
+    let text = format!("{filter:#}");
     match text.char_indices().nth(MAX_SHOWN_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,

@@ -29,7 +29,7 @@ const MAX_INDEXED_STEPS: u64 = 250_000;
 const MAX_STEPS_PER_EVENT: u64 = 1_000_000;
 /// Enough for about 100,000 array tests, or 256 MiB of compiled regular expressions.
 const MAX_HELD_WEIGHT: u64 = 1 << 30;
-/// The fixed cost of a test that reads strings grows with its memory, and weighs this many times.
+/// Scales the fixed cost of a test on strings to an estimate of its memory.
 const FIXED_WEIGHT: u64 = 16;
 /// A matcher indexes this many computed values.
 const MAX_SIMPLE_VALUES: usize = 16;

@@ -82,7 +82,7 @@ fn check(options: &CheckOptions) -> Result<(), Failure> {
     }
     for filter in &filters {
         answer(permit.subscribe(filter).map_err(|denial| denial.to_string()).map(|has| match has == *filter {
-            true => format!("yes: it may subscribe to {filter}"),
+            true => format!("yes: it may subscribe to {filter:#}"),
             false => format!("yes, but narrowed to: {has}"),
         }))?;
     }

@@ -147,8 +147,7 @@ fn put(Put { target, name, filter, file, parameters }: Put) -> Result<(), Failur
 fn read_filters(file: &Path, parameters: &Parameters, filters: &mut Vec<(String, Filter)>) -> Result<u64, Failure> {
     let parse = |text: &str| {
         let FilterLine { name, filter: text } = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let filter =
-            Filter::parse_bound(&text, parameters.values()).map_err(|error| format!("filter {name:?}: {error}"))?;
+        let filter = parameters.bindings().parse(&text).map_err(|error| format!("filter {name:?}: {error}"))?;
         Ok::<_, String>((name, filter, parameters.warnings(&text)))
     };
     let (mut lines, mut skipped, mut places) = (Lines::of(Source::open(Some(file))?.text()?), 0, HashMap::new());

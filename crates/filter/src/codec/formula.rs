@@ -16,7 +16,7 @@ use super::{
     DecodeError, NOT_CANONICAL, Reader, VERSION_WITH_ARRAYS, VERSION_WITH_FORMULAS, VERSION_WITH_WORDS, Writer,
 };
 use crate::formula::{Check, CheckKind, Constant, Formula, Index, Operation, Quantifier, Quantity, Step};
-use crate::formula::{Checks, MAX_ARRAY_DEPTH, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, array_name};
+use crate::formula::{Checks, MAX_ARRAY_DEPTH, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, MAX_WIDTH, array_name};
 use crate::{Conjunction, Filter, FormulaTest, Limit, Number, Test, Timestamp, ValueRef};
 use std::sync::Arc;
 
@@ -200,6 +200,9 @@ impl Reader<'_> {
         let regex = regex.map_err(|_| DecodeError("a regular expression is invalid or too large"))?;
         if self.regexes.len() > MAX_REGEXES || self.regexes.compiled_bytes > MAX_COMPILED_BYTES {
             return Err(DecodeError("too many regular expressions"));
+        }
+        if self.version >= VERSION_WITH_WORDS && self.regexes.width > MAX_WIDTH {
+            return Err(DecodeError("the regular expressions are too expensive"));
         }
         Ok(regex)
     }

@@ -12,7 +12,7 @@ pub use builder::FilterBuilder;
 pub use conjunction::Conjunction;
 pub use constraint::{Constraint, Test};
 
-use crate::formula::{Checks, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS};
+use crate::formula::{Checks, MAX_COMPILED_BYTES, MAX_REGEXES, MAX_STEPS, MAX_WIDTH};
 use crate::inline_vec::InlineVec;
 use crate::{ArrayCache, Event, Limit, LimitExceeded, Limits, ValueSet};
 use conjunction::{Pair, pairs};
@@ -211,6 +211,7 @@ impl<'a> Union<'a> {
         for (limit, found, maximum) in [
             (Limit::Patterns, checks.regex_count(), MAX_REGEXES),
             (Limit::FilterBytes, checks.compiled_bytes(), MAX_COMPILED_BYTES),
+            (Limit::Patterns, checks.limited_width(), MAX_WIDTH),
             // An event may have to be evaluated against every formula, so their total size is limited too.
             (Limit::Tokens, self.cost, self.limits.maximum(Limit::Tokens).min(MAX_STEPS)),
         ] {

@@ -105,6 +105,11 @@ impl Check {
         if let Compiled::Regex(regex) = &self.compiled { regex.bytes } else { 0 }
     }
 
+    /// Returns the most states that a regular expression visits for one byte, or 0 for another check.
+    pub(crate) fn width(&self) -> usize {
+        if let Compiled::Regex(regex) = &self.compiled { regex.width } else { 0 }
+    }
+
     pub(crate) fn needs_encoding_4(&self) -> bool {
         match &self.compiled {
             Compiled::Regex(regex) => !regex.is_small,

@@ -34,7 +34,7 @@ pub(crate) use order::contradict_each_other;
 pub use outline::{Constants, Outline, OutlineScratch};
 pub use predicate::FormulaTest;
 pub(crate) use predicate::{Checks, number_or_time};
-pub(crate) use regex::{MAX_COMPILED_BYTES, MAX_REGEX_BYTES, MAX_REGEXES};
+pub(crate) use regex::{MAX_COMPILED_BYTES, MAX_REGEX_BYTES, MAX_REGEXES, MAX_WIDTH, is_small_regex};
 pub(crate) use regex_pool::RegexPool;
 use std::sync::Arc;
 

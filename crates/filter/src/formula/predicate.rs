@@ -164,6 +164,11 @@ impl<'a> Checks<'a> {
         self.0.iter().map(|check| check.compiled_bytes()).sum()
     }
 
+    /// Returns the width that counts towards the limit, which encoding 3 does not have.
+    pub(crate) fn limited_width(&self) -> usize {
+        if self.need_encoding_4() { self.0.iter().map(|check| check.width()).sum() } else { 0 }
+    }
+
     pub(crate) fn need_encoding_4(&self) -> bool {
         self.regex_count() > MAX_SMALL_REGEXES || self.0.iter().any(|check| check.needs_encoding_4())
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 pub(crate) struct RegexPool {
     by_text: BTreeMap<Box<str>, Arc<Check>>,
     pub(crate) compiled_bytes: usize,
+    pub(crate) width: usize,
 }
 
 impl RegexPool {
@@ -22,6 +23,7 @@ impl RegexPool {
         }
         let check = Arc::new(Check::new(CheckKind::Matches, text)?);
         self.compiled_bytes += check.compiled_bytes();
+        self.width += check.width();
         self.by_text.insert(text.into(), Arc::clone(&check));
         Ok(check)
     }

@@ -117,7 +117,8 @@ pub(crate) fn normalise(text: &str, out: &mut Vec<u8>) {
             Role::Ignored => {}
             Role::Letter => push_folded(character, out),
             Role::Separator => {
-                is_interrupted |= !character.is_whitespace();
+                // A middle dot stands for the space in a foreign name.
+                is_interrupted |= !character.is_whitespace() && !matches!(character, '·' | '・' | '･');
                 end_word(out);
             }
             Role::Word => {

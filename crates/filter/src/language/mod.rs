@@ -69,7 +69,7 @@ pub use expression::{Expression, Operator};
 pub use hints::Hint;
 pub use parameters::Bindings;
 
-use crate::formula::{MAX_COMPILED_BYTES, MAX_REGEXES};
+use crate::formula::{MAX_COMPILED_BYTES, MAX_REGEXES, MAX_WIDTH};
 use crate::{Filter, Limit, LimitExceeded, Limits};
 use condition::Condition;
 use std::str::FromStr;
@@ -131,6 +131,7 @@ fn too_large(excess: LimitExceeded, text: &str, limits: &Limits) -> ParseError {
         Limit::Patterns if excess.maximum == MAX_REGEXES && limits.maximum(Limit::Patterns) != MAX_REGEXES => {
             "fewer regular expressions (join alternatives with |)"
         }
+        Limit::Patterns if excess.maximum == MAX_WIDTH => "smaller counts (replace large repetitions with + or *)",
         Limit::Patterns => "fewer patterns (alternatives multiply under AND, except in CONTAINS WORD ('one', 'two'))",
         Limit::FilterBytes if excess.maximum == MAX_COMPILED_BYTES => {
             "regular expressions that are smaller when compiled (replace large repetitions with + or *)"

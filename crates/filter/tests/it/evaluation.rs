@@ -107,7 +107,9 @@ fn limits_are_stated_in_the_refusal() {
     let regexes = |count: usize| (0..count).map(|n| format!("a MATCHES '{n}'")).collect::<Vec<_>>().join(" OR ");
     let regex = |length: usize| format!("a MATCHES '{}'", "a".repeat(length));
     let repeated = |count: usize| format!("a MATCHES '(?:a{{20}}){{{count}}}'");
-    let large = |count| Vec::from_iter((0..count).map(|n| format!("a MATCHES '{n}x{{3000}}'"))).join(" OR ");
+    let large =
+        |count| Vec::from_iter((0..count).map(|n| format!("a MATCHES '{n}{}'", "x".repeat(3_000)))).join(" OR ");
+    let wide = |count| Vec::from_iter((0..count).map(|n| format!("a MATCHES '.*{n}.{{1000}}'"))).join(" OR ");
     let groups = |count: usize| format!("a MATCHES 'x{{3000}}{}'", "(a)".repeat(count));
     let words =
         |count| format!("a CONTAINS WORD ({})", Vec::from_iter((0..count).map(|n| format!("'{n:08}'"))).join(","));
@@ -121,6 +123,7 @@ fn limits_are_stated_in_the_refusal() {
         (regexes(64), regexes(65), "at most 64 allowed: expected fewer regular expressions"),
         (regex(4_096), regex(4_097), "at most 4096 bytes, not 4097"),
         (large(8), large(9), "smaller when compiled"),
+        (wide(5), wide(6), "steps of regular expressions for each byte"),
         (groups(64), groups(65), "at most 64 capturing groups"),
         (words(3_641), words(3_642), "words of at most 32768 bytes"),
         (repeated(400), repeated(1_000_000), "compiles to at most 262144 bytes"),
@@ -139,6 +142,7 @@ fn errors_name_the_form_that_works() {
         ("a MATCHES 'x.{1,28000}'", "LENGTH(name)"),
         ("a CONTAINS WORD '*ing'", "* only directly after the last word"),
         ("a CONTAINS WORD ('a', '--')", "CONTAINS finds other text"),
+        ("a CONTAINS WORD flood", "`flood`: expected a word or phrase in quotes"),
         ("a CONTAINS WORDS ('a', 'b')", "expected WORD"),
         ("'a' = ANY(tags)", "'value' IN array"),
         ("items[*].sku = 'A'", "ANY(i IN array WHERE"),

@@ -310,3 +310,10 @@ fn precision_abbreviates_long_sets() {
     assert_eq!(format!("{:.100}", other.conjunctions()[0]), other.to_string());
     assert_eq!(format!("{:.5}", other.conjunctions()[0].formulas()[0]), "a * 2…");
 }
+
+#[test]
+fn terms_with_the_syntax_of_a_search_box_draw_a_warning() {
+    let warnings = |term| kinds(&format!("a CONTAINS WORD '{term}'")).len();
+    assert_eq!(["flood OR storm", "flood, storm", "C++", "flood%"].map(warnings), [1; 4]);
+    assert_eq!(["trick or treat", "1,000", "sea-level ris*"].map(warnings), [0; 3]);
+}

@@ -96,6 +96,7 @@ fn the_encoded_form_is_checked_like_any_other() {
     ));
     let text = assert_survives(&filter.unwrap());
     assert!(text.starts_with("ENCODED '"));
+    assert!(format!("{:#}", Filter::parse(&text).unwrap()).starts_with("(a0 = TRUE AND n IN (0, 1, 2"));
     assert_eq!(Bindings::new().explain(&text).unwrap().mentioned.len(), 7);
     let error = Filter::parse_with(&text, &Limits::default().lowered(Limit::Conjunctions, 5)).unwrap_err();
     assert_eq!(error.kind.name(), "limit_conjunctions");

@@ -81,7 +81,7 @@ impl Refused {
 
 impl Subscription {
     pub(super) fn new(pattern: String, mut options: SubscriptionEntry, selection: Selection) -> Subscription {
-        options.digest = format!("{:x}", stored::digest(&selection.filter.to_string()));
+        options.digest = format!("{:x}", stored::digest(&format!("{:#}", selection.filter)));
         Subscription { pattern, options, selection, is_pending: false }
     }
 

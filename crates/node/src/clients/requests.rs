@@ -30,6 +30,20 @@ const COMMAND_WEIGHT: usize = 8;
 const MAX_ATTACHMENTS: usize = 4_096;
 const MAX_ATTACHED_BYTES: usize = 5 << 20;
 
+enum Decoded {
+    Plain(ClientFrame),
+    Extension(ClientFrameExt),
+}
+
+impl Decoded {
+    fn of(frame: Frame, version: u16) -> Result<Decoded, ConnectionEnd> {
+        match ClientFrameExt::decode(&frame).map_err(unreadable)? {
+            Some(frame) if supports_extensions(version) => Ok(Decoded::Extension(frame)),
+            _ => ClientFrame::decode(frame).map(Decoded::Plain).map_err(unreadable),
+        }
+    }
+}
+
 /// The flow-control window for a client's unanswered requests. Only the reader takes slots, so it reserves many at
 /// once.
 struct Window<'a> {
@@ -161,19 +175,19 @@ impl<'a> RequestReader<'a> {
                 tokio::task::yield_now().await;
                 self.apply_new_rules().await?;
             }
-            let extension = if frame.kind == Kind::Request && frame.size() > LONG_COMMAND_BYTES {
+            let (is_command, version) = (frame.kind == Kind::Request, self.authorizer.version);
+            bytes += frame.size() * if is_command { COMMAND_WEIGHT } else { 1 };
+            let decoded = if is_command && frame.size() > LONG_COMMAND_BYTES {
                 self.submit(std::mem::take(batch)).await?;
                 self.context.long_filters.wait_for_turn(frame.size()).await;
-                // It may have the text of a long filter, or a batch of filters, which take milliseconds to read.
-                let long = frame.clone();
-                tokio::task::spawn_blocking(move || ClientFrameExt::decode(&long)).await.map_err(stopped)?
+                // A long filter, or a batch of filters, takes milliseconds to read.
+                tokio::task::spawn_blocking(move || Decoded::of(frame, version)).await.map_err(stopped)?
             } else {
-                ClientFrameExt::decode(&frame)
+                Decoded::of(frame, version)
             };
-            bytes += frame.size() * if frame.kind == Kind::Request { COMMAND_WEIGHT } else { 1 };
-            let authorized = match extension.map_err(unreadable)? {
-                Some(frame) if supports_extensions(self.authorizer.version) => self.on_extension(frame).await?,
-                _ => self.on_frame(frame).await?,
+            let authorized = match decoded? {
+                Decoded::Extension(frame) => self.on_extension(frame).await?,
+                Decoded::Plain(frame) => self.on_frame(frame).await?,
             };
             match authorized {
                 Some(Authorized::Request(request)) => batch.push(request),
@@ -274,8 +288,7 @@ impl<'a> RequestReader<'a> {
     }
 
     /// Handles one frame, and returns the request for the core if there is one.
-    async fn on_frame(&mut self, frame: Frame) -> Result<Option<Authorized>, ConnectionEnd> {
-        let frame = ClientFrame::decode(frame).map_err(unreadable)?;
+    async fn on_frame(&mut self, frame: ClientFrame) -> Result<Option<Authorized>, ConnectionEnd> {
         match frame {
             ClientFrame::PublishAs { request: NOTIFICATION, purpose: Purpose::Numbered(number), event }
                 if supports_extensions(self.authorizer.version) =>

@@ -75,7 +75,7 @@ pub struct ExpensiveSubscription {
     pub name: String,
     /// The start of its filter's text.
     pub filter: String,
-    /// An estimate of the work on its tests so far, in steps of at most about 10 ns.
+    /// The estimated worst-case work on its tests so far. It ranks filters, and is not a time.
     pub steps: u64,
 }
 

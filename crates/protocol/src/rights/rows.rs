@@ -26,7 +26,7 @@ pub fn grant_labelled_pages(permission: &Filter) -> Filter {
     for table in permission.conjunctions().iter().flat_map(|it| listed(it, ROWS)) {
         if let Some(rows) = granted_rows(permission, table) {
             let equals = |name: &str, text: &str| Constraint::compare(name, Comparison::Eq, text);
-            all.extend(Conjunction::new([equals(TABLE, table), equals(WHERE, &rows.to_string())]));
+            all.extend(Conjunction::new([equals(TABLE, table), equals(WHERE, &format!("{rows:#}"))]));
         }
     }
     if all.len() == permission.conjunctions().len() {

@@ -123,7 +123,7 @@ impl DurableHandle {
         }
         // An older broker creates a subscription only for a consumer.
         match self.show().await {
-            Ok(info) if info.filter == filter.to_string() => Ok(Subscribed::InForce { brokers: 0 }),
+            Ok(info) if info.filter == format!("{filter:#}") => Ok(Subscribed::InForce { brokers: 0 }),
             Ok(info) => {
                 let message = format!("'{}' exists with the filter {}", self.name, info.filter);
                 Err(RejectionKind::AlreadyExists.refusal(message).into())
@@ -237,7 +237,7 @@ impl DurableHandle {
         if !self.force
             && let Ok(info) = self.show().await
             && (info.waiting > 0 || info.consumers > 0)
-            && info.filter != filter.to_string()
+            && info.filter != format!("{filter:#}")
             && !parse(&info).is_ok_and(|current| covers(&filter, &current))
         {
             let message = format!("'{}' has the filter {}; changing it may discard events", self.name, info.filter);

@@ -49,7 +49,7 @@ pub(super) fn run(options: &ExplainOptions) -> Result<(), Failure> {
     let parts: Vec<Part> = filter.conjunctions().iter().map(Part::of).collect();
     let sample = event.map(|event| {
         warn_of_timestamp_arithmetic(&filter, &event);
-        Sample { r#match: filter.matches(&event), hints: Hint::find(&text, options.parameters.values(), &event) }
+        Sample { r#match: filter.matches(&event), hints: options.parameters.bindings().hints(&text, &event) }
     });
     let mut output = Output::new();
     if options.json {

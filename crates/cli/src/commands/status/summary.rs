@@ -125,7 +125,11 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     ];
     lines.counter("refused", refused.iter().map(|(_, value)| value).sum(), "");
     lines.parts(&refused);
-    lines.counter("forwarded untested", extension.forwarded_untested, "(other brokers' filters were too expensive)");
+    lines.counter(
+        "untested",
+        extension.forwarded_untested,
+        "(forwarded because other brokers' filters were too expensive)",
+    );
     lines.counter("gaps", counters.gaps, "");
     lines.counter("unrouted messages", extension.unrouted_messages, "(they are repeated)");
     lines.counter("source outages", extension.source_outages, "(gaps for an unreachable source)");

@@ -25,6 +25,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// Maximum number of distinct regular expressions in a filter, and their compiled size in all.
 pub(crate) const MAX_REGEXES: usize = 64;
 pub(crate) const MAX_COMPILED_BYTES: usize = 2 << 20;
+/// The most work for one byte of text in all expressions of a filter in encoding 4. Encoding 3 can hold about as much.
+/// Small nodes cannot compute the widths, and must read what other brokers accept.
+pub(crate) const MAX_WIDTH: usize = if cfg!(enroute_small) { usize::MAX } else { 24_000 };
 /// Maximum length of a regular expression.
 pub(crate) const MAX_REGEX_BYTES: usize = 4 << 10;
 /// The sizes, in bytes, in which compiling a regular expression is attempted. The library does not report a size, so
@@ -85,6 +88,12 @@ impl Regex {
     pub(super) fn is_match(&self, pattern: &str, text: &str) -> bool {
         (self.run)(pattern, self.literals.as_ref(), text)
     }
+}
+
+/// Returns whether an expression without groups is valid and small, without trying the larger sizes.
+pub(crate) fn is_small_regex(pattern: &str) -> bool {
+    pattern.len() <= MAX_SMALL_REGEX_BYTES
+        && RegexBuilder::new(&format!(r"\A(?:{pattern})\z")).size_limit(MAX_SMALL_COMPILED_BYTES).build().is_ok()
 }
 
 struct Engines {

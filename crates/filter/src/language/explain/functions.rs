@@ -31,7 +31,7 @@ pub(super) fn check(condition: &Condition) -> Vec<String> {
                     found.extend(position("IN_POLYGON", &pair).or_else(|| polygon(check, pair[0])));
                 }
                 Step::Check(check) if check.kind == CheckKind::Matches => found.extend(regex(&check.text)),
-                Step::Check(check) if check.kind == CheckKind::Words => found.extend(ignored_symbol(&check.text)),
+                Step::Check(check) if check.kind == CheckKind::Words => found.extend(misread_term(&check.text)),
                 _ => {}
             }
         }
@@ -75,9 +75,13 @@ fn polygon(check: &Check, latitude: &[Step]) -> Option<String> {
     Some(format!("the polygon has the latitude {y}; each of its points has the longitude first, as in {y} {x}"))
 }
 
-/// Finds the first term such as `C++`, `#rust` or `flood%`, whose symbol the author probably meant to count.
-fn ignored_symbol(terms: &str) -> Option<String> {
+/// Finds the first term such as `C++`, `flood%` or `flood OR storm`, which is probably not meant as plain words.
+fn misread_term(terms: &str) -> Option<String> {
     terms.split(words::SEPARATOR).find_map(|term| {
+        if [" OR ", " AND ", " NOT ", ","].iter().any(|it| term.contains(it)) && !term.contains(char::is_numeric) {
+            let advice = "for alternatives write ('one', 'two'), and to require several, join their tests with AND";
+            return Some(format!("{} is one phrase; {advice}", string_literal(term)));
+        }
         let symbol = term.chars().find(|it| "+#@$%|?".contains(*it))?;
         Some(format!(
             "CONTAINS WORD reads the {symbol} in {} as a space; write 'word*' for the start of a word, ('one', 'two') \

@@ -108,7 +108,7 @@ impl Explanation {
 
     fn new(filter: &Filter, mentioned: BTreeSet<&str>, warnings: Vec<Warning>) -> Explanation {
         Explanation {
-            canonical: filter.to_string(),
+            canonical: format!("{filter:#}"),
             required: filter.required_attributes().iter().map(|attribute| attribute.to_string()).collect(),
             mentioned: mentioned.into_iter().map(str::to_owned).collect(),
             warnings,

@@ -2,7 +2,7 @@
 
 use super::Parser;
 use super::operand::{Operand, apply_test};
-use crate::formula::{Check, CheckKind, MAX_COMPILED_BYTES, Operation, Step, words};
+use crate::formula::{Check, CheckKind, MAX_COMPILED_BYTES, Operation, Step, is_small_regex, words};
 use crate::language::condition::Condition;
 use crate::language::error::ParseError;
 use crate::language::expression::Operator;
@@ -18,7 +18,7 @@ impl Parser<'_> {
         let span = self.token.span.clone();
         let text = self.string_or_parameter()?;
         if let Some((class, length)) = counted_class(&text)
-            && !Check::new(CheckKind::Matches, &text).is_ok_and(|check| !check.needs_encoding_4())
+            && !is_small_regex(&text)
         {
             let class = self.holds(Step::Check(Arc::new(class)), vec![subject.clone()])?;
             let length = apply_test(self.apply(Step::Apply(Operation::Length), vec![subject])?, length)?;
@@ -40,13 +40,11 @@ impl Parser<'_> {
     /// Parses `CONTAINS` and what follows it.
     pub(super) fn contains(&mut self, subject: Operand) -> Result<Condition, ParseError> {
         self.advance()?;
-        let is_before_terms = || self.source[self.token.span.end..].trim_start().starts_with(['\'', '"', '(', ':']);
-        if self.is_word("WORD") && is_before_terms() {
-            self.advance()?;
+        if self.accept_word("WORD")? {
             return self.words(subject);
         }
-        if ["WORDS", "PHRASE", "ANY"].iter().any(|word| self.is_word(word)) && is_before_terms() {
-            return Err(self.unexpected("WORD, as in CONTAINS WORD ('one', 'or another')"));
+        if ["WORDS", "PHRASE", "ANY"].iter().any(|word| self.is_word(word)) {
+            return Err(self.unexpected("WORD, as in CONTAINS WORD ('one', 'or another'), or a string in quotes"));
         }
         apply_test(subject, Operator::Contains(self.string_or_parameter()?))
     }

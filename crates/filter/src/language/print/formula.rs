@@ -1,6 +1,6 @@
 //! Prints formulas in infix notation, with only the necessary parentheses.
 
-use super::{Piece, attribute, literal, string_literal, value_set, written_out};
+use super::{Piece, attribute, literal, string_literal, value_set};
 use crate::formula::words::SEPARATOR;
 use crate::formula::{Check, CheckKind, ELEMENT, Formula, Index, Operation, Quantifier, Quantity, Step, array_name};
 use crate::{Class, FormulaTest};
@@ -85,7 +85,7 @@ fn quantifier(quantifier: &Quantifier) -> String {
         (Some(value), Quantity::Any) => format!("{value} IN {array}"),
         (Some(value), Quantity::All) => format!("{value} NOT IN {array}"),
         (None, quantity) => {
-            format!("{}({ELEMENT} IN {array} WHERE {})", quantity.name(), written_out(&quantifier.body))
+            format!("{}({ELEMENT} IN {array} WHERE {:#})", quantity.name(), quantifier.body)
         }
     }
 }

@@ -66,14 +66,11 @@ impl Piece {
 
 impl fmt::Display for Filter {
     /// Prints the canonical form. [`Filter::parse`] reads it back as an equal filter. A form that would exceed
-    /// the limits of a text is printed as `ENCODED '…'`.
+    /// the limits of a text is printed as `ENCODED '…'`, except with `{:#}`, which suits messages and stored digests.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&super::encoded::unless_readable(self, written_out(self)))
+        let written = Piece::any(self.conjunctions().iter().map(|one| conjunction(one, constraint)).collect()).text;
+        f.write_str(&if f.alternate() { written } else { super::encoded::unless_readable(self, written) })
     }
-}
-
-fn written_out(filter: &Filter) -> String {
-    Piece::any(filter.conjunctions().iter().map(|one| conjunction(one, constraint)).collect()).text
 }
 
 impl fmt::Display for Conjunction {

@@ -157,7 +157,7 @@ impl BoundFilter {
             all.warnings.push(Warning { kind: WarningKind::NeverTrue, message });
         }
         let required = filter.required_attributes().iter().map(ToString::to_string).collect();
-        Ok(Explanation { canonical: filter.to_string(), required, ..all })
+        Ok(Explanation { canonical: format!("{filter:#}"), required, ..all })
     }
 
     /// Returns the warnings that the filter may match fewer events than intended.

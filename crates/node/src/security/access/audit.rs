@@ -40,7 +40,7 @@ impl Audit {
         count.fetch_add(1, Ordering::Relaxed);
         let Some(times) = self.count_to_log(denial) else { return };
         let attributes = event.map(|event| event.attributes().map(|(name, _)| name).collect::<Vec<_>>().join(", "));
-        let filter = filter.map(|filter| filter.to_string().chars().take(MAX_FILTER_CHARS).collect::<String>());
+        let filter = filter.map(|filter| format!("{filter:#}").chars().take(MAX_FILTER_CHARS).collect::<String>());
         tracing::warn!(
             target: "enroute::audit",
             peer = &*denial.client,
