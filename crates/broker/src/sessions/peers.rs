@@ -5,7 +5,7 @@ use super::site::stays_at_site;
 use super::{Layers, SessionTimer, Sessions};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, SessionMessage};
+use crate::envelope::session::{Epoch, MERGES_SESSIONS, Packet, READS_WORDS, SessionMessage};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::{BrokerId, LinkId, Neighbour, Role, Time};
@@ -144,9 +144,9 @@ impl Peers {
         self.all.get(&peer).is_some_and(Peer::is_leaf)
     }
 
-    /// Whether a peer takes part in transfers. `None` until it has stated its capabilities.
-    pub(super) fn merges_sessions(&self, peer: BrokerId) -> Option<bool> {
-        self.all.get(&peer).filter(|peer| peer.is_synced).map(|peer| peer.capabilities & MERGES_SESSIONS != 0)
+    /// Whether a peer has a capability. `None` until it has stated them.
+    pub(super) fn supports(&self, peer: BrokerId, capability: u64) -> Option<bool> {
+        self.all.get(&peer).filter(|peer| peer.is_synced).map(|peer| peer.capabilities & capability != 0)
     }
 
     /// The core peers, or the parent, that can be asked now.
@@ -390,7 +390,7 @@ impl Sessions {
             if !self.peers.is_leaf(from) {
                 self.send_listings(from, lower);
             }
-            self.peers.send(from, &SessionMessage::SyncedWith(MERGES_SESSIONS));
+            self.peers.send(from, &SessionMessage::SyncedWith(MERGES_SESSIONS | READS_WORDS));
         }
         let Some(channel) = self.peers.channel(from) else { return };
         if channel.on_segment(&header, &data) || !was_up {

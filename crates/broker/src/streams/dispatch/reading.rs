@@ -73,7 +73,7 @@ impl Streams {
         }
         if proxy != origin.0 {
             if !is_same_offer(known, prompt) {
-                self.replays.note_answer(origin.0);
+                self.replays.note_new_offer(origin.0, net.cx.now);
             }
             self.roster.on_proxy_changed((origin.0, proxy), Some(prompt.incarnation), &mut self.journal, net);
             self.replays.fetch_for_replays(origin.0, base!(self), net);

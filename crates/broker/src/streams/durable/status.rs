@@ -35,7 +35,7 @@ impl Durables {
             let counts = self.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
             DurableSubscriptionStatus {
                 name: name.to_string(),
-                filter: it.filter.to_string(),
+                filter: format!("{:#}", it.filter),
                 waiting: it.waiting,
                 oldest_seconds: self.oldest_seconds(name, it, cx),
                 taken: counts.consumers > 0,

@@ -1,11 +1,11 @@
 //! Decides whether a replay has the events of a source that was unreachable.
 
-use super::{Key, Replays};
+use super::{Barrier, Key, Replays};
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::readers::Supply;
-use crate::{BrokerId, ClientId, Position};
+use crate::{BrokerId, ClientId, Position, Time};
 
 impl Replays {
     /// The state of a source for a replay, feed or relay of a core broker.
@@ -46,7 +46,18 @@ impl Replays {
         Some((key.clone(), self.replays[key].delivered))
     }
 
-    /// Notes that a leaf has answered a fetch, if only late, or has offered its stream again.
+    /// Gives a leaf that has found a new path the full time for its barriers again.
+    pub(crate) fn note_new_offer(&mut self, leaf: BrokerId, now: Time) {
+        self.note_answer(leaf);
+        for key in self.askers_of(leaf) {
+            let progress = self.replays.get_mut(&key).and_then(|replay| replay.sources.get_mut(&leaf));
+            if let Some(Barrier::Sent(at)) = progress.map(|it| &mut it.barrier) {
+                *at = now;
+            }
+        }
+    }
+
+    /// Notes that a leaf has answered a fetch, if only late.
     pub(crate) fn note_answer(&mut self, leaf: BrokerId) {
         self.overdue.remove(&leaf);
     }
