@@ -393,10 +393,13 @@ impl Sessions {
 
     fn abandon_transfer(&mut self, name: &Arc<str>, lower: &mut Layers) {
         // The events of the aftermath belong to the winner. They end with it, which is no loss.
-        if let Some(Transfer { progress: Progress::Covered { after, .. }, .. }) = self.transfers.by_name.get(name)
+        if let Some(Transfer { progress: Progress::Covered { after, by_source }, .. }) =
+            self.transfers.by_name.get(name)
+            && let Some(after) = by_source.values().try_fold(*after, |last, it| Some(last.max((*it)?)))
             && let Some(session) = lower.streams.journal.session(name)
         {
-            let ack = session.queue.iter().map(|(sequence, _)| *sequence).filter(|sequence| sequence > after).collect();
+            let ack =
+                session.queue.iter().map(|(sequence, _)| *sequence).filter(|sequence| *sequence > after).collect();
             self.apply(name, Step::Update, Change { ack, ..Change::default() }, None, lower);
         }
         self.end_transfer(name, lower);

@@ -64,9 +64,9 @@ struct Subscription {
     gaps: Vec<Gap>,
     /// If it starts with the oldest event: the moment of its creation or of that seek.
     backfill: Option<u64>,
-    /// The brokers that were retired then, each with the moment of its retirement.
+    /// The brokers that were retired then, each with the moment up to which all others had read it.
     retired: BTreeMap<usize, u64>,
-    /// The same for the brokers that have been retired since.
+    /// The brokers that have been retired since, each with the moment of its retirement.
     retired_later: BTreeMap<usize, u64>,
     /// Whether the oracle may not know all of its earlier deliveries, because a restore has brought it back.
     is_adopted: bool,
@@ -112,8 +112,10 @@ pub(crate) struct DurableOracle {
     long_ago: u64,
     /// The subscriptions with a pending deletion. They may survive if their broker crashes before the reply.
     ending: BTreeSet<DurableId>,
-    /// The retired brokers that have not rejoined a converged network, each with the moment of its retirement.
+    /// The retired brokers that have not rejoined a converged network, each with its entry in `joined`.
     retired: BTreeMap<usize, u64>,
+    /// The last convergence at which each broker had a path to all others.
+    joined: BTreeMap<usize, u64>,
 }
 
 impl DurableOracle {
@@ -250,7 +252,7 @@ impl DurableOracle {
 
     /// Notes the request to retire a broker, for whose history no backfill waits any longer.
     pub(crate) fn retire(&mut self, host: usize, moment: u64) {
-        self.retired.insert(host, moment);
+        self.retired.extend(self.joined.get_key_value(&host));
         for subscription in self.subscriptions.values_mut().filter(|it| it.backfill.is_some()) {
             subscription.retired_later.insert(host, moment);
         }
@@ -448,7 +450,10 @@ impl DurableOracle {
         min_cutoff_age: Duration,
         history: &mut History,
     ) {
-        self.retired.retain(|&source, _| !(0..logs.len()).all(|host| joins(source, host)));
+        for source in (0..logs.len()).filter(|source| (0..logs.len()).all(|host| joins(*source, host))) {
+            self.retired.remove(&source);
+            self.joined.insert(source, history.moment());
+        }
         let (at, moment) = self.recent;
         if now.since(at) > min_cutoff_age {
             (self.recent, self.long_ago) = ((now, history.moment()), moment);

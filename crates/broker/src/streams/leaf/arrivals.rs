@@ -14,7 +14,7 @@ use std::ops::Range;
 
 /// After an audit's request, this many further copies are listed. They may have been queued before the interest arrived.
 const QUEUED_COPIES: usize = 64;
-/// The most listed copies of a stream. A further one can cause a gap although it has arrived.
+/// The most listed copies of a stream. An earlier one can cause a gap although it has arrived.
 const MAX_LISTED: usize = 4_096;
 const MAX_SPANS: usize = 16;
 
@@ -97,8 +97,8 @@ impl Arrivals {
         self.queued_copies += usize::from(trust == Trust::Interest);
         let is_listed = trust == Trust::Nothing || trust == Trust::Interest && self.queued_copies <= QUEUED_COPIES;
         let is_in_listed = previous.as_ref().filter(|_| at <= after).map_or(is_listed, |span| span.is_listed);
-        if is_in_listed && self.listed.len() < MAX_LISTED {
-            self.listed.insert(at);
+        if is_in_listed && self.listed.insert(at) && self.listed.len() > MAX_LISTED {
+            self.listed.pop_first();
         }
         let span = Span { last: at, arrived_at: time, route, is_listed };
         match previous {

@@ -117,6 +117,10 @@ impl SessionStore {
     ) {
         let cx = &mut net.cx;
         let Some(inventory) = self.queues.inventories.get_mut(name) else { return };
+        // The superseded session still has the subscriptions that the client has removed since.
+        let current = journal.session(name).map(|session| session.subscriptions()).unwrap_or_default();
+        let filters = current.iter().filter_map(|(_, value)| value.filter.as_ref());
+        events.retain(|it| inventory.is_late(it, cx.now) || filters.clone().any(|filter| filter.matches(&it.event)));
         events.retain(|event| self.overlaps.admit(name, event.id, cx.now) && !inventory.events.contains_key(&event.id));
         inventory.is_unsorted |= events.iter().any(|event| inventory.is_late(event, cx.now));
         let (mut positions, mut bodies) = (Vec::new(), Vec::new());
