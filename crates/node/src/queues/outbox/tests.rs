@@ -145,7 +145,9 @@ fn a_shared_event_counts_once() {
 #[test]
 fn a_blocking_client_above_the_ceiling_keeps_its_events_while_it_may_block() {
     let (budget, outboxes) = with_budget::<5>(SlowSubscriber::PushBack);
-    outboxes.iter().for_each(|it| fill(it, MIB * 9 / 10));
+    for outbox in &outboxes {
+        fill(outbox, MIB * 9 / 10);
+    }
     budget.review(outboxes.iter());
     assert_eq!(outboxes[0].deliver(&delivery(0)).outcome, PushOutcome::PushBack);
     outboxes[1].state.lock().backpressure = Instant::now().checked_sub(MAX_BLOCK_TIME);
@@ -156,7 +158,9 @@ fn a_blocking_client_above_the_ceiling_keeps_its_events_while_it_may_block() {
 #[test]
 fn writers_are_woken_earlier_under_a_ceiling() {
     let (budget, [outbox, stalled @ ..]) = with_budget::<7>(SlowSubscriber::DropNewest);
-    stalled.iter().for_each(|it| fill(it, MIB));
+    for other in &stalled {
+        fill(other, MIB);
+    }
     assert!(budget.needs_review());
     budget.review(stalled.iter());
     outbox.add_credit(1_000);
