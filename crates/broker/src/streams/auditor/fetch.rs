@@ -4,7 +4,7 @@ use super::narrow::Narrow;
 use super::{Audit, Auditor, MAX_AWAITED_AGE, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
-use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher};
 use crate::streams::pacing::Pacer;
@@ -178,7 +178,9 @@ impl Auditor {
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
         let is_match = event.filter(|_| !fetch.received.contains(&part.at)).is_some_and(|event| match &fetch.narrow {
-            Some(narrow) => narrow.accepts(part.at, &event, part.age.saturating_add(fetch.downtime), net.cx.now),
+            Some(narrow) => {
+                narrow.accepts(part.at, &event, Age { running: part.age, downtime: fetch.downtime }, net.cx.now)
+            }
             None => fetch.audit.filter.may_match(&event),
         });
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);

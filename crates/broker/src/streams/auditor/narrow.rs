@@ -1,7 +1,7 @@
 //! The test of a narrowed audit, which finds only the events for which a plain subscriber still needs a gap.
 
 use crate::common::{MAX_COVER_BYTES, PeerFilter, cover};
-use crate::envelope::{FeedStart, Reported};
+use crate::envelope::{Age, FeedStart, Reported};
 use crate::{Position, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -34,10 +34,12 @@ pub(super) struct Narrow {
 }
 
 impl Narrow {
-    pub(super) fn accepts(&self, at: Position, event: &Event, age: Duration, now: Time) -> bool {
-        let age_at = |time| age.saturating_sub(now.since(time));
+    pub(super) fn accepts(&self, at: Position, event: &Event, age: Age, now: Time) -> bool {
         let PlainFilters { starts, received_at, .. } = &*self.filters;
-        let is_reported = at <= self.reported.until && self.reported.age < age_at(self.received_at);
-        !is_reported && starts.iter().any(|(start, filter)| age_at(*received_at) <= *start && filter.may_match(event))
+        let is_reported =
+            at <= self.reported.until && self.reported.age < age.total().saturating_sub(now.since(self.received_at));
+        // A wall clock measures the downtime, and must not move an event to before its subscription.
+        let least_age = age.running.saturating_sub(now.since(*received_at));
+        !is_reported && starts.iter().any(|(start, filter)| least_age <= *start && filter.may_match(event))
     }
 }

@@ -109,9 +109,9 @@ impl Streams {
     }
 
     /// Records a copy for the audits and the retrieval.
-    fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, local: &Recipients, net: &Network) {
+    fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, net: &Network) {
         if self.leaf_streams.note_arrival(id, stream, passage, net) && stream == Stream::Durable {
-            self.retrieval.on_hole(id, &local.clients, &net.cx);
+            self.retrieval.on_hole(id, &net.cx);
         }
     }
 
@@ -127,7 +127,7 @@ impl Streams {
     ) {
         let chain = self.leaf_streams.chain_after((id.origin, stream), previous);
         let passage = Passage { from: Some(link), chain: Some(chain), ..Passage::of(stream) };
-        self.note_arrival(id, stream, passage, local, net);
+        self.note_arrival(id, stream, passage, net);
         if self.leaf_streams.accept_in_transit(id, stream, previous, net) {
             self.deliver_at_leaf(id, event, passage, local, net);
         } else {
@@ -147,7 +147,7 @@ impl Streams {
     ) {
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         let passage = Passage { chain, ..Passage::of(stream) };
-        self.note_arrival(id, stream, passage, local, net);
+        self.note_arrival(id, stream, passage, net);
         let is_new = self.leaf_streams.accept_from_parent(id, stream, event.is_some(), &mut net.cx);
         let is_allowed =
             |event: &Event| stream == Stream::Durable || net.interest.is_authorized(id.origin, event, &mut net.cx);

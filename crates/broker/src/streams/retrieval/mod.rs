@@ -180,9 +180,9 @@ impl Retrieval {
         self.wake(cx);
     }
 
-    /// Handles a copy before which others of its source may still be missing.
-    pub(super) fn on_hole(&mut self, id: EventId, clients: &Clients, cx: &Context) {
-        if clients.retrieving().next().is_some() && self.holes.len() < cx.config.brokers {
+    /// Handles a copy before which others of its source may still be missing. Those can reach a later subscription too.
+    pub(super) fn on_hole(&mut self, id: EventId, cx: &Context) {
+        if self.holes.len() < cx.config.brokers {
             self.holes.insert(id.origin, id.into());
             self.path.joined.remove(&id.origin);
         }
