@@ -38,7 +38,8 @@ impl Replays {
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
         let is_overdue = self.is_overdue(source, &net.cx);
-        let replay = self.replays.get_mut(key).filter(|it| it.target != Target::RollCall);
+        // A replay that has caught up has reported the source already, and sends no further barrier.
+        let replay = self.replays.get_mut(key).filter(|it| it.target != Target::RollCall && !it.is_caught_up);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source))
             && progress.barrier.has_expired(source, is_overdue, net)
         {
