@@ -24,7 +24,7 @@
 //!    replay by time. No wall clock excuses anything for a durable subscription.
 //! 6. A leaf's core broker was cut off from a source before it had heard of the stream, and the leaf left it more than
 //!    15 s after the event. Neither knows of that source, and the source does not know the leaf's plain subscriptions.
-//! 7. A subscription has started in the past while a source was retired. Nobody expected that source to return.
+//! 7. A subscription has started in the past while a source was retired. No broker expected that source to return.
 //!
 //! A restore or a lost tail also takes acknowledgements and producers' sequence numbers with it. The oracle accepts a
 //! redelivery only if its acknowledgement was in the lost part of the log, and lets a producer resume after the last

@@ -62,10 +62,10 @@ pub struct Search {
     pub sets: Vec<StringSet>,
 }
 
-/// What the [`searches`] of a conjunction say about one of its tests.
+/// The extent to which the [`searches`] of a conjunction decide one of its tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Searched {
-    /// Nothing.
+    /// They do not depend on the test.
     No,
     /// An event that fails them fails the conjunction. For the others, the test has to be evaluated.
     Partly,

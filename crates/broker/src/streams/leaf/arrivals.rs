@@ -38,7 +38,7 @@ pub(super) struct Arrival {
     pub(super) horizon: Time,
 }
 
-/// What a copy shows about the earlier events of its source.
+/// The evidence that a copy gives about the earlier events of its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
     /// The source may have lacked the interest.
