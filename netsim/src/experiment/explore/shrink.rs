@@ -1,6 +1,7 @@
 //! Shrinks a failing schedule while it keeps the same violation.
 
-use crate::{Scenario, Step};
+use crate::{Scenario, Step, StepExt};
+use enroute_broker::RetentionPolicy;
 use std::collections::BTreeSet;
 
 /// Shrinks a scenario as long as `fails` holds for the remainder, in at most `tries` runs.
@@ -75,11 +76,23 @@ fn is_for_settling(steps: &[Step], place: usize) -> bool {
     }
 }
 
+/// Whether a step lifts the limit of a full log. Without it, events would wait for ever and look lost.
+fn frees_log(steps: &[Step], place: usize) -> bool {
+    let Some(StepExt::SetRetention { broker: own, .. }) = steps[place].extension() else { return false };
+    let was_full = steps[..place].iter().rev().find_map(|step| match step.extension() {
+        Some(StepExt::SetRetention { broker, segments, policy, .. }) if broker == own => {
+            Some(segments.is_some() && policy == RetentionPolicy::Refuse)
+        }
+        _ => None,
+    });
+    was_full == Some(true)
+}
+
 /// The indices of the removable steps, including the final publications and the last check.
 fn steps(scenario: &Scenario) -> Vec<usize> {
     let tail = tail(scenario);
     let may = |&place: &usize| match place < tail {
-        true => !is_for_settling(&scenario.steps, place),
+        true => !is_for_settling(&scenario.steps, place) && !frees_log(&scenario.steps, place),
         false => matches!(scenario.steps[place], Step::Publish { .. }),
     };
     let mut places: Vec<usize> = (0..scenario.steps.len()).filter(may).collect();
