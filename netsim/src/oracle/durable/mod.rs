@@ -250,10 +250,11 @@ impl DurableOracle {
         }
     }
 
-    /// Notes the request to retire a broker, for whose history no backfill waits any longer.
+    /// Notes the request to retire a broker, for whose history no backfill waits any longer. Any subscription may have
+    /// one, because a crash can hide its confirmation.
     pub(crate) fn retire(&mut self, host: usize, moment: u64) {
         self.retired.extend(self.joined.get_key_value(&host));
-        for subscription in self.subscriptions.values_mut().filter(|it| it.backfill.is_some()) {
+        for subscription in self.subscriptions.values_mut() {
             subscription.retired_later.insert(host, moment);
         }
     }
