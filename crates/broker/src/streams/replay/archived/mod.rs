@@ -20,7 +20,7 @@ use super::{Key, Progress, Replay, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::envelope::reserved::RETAINED_CLIENT;
-use crate::envelope::{ArchiveEntry, EntryKind, Stream, is_same_run};
+use crate::envelope::{ArchiveEntry, EntryKind, LostRange, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
@@ -68,6 +68,8 @@ enum Phase {
 enum Detachment {
     /// The archive lacks some of its events.
     Incomplete,
+    /// The source had deleted some of its events before they could be archived.
+    Deleted,
     /// The source is only faster, so its absence is no loss.
     Shortcut,
 }
@@ -252,6 +254,9 @@ impl Replays {
         if kind == EntryKind::Missing || kind == EntryKind::Gap(None) && previous < progress.offset {
             if reading.detach(source) {
                 progress.offset = progress.offset.max(previous);
+                if via.is_none() {
+                    reading.detached.insert(source, Detachment::Deleted);
+                }
             }
             replay.sources.insert(source, Progress { is_live: false, ..progress });
             self.update_askers(key);
@@ -268,10 +273,15 @@ impl Replays {
         if has_hole && (is_awaited || kind == EntryKind::Unreachable) || is_detached && is_awaited && !is_feed {
             return;
         }
-        reading.detached.remove(&source);
+        let detachment = reading.detached.remove(&source);
         self.mark_before(key, source, base, net);
         if has_hole {
-            self.report_gap(key, progress.offset, event_id(source, previous), None, age.running, net);
+            // A subscription from the start ignores a source's retention, but this source may still have the events.
+            let may_remain = detachment == Some(Detachment::Incomplete) && !base.journal.is_retired(source);
+            let lost = may_remain.then_some(LostRange { after: progress.offset, until: previous });
+            let until = event_id(source, previous);
+            self.note_backfill_gap(key.0, until, lost.map(|it| it.to_gap(source)), age.running, &net.cx);
+            self.report_gap(key, progress.offset, until, lost, age.running, net);
         }
         let (before, id) = (progress.offset.max(previous), event_id(source, at));
         (progress.offset, progress.is_before_window) = (at, false);
