@@ -1,7 +1,7 @@
 //! The **aftermath** of a transfer is the time in which events from before it can still reach the superseded session.
 //!
 //! Such an event can look new, because an age omits the time in transit and a live event has none. The session therefore
-//! passes the first new events on as well. It ends after two **rounds**, in each of which every expected broker has been
+//! passes new events on as well. It ends after two **rounds**, in each of which every expected broker has been
 //! present and has sent all that it had. The pause lets this broker learn of the sources behind a returning one.
 
 use crate::Time;
@@ -11,8 +11,6 @@ use crate::streams::{RETIREMENT_TIME, Streams};
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(600);
-/// A leaf pushes events without their ages only from its memory, and even the slowest uplink empties that in this time.
-const MAX_UPLOAD_TIME: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
 pub(super) struct Aftermath {
@@ -62,7 +60,6 @@ impl Aftermath {
         }
         // An event that has crossed no uplink cannot have been in transit for long.
         let may_have_waited = source != net.cx.identity.id && net.router.topology().link_state(source).is_none();
-        let unstated = if may_have_waited { MAX_UPLOAD_TIME } else { PAUSE };
-        elapsed < event.age.saturating_add(unstated)
+        may_have_waited || elapsed < event.age.saturating_add(PAUSE)
     }
 }
