@@ -174,6 +174,20 @@ fn a_deposed_leader_does_not_report_the_events_of_its_successor_as_lost() {
 }
 
 #[test]
+fn a_replay_does_not_catch_up_with_a_deposed_leader() {
+    for (is_deposed, is_local) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut world, [set, other]) = pair();
+        fill(&mut world, set);
+        world.disks.get_mut(&set).unwrap().is_full = is_deposed;
+        let broker = if is_local { set } else { other };
+        world.command(broker, ASKER, replay_command(60 * SECOND, Vec::new()));
+        world.advance(15 * SECOND);
+        let inbox = &world.inboxes[&(broker, ClientId(ASKER))];
+        assert_eq!((inbox.durable.len(), inbox.caught_up.is_empty()), (2, is_deposed));
+    }
+}
+
+#[test]
 fn a_jump_waits_until_its_incarnation_is_stored() {
     for is_deposed in [false, true] {
         let (mut world, [set, other]) = pair();

@@ -10,6 +10,7 @@
 //! 3. The answer to a lookup, and the steps of a claim on a stored session.
 //! 4. The report that a reader's position or trail is unknown, because the successor may have written it.
 //! 5. A jump to a higher incarnation, which would displace the successor.
+//! 6. The report that a replay has all events of this log, because the successor may have acknowledged more.
 //!
 //! No rule depends on a clock. A broker that is not replicated appends no fences.
 

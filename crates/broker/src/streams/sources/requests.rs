@@ -21,7 +21,11 @@ impl Sources {
     /// The response to a request, if it is paused or waits for the log or for a leaf broker.
     pub(super) fn find_response(&mut self, to: BrokerId, origin: Origin, request: Request) -> Option<&mut Response> {
         let paused = self.paused.get_mut(&(to, origin.1)).and_then(|paused| paused.get_mut(&flow_of(origin, request)));
-        let mut all = paused.into_iter().chain(self.reads.values_mut()).chain(self.leaf_fetches.waiting(origin));
+        let mut all = paused
+            .into_iter()
+            .chain(self.reads.values_mut())
+            .chain(&mut self.fenced)
+            .chain(self.leaf_fetches.waiting(origin));
         all.find(|response| response.answers(to, origin, request))
     }
 

@@ -55,7 +55,7 @@ pub(crate) struct Response {
     pub(super) skips_unwanted: bool,
     /// At a proxy: whether the leaf has responded with all the events that it had.
     pub(super) has_leaf_head: bool,
-    /// At a replicated broker: whether a fence has shown that no successor wrote the reader's position.
+    /// At a replicated broker: whether a fence has shown that it had no successor when the fetch arrived.
     pub(super) is_past_fence: bool,
 }
 
@@ -239,7 +239,8 @@ impl Sources {
         } else if self.streams[origin].is_partial {
             return self.fetch_from_leaf(response, since.unwrap_or_default(), outlets, net);
         } else if since.is_none() && is_own {
-            if self.fence_response(&response, outlets.journal, &mut net.cx) {
+            let may_follow_successor = response.at.incarnation > net.cx.identity.incarnation;
+            if may_follow_successor && self.fence_response(&response, outlets.journal, &mut net.cx) {
                 return;
             }
             self.skip_lost_positions(&mut response, outlets, net);
@@ -473,6 +474,14 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
+        let completes_replay = status == FetchStatus::CaughtUp
+            && response.filter.is_some()
+            && response.origin == net.cx.own_stream(Stream::Durable)
+            && response.at != Position::default()
+            && !response.is_barrier();
+        if completes_replay && self.fence_response(response, outlets.journal, &mut net.cx) {
+            return;
+        }
         self.send_position(response, status, outlets, net);
         if response.filter.is_some() {
             return;

@@ -90,9 +90,9 @@ impl Sources {
         self.release((to, stream), outlets, net);
     }
 
-    /// Queues a response behind a fence if its reader has a position from a later incarnation. Returns whether it did.
+    /// Queues a response behind a fence if it has passed none, and the broker needs one. Returns whether it waits.
     pub(super) fn fence_response(&mut self, response: &Response, journal: &mut Journal, cx: &mut Context) -> bool {
-        if response.is_past_fence || response.at.incarnation <= cx.identity.incarnation {
+        if response.is_past_fence {
             return false;
         }
         match journal.queue_after_fence(OnCommit::Respond, cx) {
