@@ -1,6 +1,7 @@
 //! While a superseded session passes its events on, its heir receives most of them twice: from that session, and from
 //! their sources. The heir takes the first copy. Forgetting an id can only repeat an event.
 
+use crate::streams::journal::RETIREMENT_TIME;
 use crate::{EventId, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 /// The most ids that are remembered for all sessions together.
 const MAX_IDS: usize = 65_536;
 /// A session keeps its ids for this long after the last transfer's circuit, because that transfer may continue.
-const LINGER_TIME: Duration = Duration::from_secs(86_400);
+const LINGER_TIME: Duration = RETIREMENT_TIME.saturating_add(Duration::from_secs(86_400));
 
 /// The recent events of the sessions that inherit from others.
 #[derive(Debug, Default)]
