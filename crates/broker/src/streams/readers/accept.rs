@@ -111,7 +111,8 @@ impl Readers {
         let before = cursor.prompted_in;
         cursor.prompted_in = before.max(prompt.incarnation);
         // A restored source may repeat its incarnation. A former proxy may repeat its prompt, which means nothing.
-        let is_other_run = !is_same_run(prompt, cursor.prompt) && (proxy == origin.0 || cursor.proxy.is_none());
+        let is_other_run =
+            !is_same_run(prompt, cursor.prompt) && (proxy == origin.0 || cursor.proxy.is_none_or(|it| it == proxy));
         let is_lower = prompt.incarnation < cursor.prompt.incarnation || prompt < cursor.prompt && is_other_run;
         if is_lower && present.is_none_or(|it| it == prompt.incarnation) {
             // No link state confirms the incarnation of a leaf broker.
