@@ -359,7 +359,10 @@ fn awaited_brokers(journal: &Journal, net: &Network) -> BTreeMap<BrokerId, Time>
     awaited.extend(net.router.failing_over(&net.cx));
     let until = net.cx.started_at + FAILOVER_TIMEOUT;
     if journal.is_fenced(&net.cx) && net.cx.now < until {
-        awaited.extend(journal.absent_homes(net).into_iter().map(|home| (home, until)));
+        for home in journal.absent_homes(net) {
+            // A failover of that home has begun after this start, and is awaited for longer.
+            awaited.entry(home).or_insert(until);
+        }
     }
     awaited
 }
