@@ -34,9 +34,13 @@ impl World {
         if gone.is_empty() {
             return;
         }
+        let recent: Vec<BrokerId> = self.hosts.iter().map(|it| it.id).filter(|&it| !self.is_past_grace(it)).collect();
         for host in 0..self.hosts.len() {
             let Some(core) = &mut self.hosts[host].core else { continue };
             let (status, [held, told]) = (core.status(), core.interest_held_and_told());
+            // The status omits a retired broker, whose filters stay until its grace period ends.
+            let is_listed = |id: String| id == status.id || status.brokers.iter().any(|it| it.id == id);
+            let has_unlisted = recent.iter().any(|&it| core.link_state(it).is_some() && !is_listed(it.to_string()));
             let known = status.brokers.iter().fold([0, 0], |sum, it| [sum[0] + it.interest, sum[1] + it.announced]);
             let name = self.hosts[host].name.clone();
             for broker in status.brokers.iter().filter(|broker| gone.contains(&broker.id)) {
@@ -45,7 +49,7 @@ impl World {
                     broker.peer_id
                 ));
             }
-            if [held, told] != known {
+            if [held, told] != known && !has_unlisted {
                 self.complain(format!(
                     "{name} holds {held} filters and announces {told}, but its known brokers account for {known:?}"
                 ));
@@ -89,10 +93,10 @@ impl World {
 
     /// Checks a broker whose connection was closed as a duplicate. If the other connection is intact, the broker must
     /// have it.
-    pub(crate) fn check_duplicate_close(&mut self, edge: usize, side: usize) {
+    pub(crate) fn check_duplicate_close(&mut self, edge: usize, side: usize, closed_at: Time) {
         let [host, other] = [side, 1 - side].map(|side| self.net.edges[edge].hosts[side]);
-        let mut whole = self.net.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
-        let is_kept = whole.any(|connection| connection.ends[1 - side].state == EndState::Up);
+        let whole = self.net.connections.values().filter(|it| it.edge == edge && it.broken.is_none());
+        let is_kept = whole.map(|it| &it.ends[1 - side]).any(|end| end.state == EndState::Up && end.up_at <= closed_at);
         let link = self.hosts[host].core.as_ref().and_then(|core| core.link_nonce(self.hosts[other].id));
         // A neighbour may refuse the new connection of a broker that has gone back to an earlier incarnation.
         let has_regressed = [host, other].iter().any(|&end| self.hosts[end].has_regressed);

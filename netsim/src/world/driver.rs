@@ -318,7 +318,7 @@ impl World {
         self.check_link_stays_up(self.net.connections[&number].edge, &reason);
         let again = !matches!(reason, CloseReason::Duplicate | CloseReason::Oneself);
         if let Some(connection) = self.net.connections.get_mut(&number) {
-            connection.ends[side].is_duplicate = reason == CloseReason::Duplicate;
+            connection.ends[side].duplicate_at = (reason == CloseReason::Duplicate).then_some(self.now);
         }
         self.close_end(number, side, again);
     }

@@ -282,7 +282,7 @@ impl World {
             return;
         }
         let edge = connection.edge;
-        let (state, is_duplicate) = (connection.ends[side].state, connection.ends[1 - side].is_duplicate);
+        let (state, duplicate_at) = (connection.ends[side].state, connection.ends[1 - side].duplicate_at);
         if state != EndState::Closed {
             connection.ends[side].state = EndState::Gone;
         }
@@ -292,8 +292,8 @@ impl World {
         let host = self.net.edges[edge].hosts[side];
         if state == EndState::Up {
             self.feed(host, Input::LinkDown { link: Connection::link(number, side), unsent: Vec::new() });
-            if is_duplicate {
-                self.check_duplicate_close(edge, side);
+            if let Some(closed_at) = duplicate_at {
+                self.check_duplicate_close(edge, side, closed_at);
             }
             self.redial(edge, side);
         }

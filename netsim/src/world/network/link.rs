@@ -207,15 +207,15 @@ pub(crate) struct End {
     pub(crate) state: EndState,
     /// The time at which it comes up. Nothing arrives earlier.
     pub(crate) up_at: Time,
-    /// Whether its broker has closed it as a duplicate of another connection.
-    pub(crate) is_duplicate: bool,
+    /// The time at which its broker has closed it as a duplicate of another connection.
+    pub(crate) duplicate_at: Option<Time>,
     pub(crate) control: Pipe<Message>,
     pub(crate) events: Pipe<EventFrame>,
 }
 
 impl End {
     pub(crate) fn new(up_at: Time) -> End {
-        End { state: EndState::Opening, up_at, is_duplicate: false, control: Pipe::default(), events: Pipe::default() }
+        End { state: EndState::Opening, up_at, duplicate_at: None, control: Pipe::default(), events: Pipe::default() }
     }
 
     /// The time until both send queues are empty.
