@@ -304,6 +304,21 @@ fn a_successor_waits_for_the_homes_that_its_log_remembers() {
 }
 
 #[test]
+fn a_successor_waits_for_the_whole_failover_of_another_home() {
+    let mut world = World::new();
+    let [set, home] = ["set", "home"].map(|name| world.start_replicated(name));
+    world.link(set, home);
+    world.subscribe_durably(home, CONSUMER);
+    world.advance(8 * SECOND);
+    world.kill(home);
+    let request = find(&mut world, set);
+    world.advance(7 * SECOND);
+    world.start("home");
+    world.link(set, home);
+    assert_eq!(home_in(&world.answer(set, ASKER, request)), Some("home"));
+}
+
+#[test]
 fn concurrent_lookups_agree_on_one_home_although_a_fence_delays_an_answer() {
     for first in ["a", "b", "c", "d"] {
         for lead_us in (0..30_000).step_by(500) {
