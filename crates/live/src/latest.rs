@@ -176,6 +176,17 @@ impl Latest {
         }
     }
 
+    /// Forgets the deletions from before a time, while the table is more than half full. The other half is for the events
+    /// that arrive after a restart, before that time is known again.
+    pub(crate) fn forget_deletions(&mut self, before: i64, options: &TableOptions) {
+        while (self.rows.len() + self.tombstones.len() > options.max_rows / 2 || self.bytes() > options.max_bytes / 2)
+            && let Some(oldest) = self.tombstones.oldest()
+            && self.tombstones.find(oldest.as_bytes()).is_some_and(|(_, it)| it.published < before)
+        {
+            self.remove(oldest.as_bytes(), LeaveReason::Expired);
+        }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.rows.bytes() + self.tombstones.bytes()
     }

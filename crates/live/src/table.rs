@@ -19,6 +19,8 @@ use std::time::Duration;
 const MIN_VIEW_BYTES: usize = 256 << 20;
 /// A full table forgets a reader that has not asked for this long. That costs the reader a snapshot.
 const MIN_IDLE_TIME: Duration = Duration::from_secs(60);
+/// A deletion is kept until the table has all events of this period after it, in which a publisher may repeat older ones.
+const DELETION_HORIZON: Duration = Duration::from_secs(7 * 86_400);
 
 /// The number of events whose rows are loaded together.
 const PREFETCHED_EVENTS: usize = 32;
@@ -62,6 +64,8 @@ pub struct Table {
     key_buffer: Vec<u8>,
     /// The blocks of a stored table, and its broker's age at the table's start.
     stored: Option<(Blocks, i64)>,
+    /// The time before which all published events have arrived, if that is known.
+    complete_until: Option<i64>,
 }
 
 impl Table {
@@ -82,6 +86,7 @@ impl Table {
             events: 0,
             key_buffer: Vec::new(),
             stored: None,
+            complete_until: None,
             options,
         }
     }
@@ -141,6 +146,9 @@ impl Table {
     }
 
     fn make_room(&mut self) {
+        if let Some(time) = self.complete_until {
+            self.contents.latest.forget_deletions(time.saturating_sub(span(DELETION_HORIZON)), &self.options);
+        }
         if self.contents.latest.is_overfull(&self.options) {
             self.expire();
             self.contents.latest.evict(&self.options);
@@ -361,6 +369,12 @@ impl Table {
         if let Some((blocks, _)) = &mut self.stored {
             blocks.set_delays(sources, millis(now));
         }
+    }
+
+    /// Records that the table has taken in all events of this age and older, so that it may forget old deletions.
+    pub fn set_lag(&mut self, lag: Duration) {
+        self.complete_until = Some(span(self.contents.now) - span(lag));
+        self.make_room();
     }
 
     /// Whether some row has come from another broker than this one.

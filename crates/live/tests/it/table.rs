@@ -418,6 +418,23 @@ fn unrelated_topics_displace_no_deleted_key_also_after_a_restart() {
 }
 
 #[test]
+fn a_deletion_is_forgotten_silently_only_if_no_older_event_can_arrive() {
+    const DAY: u64 = 86_400;
+    for (lag_days, is_reported) in [(0, false), (22, false), (24, true)] {
+        let options = || options().max_rows(2).delete_when("gone".parse().unwrap());
+        let mut pair = stored(options(), &[], None);
+        pair.put_from(1, 30 * DAY, r#"{"k":1,"gone":true}"#);
+        pair.table.set_lag(Duration::from_secs(lag_days * DAY));
+        pair.put_from(2, 31 * DAY, r#"{"k":1}"#);
+        assert_eq!(pair.table.stats().rows, 0, "a table with room keeps the deletion");
+        pair.put(r#"{"k":2}"#);
+        let mut restarted = stored(options(), &pair.table.take_blocks(), None);
+        restarted.put(r#"{"k":3}"#);
+        assert_eq!(restarted.changes_after(0).contains(&Change::Warning(Warning::ForgottenDeletions)), is_reported);
+    }
+}
+
+#[test]
 fn forgotten_deletions_are_reported_until_they_are_accepted() {
     let options = || options().max_rows(1).delete_when("gone".parse().unwrap());
     let mut pair = stored(options(), &[], None);

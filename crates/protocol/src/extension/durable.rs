@@ -180,6 +180,10 @@ pub struct DurableInfo {
     pub filters: Option<u64>,
     /// The number of sources that were reported as unreachable, and whose events have not arrived yet.
     pub delayed_sources: u64,
+    /// The age of the oldest event that may still reach the broker, if that is known. Only a stored table is told.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_lag: Option<Duration>,
 }
 
 /// One page of a broker's durable subscriptions.

@@ -87,6 +87,14 @@ struct Recovery {
     backlog: u64,
 }
 
+/// The broker's [lag](DurableInfo::source_lag), which holds for the table after the backlog of that moment.
+struct Lag {
+    length: Duration,
+    asked_at: Instant,
+    /// The events that are left of that backlog.
+    backlog: u64,
+}
+
 pub(super) struct StoredFeed {
     store: Store,
     /// The filter of the subscription, without the marked clearings.
@@ -116,6 +124,7 @@ pub(super) struct StoredFeed {
     delays: u64,
     /// Set once the broker has the events of some of them.
     recovery: Option<Recovery>,
+    lag: Option<Lag>,
     is_full: bool,
 }
 
@@ -177,6 +186,7 @@ impl StoredFeed {
             counted_gaps: 0,
             delays: 0,
             recovery: None,
+            lag: None,
             is_full: false,
         };
         Ok((feed, is_new))
@@ -208,6 +218,9 @@ impl StoredFeed {
         if let Some(recovery) = &mut self.recovery {
             recovery.backlog = recovery.backlog.saturating_sub(1);
         }
+        if let Some(lag) = &mut self.lag {
+            lag.backlog = lag.backlog.saturating_sub(1);
+        }
         self.unacked_bytes += delivery.event.as_bytes().len();
         self.events.push((delivery.id, delivery.event, age));
     }
@@ -231,6 +244,9 @@ impl StoredFeed {
     /// Saves a table that has taken in the events, if that is due.
     pub(super) fn update(&mut self, table: &mut Table, session_gaps: u64) {
         self.session_gaps = session_gaps;
+        if let Some(lag) = self.lag.take_if(|it| it.backlog == 0) {
+            table.set_lag(lag.length.saturating_add(lag.asked_at.elapsed()));
+        }
         if self.until_save(table) == Some(Duration::ZERO) {
             self.save(table);
         }
@@ -250,6 +266,7 @@ impl StoredFeed {
             self.scope = scope.clone();
             // The next consumer gets the same events again, together with those that only its filter matches.
             (self.consumer, self.unacked, self.backlog) = (None, None, u64::MAX);
+            self.lag = None;
         }
         // The table is ready only after a save that covers its backlog, because that save may widen the scope.
         self.backlog_at_save = self.backlog;
@@ -270,10 +287,18 @@ impl StoredFeed {
         }
     }
 
+    fn update_lag(&mut self, info: &DurableInfo) {
+        let is_behind = info.is_backfilling || info.is_catching_up || info.delayed_sources > 0;
+        if !is_behind && (self.lag.is_none() || info.waiting == 0) {
+            self.lag = info.source_lag.map(|length| Lag { length, asked_at: self.last_save, backlog: info.waiting });
+        }
+    }
+
     fn on_saved(&mut self, Saved { info, is_full, consumer }: Saved, table: &mut Table) {
         self.saving = None;
         self.consumer = consumer.or(self.consumer.take());
         self.update_delays(&info);
+        self.update_lag(&info);
         table.set_delays(self.delays, UNIX_EPOCH.elapsed().unwrap_or_default());
         table.set_gaps(info.gaps, UNIX_EPOCH.elapsed().unwrap_or_default());
         match is_full.filter(|is_full| std::mem::replace(&mut self.is_full, *is_full) != *is_full) {

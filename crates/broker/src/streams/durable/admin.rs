@@ -133,6 +133,9 @@ impl Durables {
                     self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
                 info.is_catching_up = lower.is_catching_up(net);
                 info.is_backfilling |= self.is_backfill_behind(&name, lower, net);
+                if self.clients.get(&client).is_some_and(|it| it.state.is_some()) {
+                    info.source_lag = lower.readers.source_lag(lower.sources, lower.journal, net);
+                }
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);
             }
             DurableCommand::Update { filter, options, change } => {

@@ -10,6 +10,7 @@ use crate::streams::journal::{Journal, is_retired};
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 impl Readers {
     /// The known sources of durable events.
@@ -103,6 +104,26 @@ impl Readers {
             origin.1 == Stream::Durable && (is_fetching || sources.expects_delayed_events(*origin, net.cx.now))
         };
         self.cursors.iter().any(is_behind)
+    }
+
+    /// The age of the oldest durable event that may still arrive. An absent broker counts until an operator retires it.
+    /// Returns `None` if a source may have a backlog of any age, and at a leaf, which has no roster.
+    pub(crate) fn source_lag(&self, sources: &Sources, journal: &Journal, net: &Network) -> Option<Duration> {
+        let (ledger, cx) = (journal.ledger(), &net.cx);
+        if cx.config.leaf || net.interest.may_discover_sources(&net.router, cx) {
+            return None;
+        }
+        let listed = ledger.roster.values().filter(|it| !it.entry.is_transient).map(|it| it.entry.id);
+        let mut lag = Duration::ZERO;
+        for source in listed.chain(ledger.sources.keys().copied()) {
+            let origin = (source, Stream::Durable);
+            if !journal.is_retired(source) && !self.is_current(origin, sources, journal, net) {
+                // It may have run offline since its goodbye, also while this broker was down.
+                let record = journal.roster_record(source).filter(|_| self.is_drained(origin, journal, cx))?;
+                lag = lag.max(record.age(cx).saturating_add(ledger.downtime));
+            }
+        }
+        Some(lag)
     }
 
     /// The known sources whose durable events may not all have arrived. `None` while the sources are not known.

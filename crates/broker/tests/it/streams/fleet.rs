@@ -423,3 +423,28 @@ fn a_replay_gets_a_delayed_reliable_event_only_if_that_is_newer() {
     received.sort_unstable();
     assert_eq!(received, [1, 3]);
 }
+
+#[test]
+fn a_stored_table_learns_how_old_the_events_of_an_absent_site_can_be() {
+    let lag = |fleet: &mut Fleet| {
+        let _ = fleet.world.call(id("far"), ADMIN, CommandExt::State("rows".into(), StateCommand::Read(0)));
+        let show = CommandExt::Durable { name: "rows".into(), command: DurableCommand::Show };
+        let Ok(ReplyExt::Durable(info)) = fleet.world.call(id("far"), ADMIN, show) else { panic!("no subscription") };
+        info.source_lag.map(|lag| lag.as_secs() / 3_600)
+    };
+    for place in PLACES {
+        let mut fleet = Fleet::new(place);
+        fleet.world.await_command(id("far"), ADMIN, crate::support::durable_subscription("rows", "x > 0"));
+        fleet.world.advance(NAP);
+        assert_eq!(lag(&mut fleet), Some(0), "{place:?}");
+        fleet.world.stop(id("van"));
+        fleet.world.advance(200 * HOUR + NAP);
+        assert_eq!(lag(&mut fleet), Some(200), "{place:?}");
+        fleet.start("van");
+        fleet.world.advance(NAP);
+        assert_eq!(lag(&mut fleet), Some(0), "{place:?}");
+        fleet.world.kill(id("van"));
+        fleet.world.advance(NAP);
+        assert_eq!(lag(&mut fleet), None, "{place:?}");
+    }
+}
