@@ -60,6 +60,20 @@ impl Streams {
         self.roster.on_leaf_gone(leaf, &mut self.journal, net);
     }
 
+    /// Forgets the brokers without a log that are long gone. A position in a durable stream always stays, because its
+    /// source may return with its log.
+    pub(super) fn forget_departed(&mut self, local: &Recipients, net: &mut Network) {
+        let departed = self.journal.departed_brokers(net);
+        if !departed.is_empty() {
+            // Only the roster shows that their delays have become losses.
+            self.check_delays(local, net);
+        }
+        for broker in departed {
+            self.readers.forget_broker(broker);
+            self.journal.forget_broker(broker);
+        }
+    }
+
     /// Retires an absent broker, and replies when that is stored.
     pub(super) fn retire_broker(
         &mut self,

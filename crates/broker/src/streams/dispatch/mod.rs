@@ -130,7 +130,10 @@ impl Streams {
             }
             Timer::RequestFeed => self.durables.restart_feed(lower!(self), net),
             Timer::DropReadAhead(leaf) => self.replays.drop_read_ahead(leaf, &mut net.cx),
-            Timer::RecordContacts => self.durables.record_contacts(lower!(self), net),
+            Timer::RecordContacts => {
+                self.forget_departed(local, net);
+                self.durables.record_contacts(lower!(self), net)
+            }
             Timer::StoreOffsets => self.durables.on_store_cursors_due(&self.readers, &mut self.journal, &mut net.cx),
             Timer::LookupDeadline => self.durables.lookups.on_lookup_due(&mut self.journal, net),
             Timer::Redelivery => self.durables.on_tasks_due(lower!(self), net),

@@ -6,7 +6,7 @@ use super::contacts::{CONTACT_INTERVAL, RETIREMENT_TIME};
 use super::entry::LogRecord;
 use super::ledger::Ledger;
 use crate::context::{Context, Timer};
-use crate::envelope::{Goodbye, RosterEntry, RosterState};
+use crate::envelope::{Goodbye, RosterEntry, RosterState, Stream};
 use crate::interest::Network;
 use crate::{BrokerId, Position, Time};
 use serde::{Deserialize, Serialize};
@@ -130,11 +130,24 @@ impl Journal {
         }
     }
 
-    /// Records the contact with the brokers that are online, and forgets the transient ones that are long gone.
+    /// The brokers without a log that are long gone, and whose reliable events have expired.
+    pub(crate) fn departed_brokers(&self, net: &Network) -> Vec<BrokerId> {
+        let absent = self.ledger.roster.values().filter(|it| it.entry.is_transient && !it.is_online(net));
+        let limit = RETIREMENT_TIME.max(net.cx.config.stream_age.saturating_mul(2));
+        absent.filter(|it| it.age(&net.cx) >= limit).map(|it| it.entry.id).collect()
+    }
+
+    /// Leaves a departed broker out of the next checkpoint.
+    pub(crate) fn forget_broker(&mut self, broker: BrokerId) {
+        self.unrecorded_roster.remove(&broker);
+        self.ledger.roster.remove(&broker);
+        self.ledger.offsets.remove(&(broker, Stream::Reliable));
+        self.ledger.retained.progress.cursors.remove(&broker);
+    }
+
+    /// Records the contact with the brokers that are online.
     pub(crate) fn refresh_roster(&mut self, net: &mut Network) {
-        let roster = &mut self.ledger.roster;
-        roster.retain(|_, it| !it.entry.is_transient || it.is_online(net) || it.age(&net.cx) < RETIREMENT_TIME);
-        self.unrecorded_roster.retain(|broker| roster.contains_key(broker));
+        let roster = &self.ledger.roster;
         let online = roster.values().filter(|it| it.entry.state == RosterState::Connected && it.is_online(net));
         for entry in online.map(|it| it.entry.clone()).collect::<Vec<_>>() {
             self.put_roster_entry(RosterEntry { age: Duration::ZERO, ..entry }, &mut net.cx);

@@ -108,6 +108,16 @@ impl Readers {
         is_drained || cursor.is_awaited
     }
 
+    /// Drops the cursor in a departed broker's reliable stream.
+    pub(crate) fn forget_broker(&mut self, broker: BrokerId) {
+        let origin = (broker, Stream::Reliable);
+        if let Some(cursor) = self.cursors.remove(&origin) {
+            self.by_proxy.remove(&(cursor.proxy.unwrap_or(broker), origin));
+        }
+        self.reliable.remove(&broker);
+        self.held_prompts.remove(&broker);
+    }
+
     /// Gives a source that is connected again the usual time to offer its streams.
     pub(crate) fn on_source_returned(&mut self, source: BrokerId, sources: &Sources, net: &mut Network) {
         for origin in Stream::ALL.map(|stream| (source, stream)) {

@@ -448,3 +448,28 @@ fn a_stored_table_learns_how_old_the_events_of_an_absent_site_can_be() {
         assert_eq!(lag(&mut fleet), None, "{place:?}");
     }
 }
+
+#[test]
+fn only_a_departed_broker_without_a_log_leaves_the_checkpoint() {
+    let mut fleet = Fleet::new(Place::Leaf);
+    let job = fleet.world.start_leaf("job");
+    fleet.world.attach(job, id("hub"));
+    fleet.world.advance(NAP);
+    fleet.world.publish_in(Mode::Reliable, job, 2);
+    fleet.world.advance(NAP);
+    fleet.world.stop(job);
+    fleet.world.stop(id("van"));
+    for is_job_known in [true, false] {
+        fleet.world.advance(100 * HOUR);
+        for core in ["hub", "far"].map(id) {
+            fleet.world.input(core, Input::Stored { upto: fleet.world.disks[&core].end(), is_full: true });
+            fleet.world.run();
+            let checkpoint = &fleet.world.disks[&core].checkpoint;
+            let is_known = |broker: BrokerId| checkpoint.windows(8).any(|it| it == broker.0.to_le_bytes());
+            assert_eq!([job, id("van")].map(is_known), [is_job_known, true]);
+        }
+    }
+    fleet.start("van");
+    fleet.world.advance(NAP);
+    assert_eq!(fleet.world.consumed(id("far"), CONSUMER), [1, 2]);
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A broker's log.
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
-    pub(super) checkpoint: Bytes,
+    pub(crate) checkpoint: Bytes,
     /// The number of entries that the checkpoint covers.
     pub(super) counted: usize,
     pub(super) entries: Vec<LogEntry>,
