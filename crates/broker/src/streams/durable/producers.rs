@@ -11,7 +11,7 @@ use crate::envelope::max_event_bytes;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::journal::{Claim, Claimant, Journal, KeyRecord, Ledger, LogRecord, OnCommit, ProducerRecord};
-use crate::{ClientId, EventId, KeyedEvent, Position, ProducerClaim, ProducerInfo};
+use crate::{ClientId, EventId, KeyedEvent, Position, Problem, ProducerClaim, ProducerInfo};
 use crate::{Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -19,6 +19,18 @@ use std::sync::Arc;
 /// The most producer ids at one broker.
 const MAX_PRODUCERS: usize = 65_536;
 const MAX_KEY_BYTES: usize = 255;
+
+/// Reports that four fifths of the producer ids are in use. They never expire, so only an operator can make room.
+pub(super) fn producer_problem(ledger: &Ledger) -> Option<Problem> {
+    let used = ledger.publishers.len();
+    (used * 5 >= MAX_PRODUCERS * 4).then(|| {
+        Problem::new(
+            "producer_limit",
+            format!("this broker stores {used} producer ids, and refuses new ones at {MAX_PRODUCERS}"),
+            "reuse producer ids, and free the unused ones with `enroute producer delete`",
+        )
+    })
+}
 
 impl Durables {
     /// Frees a producer id. A client that still publishes under it is refused from then on.
@@ -278,5 +290,19 @@ impl Durables {
         let action = OnCommit::Publish(client, request, event.unshared(), names);
         self.append_published(&record, &event, action, lower.journal, net);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_warns_before_the_ids_run_out() {
+        let mut ledger = Ledger::default();
+        ledger.publishers.extend((0..52_428).map(|number| (number.to_string().into(), 1)));
+        assert!(producer_problem(&ledger).is_none());
+        ledger.publishers.insert("one more".into(), 1);
+        assert!(producer_problem(&ledger).is_some_and(|it| it.kind == "producer_limit"));
     }
 }

@@ -1,6 +1,7 @@
 //! The status of durable subscriptions, and the problems of the storage.
 
 use super::Durables;
+use super::producers::producer_problem;
 use super::retention::UNSENT_EVICTION;
 use super::state::crowding_problem;
 use super::subscriptions::check_readable;
@@ -137,6 +138,7 @@ impl Durables {
         }
         status.problems.extend(self.retention_problems(&net.cx));
         status.problems.extend(crowding_problem(journal, &net.cx));
+        status.problems.extend(producer_problem(journal.ledger()));
         status.problems.extend(self.stall_problem(&net.cx));
         status.problems.extend(self.home_problem(journal, net));
         self.sessions.add_session_status(status, journal, &net.cx);

@@ -69,6 +69,7 @@ impl Health {
         "no_uplink",
         "open_file_limit",
         "peer_unreachable",
+        "producer_limit",
         "publications_waiting",
         "reload_failed",
         "replica_catching_up",
