@@ -203,8 +203,10 @@ fn not_written(dir: &Path, error: io::Error) -> Error {
 
 pub(crate) fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
     let (header, _) = read_header(path, file)?;
-    let mut checkpoint = Vec::new();
     let length = u64::from(header.checkpoint_bytes);
+    // A growing buffer would need twice the memory.
+    let file_bytes = file.metadata().map_err(Error::io("read", path))?.len();
+    let mut checkpoint = Vec::with_capacity(length.min(file_bytes) as usize);
     file.take(length).read_to_end(&mut checkpoint).map_err(Error::io("read", path))?;
     if checkpoint.len() as u64 == length && crc32c(&checkpoint) == header.checkpoint_checksum {
         return Ok(checkpoint);

@@ -25,7 +25,8 @@ const MIN_ADVANCE_BYTES: usize = 1 << 20;
 /// The state of a broker at one position of its log.
 #[derive(Clone, Debug)]
 pub struct Checkpoint {
-    pub(crate) ledger: Bytes,
+    /// The encoded ledger, in pieces.
+    pub(crate) ledger: Vec<Bytes>,
     pub(crate) blocks: Vec<Bytes>,
 }
 
@@ -35,20 +36,23 @@ fn size_of_all(pieces: &[Bytes]) -> usize {
 
 impl<T: Into<Bytes>> From<T> for Checkpoint {
     fn from(ledger: T) -> Checkpoint {
-        Checkpoint { ledger: ledger.into(), blocks: Vec::new() }
+        Checkpoint { ledger: vec![ledger.into()], blocks: Vec::new() }
     }
 }
 
 impl Checkpoint {
     /// The bytes to store, in one piece. This may copy them.
     pub fn to_bytes(&self) -> Bytes {
-        if self.blocks.is_empty() { self.ledger.clone() } else { self.pieces().concat().into() }
+        match &self.pieces()[..] {
+            [whole] => whole.clone(),
+            pieces => pieces.concat().into(),
+        }
     }
 
     /// The bytes to store, without a copy.
     pub fn pieces(&self) -> Vec<Bytes> {
         if self.blocks.is_empty() {
-            return vec![self.ledger.clone()];
+            return self.ledger.clone();
         }
         [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.pieces_after(&[])).collect()
     }
@@ -57,7 +61,7 @@ impl Checkpoint {
     /// [completes](Checkpoint::complete) them. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn prefix(&self) -> Option<Vec<Bytes>> {
-        let is_large = size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(self.ledger.len());
+        let is_large = size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(size_of_all(&self.ledger));
         is_large.then(|| [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.blocks.iter().cloned()).collect())
     }
 
@@ -65,7 +69,8 @@ impl Checkpoint {
     /// blocks would enlarge it by more than a quarter.
     #[doc(hidden)]
     pub fn complete(&self, prefix: &[Bytes]) -> Option<Vec<Bytes>> {
-        let (rest, needed) = (self.pieces_after(prefix.get(1..)?), size_of_all(&self.blocks) + self.ledger.len());
+        let (rest, needed) =
+            (self.pieces_after(prefix.get(1..)?), size_of_all(&self.blocks) + size_of_all(&self.ledger));
         (size_of_all(prefix) + size_of_all(&rest) <= (needed + needed / 4).min(MAX_BYTES)).then_some(rest)
     }
 
@@ -79,7 +84,7 @@ impl Checkpoint {
         let identity = |block: &Bytes| (block.as_ptr(), block.len());
         let offsets: BTreeMap<_, _> = written.iter().map(|block| (identity(block), allocate(block))).collect();
         let (mut pieces, mut places) = (Vec::new(), Vec::new());
-        for piece in self.blocks.iter().chain([&self.ledger]) {
+        for piece in &self.blocks {
             let offset = offsets.get(&identity(piece)).copied().unwrap_or_else(|| {
                 pieces.push(piece.clone());
                 allocate(piece)
@@ -87,6 +92,9 @@ impl Checkpoint {
             places.put_u32_le(offset as u32);
             places.put_u32_le(piece.len() as u32);
         }
+        pieces.extend_from_slice(&self.ledger);
+        places.put_u32_le(end as u32);
+        places.put_u32_le(size_of_all(&self.ledger) as u32);
         places.put_u32_le(self.blocks.len() as u32 + 1);
         pieces.push(places.into());
         pieces
@@ -112,9 +120,9 @@ mod tests {
     #[test]
     fn a_later_checkpoint_adds_only_its_changes_to_a_prefix() {
         let blocks = (0..20).map(|byte| vec![byte; 64 << 10].into()).collect();
-        let mut checkpoint = Checkpoint { ledger: "early".into(), blocks };
+        let mut checkpoint = Checkpoint { ledger: vec!["early".into()], blocks };
         let prefix = checkpoint.prefix().unwrap();
-        (checkpoint.ledger, checkpoint.blocks[7]) = ("late".into(), "changed".into());
+        (checkpoint.ledger, checkpoint.blocks[7]) = (vec!["la".into(), "te".into()], "changed".into());
         checkpoint.blocks.remove(2);
         let rest = checkpoint.complete(&prefix).unwrap();
         assert_eq!(size_of_all(&rest), "changedlate".len() + 20 * PLACE_BYTES + 4);

@@ -20,6 +20,8 @@ impl Streams {
             let reason = "the log's checkpoint is of a newer version".to_owned();
             return self.durables.on_storage_failed(reason, &mut self.journal, &mut net.cx);
         };
+        // The entries can reuse its memory.
+        drop(checkpoint);
         net.cx.earlier_uptime = ran;
         (self.journal, self.durables) = (journal, Durables::default());
         self.durables.recover(entries, downtime, &mut self.journal, net);

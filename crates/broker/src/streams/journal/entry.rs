@@ -25,7 +25,7 @@ pub const LOG_FORMAT: u32 = 2;
 /// The most memory that a decoder may claim. No checkpoint is that long.
 const MAX_CLAIM: usize = 1 << 30;
 
-const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
+pub(super) const CONFIGURATION: Configuration<LittleEndian, Varint, Limit<MAX_CLAIM>> =
     bincode::config::standard().with_limit::<MAX_CLAIM>();
 
 /// The record in an entry. A `name` is that of a durable subscription, and an `age` is the event's when it was

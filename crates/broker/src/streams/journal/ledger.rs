@@ -7,11 +7,12 @@
 use super::acked::{AckedRanges, before};
 use super::archive::ArchiveIndex;
 use super::delays::is_table;
-use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode, encode};
+use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode};
 use super::filter_table::FilterTable;
 use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
+use super::pieces::Pieces;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
 use super::scope::{StoredScope, is_loss, is_publication};
@@ -379,57 +380,57 @@ impl Ledger {
     }
 
     pub(super) fn to_checkpoint(&self) -> Checkpoint {
-        let mut bytes = Vec::new();
-        encode(self, &mut bytes);
-        bytes.push(EXTENSION_FORMAT);
+        let mut pieces = Pieces::default();
+        pieces.encode(self);
+        pieces.encode(&EXTENSION_FORMAT);
         let details: Vec<&Details> = self.subscriptions.values().map(|it| &it.details).collect();
-        encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes), &mut bytes);
-        encode(&(&self.sources, details), &mut bytes);
+        pieces.encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes));
+        pieces.encode(&(&self.sources, details));
         if !self.retained.is_unused() {
-            encode(&(RETAINED_SECTION, &self.retained), &mut bytes);
+            pieces.encode_sharing(&(RETAINED_SECTION, &self.retained), self.retained.encoded_events());
         }
         if !self.sessions.is_empty() {
-            encode(&(SESSIONS_SECTION, &self.sessions), &mut bytes);
+            pieces.encode_sharing(&(SESSIONS_SECTION, &self.sessions), self.sessions.values());
         }
         if !self.keys.entries().is_empty() {
-            encode(&(KEYS_SECTION, self.keys.entries()), &mut bytes);
+            pieces.encode(&(KEYS_SECTION, self.keys.entries()));
         }
         if self.last_expiry.is_some() {
-            encode(&(EXPIRY_SECTION, self.last_expiry), &mut bytes);
+            pieces.encode(&(EXPIRY_SECTION, self.last_expiry));
         }
         if !self.homes.is_empty() {
-            encode(&(HOMES_SECTION, &self.homes), &mut bytes);
+            pieces.encode(&(HOMES_SECTION, &self.homes));
         }
         if self.lineage != Lineage::default() {
-            encode(&(LINEAGE_SECTION, &self.lineage), &mut bytes);
+            pieces.encode(&(LINEAGE_SECTION, &self.lineage));
         }
         if !self.scope.filters.is_empty() {
-            encode(&(SCOPE_SECTION, &self.scope.filters), &mut bytes);
+            pieces.encode(&(SCOPE_SECTION, &self.scope.filters));
         }
         if self.archive != ArchiveIndex::default() {
-            encode(&(ARCHIVE_SECTION, &self.archive), &mut bytes);
+            pieces.encode(&(ARCHIVE_SECTION, &self.archive));
         }
         if !self.dispensable.is_empty() {
-            encode(&(DISPENSABLE_SECTION, &self.dispensable), &mut bytes);
+            pieces.encode(&(DISPENSABLE_SECTION, &self.dispensable));
         }
         if !self.roster.is_empty() {
-            encode(&(ROSTER_SECTION, &self.roster), &mut bytes);
+            pieces.encode(&(ROSTER_SECTION, &self.roster));
         }
         if !self.spans.is_empty() {
-            encode(&(SPANS_SECTION, &self.spans), &mut bytes);
+            pieces.encode(&(SPANS_SECTION, &self.spans));
         }
         let mut blocks = Vec::new();
         for (name, subscription) in self.subscriptions.iter() {
             if let Some(table) = &subscription.set {
-                encode(&(SET_SECTION, name, table.pages().len()), &mut bytes);
+                pieces.encode(&(SET_SECTION, name, table.pages().len()));
                 blocks.extend(table.pages().cloned());
             }
         }
         if self.states.bytes() > 0 {
-            encode(&(STATES_SECTION, self.states.numbers()), &mut bytes);
+            pieces.encode(&(STATES_SECTION, self.states.numbers()));
             blocks.extend(self.states.blocks().cloned());
         }
-        Checkpoint { ledger: bytes.into(), blocks }
+        Checkpoint { ledger: pieces.finish(), blocks }
     }
 
     /// Applies the next entry. The caller adds events to backlogs, because that needs the matcher.
@@ -615,6 +616,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use super::super::entry::encode;
     use super::*;
 
     fn at(number: u64) -> Position {

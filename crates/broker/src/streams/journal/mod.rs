@@ -22,6 +22,7 @@ mod history;
 mod keys;
 mod ledger;
 mod lineage;
+mod pieces;
 mod producers;
 mod read_filter;
 mod reliable_scope;
@@ -245,7 +246,10 @@ impl Journal {
         // A checkpoint of format 1 must not have the spans or the roster.
         self.ledger.spans = if self.log_format < LOG_FORMAT { Vec::new() } else { self.spans_with_unstored() };
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
-        cx.out.push(Output::Checkpoint(self.ledger.to_checkpoint()));
+        let checkpoint = self.ledger.to_checkpoint();
+        // A replica set sends a checkpoint of format 1 as one piece.
+        let is_whole = !self.has_newest_format() && checkpoint.blocks.is_empty();
+        cx.out.push(Output::Checkpoint(if is_whole { checkpoint.to_bytes().into() } else { checkpoint }));
         self.ledger.roster.extend(withheld.into_iter().flatten());
         self.repeat_marker(cx);
     }

@@ -69,6 +69,11 @@ pub(crate) struct SessionTable {
 }
 
 impl SessionTable {
+    /// The values of all sessions, in the order of a checkpoint.
+    pub(super) fn values(&self) -> impl Iterator<Item = &Bytes> {
+        self.sessions.values().flat_map(|session| &session.values).map(|it| &it.value.bytes)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.sessions.is_empty() && self.directory.is_empty() && self.peers.is_empty()
     }

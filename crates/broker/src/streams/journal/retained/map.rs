@@ -198,6 +198,11 @@ impl RetainedMap {
         self.bytes
     }
 
+    /// The events of all entries, in the order of a checkpoint.
+    pub(crate) fn encoded_events(&self) -> impl Iterator<Item = &Bytes> {
+        self.entries.values().map(|entry| entry.event.as_bytes())
+    }
+
     /// Whether a checkpoint has nothing to record.
     pub(crate) fn is_unused(&self) -> bool {
         self.head == Position::default() && self.progress == Progress::default()
