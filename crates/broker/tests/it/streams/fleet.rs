@@ -423,3 +423,53 @@ fn a_replay_gets_a_delayed_reliable_event_only_if_that_is_newer() {
     received.sort_unstable();
     assert_eq!(received, [1, 3]);
 }
+
+#[test]
+fn a_stored_table_learns_how_old_the_events_of_an_absent_site_can_be() {
+    let lag = |fleet: &mut Fleet| {
+        let _ = fleet.world.call(id("far"), ADMIN, CommandExt::State("rows".into(), StateCommand::Read(0)));
+        let show = CommandExt::Durable { name: "rows".into(), command: DurableCommand::Show };
+        let Ok(ReplyExt::Durable(info)) = fleet.world.call(id("far"), ADMIN, show) else { panic!("no subscription") };
+        info.source_lag.map(|lag| lag.as_secs() / 3_600)
+    };
+    for place in PLACES {
+        let mut fleet = Fleet::new(place);
+        fleet.world.await_command(id("far"), ADMIN, crate::support::durable_subscription("rows", "x > 0"));
+        fleet.world.advance(NAP);
+        assert_eq!(lag(&mut fleet), Some(0), "{place:?}");
+        fleet.world.stop(id("van"));
+        fleet.world.advance(200 * HOUR + NAP);
+        assert_eq!(lag(&mut fleet), Some(200), "{place:?}");
+        fleet.start("van");
+        fleet.world.advance(NAP);
+        assert_eq!(lag(&mut fleet), Some(0), "{place:?}");
+        fleet.world.kill(id("van"));
+        fleet.world.advance(NAP);
+        assert_eq!(lag(&mut fleet), None, "{place:?}");
+    }
+}
+
+#[test]
+fn only_a_departed_broker_without_a_log_leaves_the_checkpoint() {
+    let mut fleet = Fleet::new(Place::Leaf);
+    let job = fleet.world.start_leaf("job");
+    fleet.world.attach(job, id("hub"));
+    fleet.world.advance(NAP);
+    fleet.world.publish_in(Mode::Reliable, job, 2);
+    fleet.world.advance(NAP);
+    fleet.world.stop(job);
+    fleet.world.stop(id("van"));
+    for is_job_known in [true, false] {
+        fleet.world.advance(100 * HOUR);
+        for core in ["hub", "far"].map(id) {
+            fleet.world.input(core, Input::Stored { upto: fleet.world.disks[&core].end(), is_full: true });
+            fleet.world.run();
+            let checkpoint = &fleet.world.disks[&core].checkpoint;
+            let is_known = |broker: BrokerId| checkpoint.windows(8).any(|it| it == broker.0.to_le_bytes());
+            assert_eq!([job, id("van")].map(is_known), [is_job_known, true]);
+        }
+    }
+    fleet.start("van");
+    fleet.world.advance(NAP);
+    assert_eq!(fleet.world.consumed(id("far"), CONSUMER), [1, 2]);
+}
