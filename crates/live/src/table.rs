@@ -118,6 +118,8 @@ impl Table {
         self.events += 1;
         let key = self.read_key(event).then_some(&self.key_buffer[..]);
         let (published, heard) = (span(self.contents.now) - span(age), self.contents.clock() - span(age));
+        // A new source or a wider scope brings old events, whose predecessors may still follow.
+        self.complete_until.take_if(|time| published < time.saturating_sub(span(DELETION_HORIZON)));
         let row = StoredRow { event: event.clone(), id, published, heard, stamp: 0, block: 0 };
         self.contents.latest.put(key, row, &self.options);
         self.make_room();

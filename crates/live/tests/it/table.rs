@@ -427,11 +427,23 @@ fn a_deletion_is_forgotten_silently_only_if_no_older_event_can_arrive() {
         pair.table.set_lag(Duration::from_secs(lag_days * DAY));
         pair.put_from(2, 31 * DAY, r#"{"k":1}"#);
         assert_eq!(pair.table.stats().rows, 0, "a table with room keeps the deletion");
+        pair.table.set_lag(Duration::from_secs(lag_days * DAY));
         pair.put(r#"{"k":2}"#);
         let mut restarted = stored(options(), &pair.table.take_blocks(), None);
         restarted.put(r#"{"k":3}"#);
         assert_eq!(restarted.changes_after(0).contains(&Change::Warning(Warning::ForgottenDeletions)), is_reported);
     }
+}
+
+#[test]
+fn an_old_deletion_from_a_new_source_is_kept_for_its_predecessors() {
+    const DAY: u64 = 86_400;
+    let mut pair = stored(options().max_rows(2).delete_when("gone".parse().unwrap()), &[], None);
+    pair.put(r#"{"k":2}"#);
+    pair.table.set_lag(Duration::ZERO);
+    pair.put_from(3, 30 * DAY, r#"{"k":1,"gone":true}"#);
+    pair.put_from(4, 31 * DAY, r#"{"k":1}"#);
+    assert_eq!(pair.table.stats().rows, 1);
 }
 
 #[test]
