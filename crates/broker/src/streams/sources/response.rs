@@ -477,8 +477,7 @@ impl Sources {
         let completes_replay = status == FetchStatus::CaughtUp
             && response.filter.is_some()
             && response.origin == net.cx.own_stream(Stream::Durable)
-            && response.at != Position::default()
-            && !response.is_barrier();
+            && response.at != Position::default();
         if completes_replay && self.fence_response(response, outlets.journal, &mut net.cx) {
             return;
         }

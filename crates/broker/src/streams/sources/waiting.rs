@@ -5,7 +5,7 @@ use super::outlets::Outlets;
 use super::response::Response;
 use crate::common::PeerFilter;
 use crate::context::Context;
-use crate::envelope::Stream;
+use crate::envelope::{FetchStatus, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Deferral, Journal, OnCommit};
 use crate::streams::pacing::{Destination, Dropped, Flow, Pacer};
@@ -104,8 +104,10 @@ impl Sources {
     }
 
     pub(crate) fn on_fence_stored(&mut self, outlets: &mut Outlets, net: &mut Network) {
-        if let Some(response) = self.fenced.pop_front() {
-            self.resume_response(response, outlets, net);
+        match self.fenced.pop_front() {
+            Some(barrier) if barrier.is_barrier() => self.end_response(&barrier, FetchStatus::CaughtUp, outlets, net),
+            Some(response) => self.resume_response(response, outlets, net),
+            None => {}
         }
     }
 
