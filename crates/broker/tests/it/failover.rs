@@ -188,6 +188,22 @@ fn a_replay_does_not_catch_up_with_a_deposed_leader() {
 }
 
 #[test]
+fn a_replay_reports_a_leaf_whose_leader_is_deposed() {
+    for is_deposed in [false, true] {
+        let mut world = World::new();
+        world.replicated.insert(BrokerId::of_peer("set"));
+        let (set, hub) = (world.start_leaf_with_log("set"), world.start_with_log("hub"));
+        world.attach(set, hub);
+        world.advance(15 * SECOND);
+        fill(&mut world, set);
+        world.disks.get_mut(&set).unwrap().is_full = is_deposed;
+        world.command(hub, ASKER, replay_command(60 * SECOND, Vec::new()));
+        world.advance(60 * SECOND);
+        assert_eq!(world.gaps(hub, ASKER).iter().any(|gap| gap.is_unreachable()), is_deposed);
+    }
+}
+
+#[test]
 fn a_jump_waits_until_its_incarnation_is_stored() {
     for is_deposed in [false, true] {
         let (mut world, [set, other]) = pair();

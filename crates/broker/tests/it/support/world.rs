@@ -119,7 +119,7 @@ pub(crate) struct World {
     pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
-    replicated: BTreeSet<BrokerId>,
+    pub(crate) replicated: BTreeSet<BrokerId>,
 }
 
 impl World {
