@@ -246,12 +246,15 @@ impl Literals {
         let gram_of = |bytes: &[u8]| bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes)) & mask;
         for first in (0..length).step_by(BLOCK) {
             let mut hits = 0_u64;
-            // Groups of a fixed size are unrolled.
+            // Groups of a fixed size are unrolled. The compiler would not inline a `fold` in place of the inner loop.
             for start in (first..length.min(first + BLOCK)).step_by(GROUP) {
                 let group: &[u8; PADDING] = padded[start..].first_chunk().expect("the text is padded");
-                let bit =
-                    |at: usize| u64::from(self.filter.may_contain(gram_of(&group[at..]).wrapping_mul(multiplier)));
-                hits |= (0..GROUP).rev().fold(0, |bits, at| 2 * bits + bit(at)) << (start - first);
+                let mut bits = 0;
+                for at in (0..GROUP).rev() {
+                    let hash = gram_of(&group[at..]).wrapping_mul(multiplier);
+                    bits = 2 * bits + u64::from(self.filter.may_contain(hash));
+                }
+                hits |= bits << (start - first);
             }
             for at in set_bits(hits).map(|bit| first + bit) {
                 if let Some(gram) = self.gram(GramKey { bytes: gram_of(&padded[at..]), text, class: class as u8 }) {
