@@ -45,6 +45,8 @@ const MAX_SMALL_COMPILED_BYTES: usize = 16 << 10;
 
 /// The library reads this much text in about the time that it takes to build an automaton.
 const BYTES_BEFORE_AUTOMATON: usize = 1 << 10;
+/// With more capturing groups, the library's scratch space is too large to allocate for each text.
+const MAX_CLONED_GROUPS: usize = 8;
 /// Searching for more literals one by one is slower than an automaton.
 const MAX_SEARCHED_LITERALS: usize = 8;
 
@@ -108,6 +110,9 @@ impl Engines {
     fn is_match(&self, pattern: &str, literals: Option<&Needed>, text: &str) -> bool {
         let quickly = literals.filter(|_| !cfg!(enroute_small)).and_then(|it| self.without_lite(pattern, it, text));
         quickly.unwrap_or_else(|| match &self.lite {
+            // A clone shares the program, and frees its scratch space. The original would keep that space for ever,
+            // although an automaton takes over if the expression runs often.
+            Some(lite) if literals.is_some() && lite.captures_len() <= MAX_CLONED_GROUPS => lite.clone().is_match(text),
             Some(lite) => lite.is_match(text),
             None => compile(pattern).is_ok_and(|(lite, _)| lite.is_match(text)),
         })
