@@ -287,11 +287,13 @@ impl Pattern {
     /// Returns one bit for each pair of adjacent literal characters. A [known subset](Pattern::is_known_subset) of this
     /// pattern has all these bits, which rules out most comparisons in a long list.
     pub(crate) fn signature(&self) -> u128 {
-        let bit = |pair: &[Symbol]| {
-            let number = u32::from(pair[0].as_char()?) << 11 ^ u32::from(pair[1].as_char()?);
-            Some(1 << (number.wrapping_mul(0x9E37_79B1) >> 25))
-        };
-        self.shared_symbols().windows(2).filter_map(bit).fold(0, |all, bit: u128| all | bit)
+        let bit = |pair: &[Symbol]| Some(signature_bit(pair[0].as_char()?, pair[1].as_char()?));
+        self.shared_symbols().windows(2).filter_map(bit).fold(0, |all, bit| all | bit)
+    }
+
+    /// Returns bits that include the [signature](Pattern::signature) of every pattern that the text matches.
+    pub(crate) fn signature_of_text(text: &str) -> u128 {
+        text.chars().zip(text.chars().skip(1)).fold(0, |all, (one, next)| all | signature_bit(one, next))
     }
 
     fn obvious_inclusion(&self, other: &Pattern) -> Option<bool> {
@@ -325,6 +327,11 @@ impl Pattern {
         // The shorter pattern agrees with the end of the longer. Without a `%`, different lengths make them disjoint.
         mine.len() != theirs.len() && !mine.contains(&Symbol::Many) && !theirs.contains(&Symbol::Many)
     }
+}
+
+fn signature_bit(one: char, next: char) -> u128 {
+    let number = u32::from(one) << 11 ^ u32::from(next);
+    1 << (number.wrapping_mul(0x9E37_79B1) >> 25)
 }
 
 /// Returns whether every literal run of the pattern occurs in the text. This quickly rejects most texts.

@@ -204,7 +204,7 @@ impl SignedTerm {
 
 /// Removes the terms that others cover. If two cover each other the lesser one stays, so the result does not depend on
 /// their order.
-fn uncovered(terms: Vec<StringTerm>) -> Vec<StringTerm> {
+fn uncovered(terms: Vec<StringTerm>) -> Vec<SignedTerm> {
     let (is_long, mut kept) = (terms.len() >= MIN_SIGNED, Vec::<SignedTerm>::with_capacity(terms.len()));
     for term in terms {
         let signature = term.all_of.iter().take_while(|_| is_long).fold(0, |all, pattern| all | pattern.signature());
@@ -214,10 +214,7 @@ fn uncovered(terms: Vec<StringTerm>) -> Vec<StringTerm> {
             kept.push(new);
         }
     }
-    // Most sets keep one term for their whole life, so there is no room for more.
-    let mut terms = Vec::with_capacity(kept.len());
-    terms.extend(kept.into_iter().map(|it| it.term));
-    terms
+    kept
 }
 
 impl StringSet {
@@ -246,12 +243,18 @@ impl StringSet {
         terms.order();
         terms.dedup_by(|next, last| last.join(next));
         terms.retain(|term| !intervals.covers(&term.within));
-        let terms = uncovered(terms);
-        if !terms.is_empty() {
-            let in_a_term = |string: &str| terms.iter().any(|term| term.contains(string));
+        let signed = uncovered(terms);
+        if !signed.is_empty() {
+            let in_a_term = |string: &str| {
+                let missing = !Pattern::signature_of_text(string);
+                signed.iter().any(|it| it.signature & missing == 0 && it.term.contains(string))
+            };
             let kept = intervals.into_iter().filter(|interval| !interval.is_point() || !in_a_term(&interval.start));
             intervals = Intervals::merged(kept.collect());
         }
+        // Most sets keep one term for their whole life, so there is no room for more.
+        let mut terms = Vec::with_capacity(signed.len());
+        terms.extend(signed.into_iter().map(|it| it.term));
         StringSet::from_parts(intervals, terms)
     }
 
