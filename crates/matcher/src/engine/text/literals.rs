@@ -74,8 +74,19 @@ struct GramKey {
 #[derive(Clone, Debug)]
 struct Gram {
     key: GramKey,
-    /// Each literal with the gram's offset in it. It is empty while the number is vacant.
-    literals: SmallVec<[(u32, u32); 2]>,
+    /// The list is empty while the number is vacant.
+    literals: SmallVec<[Listed; 1]>,
+}
+
+/// A literal in the list of a gram. Its ends reject most occurrences of the gram without two cache misses for its bytes.
+#[derive(Clone, Copy, Debug)]
+struct Listed {
+    number: u32,
+    /// The positions of the gram and of the last byte in the literal.
+    offset: u32,
+    last: u32,
+    /// The first and the last byte.
+    ends: [u8; 2],
 }
 
 /// The literals that occur in the current text.
@@ -124,9 +135,11 @@ impl Literals {
         }
         let (key, offset) = self.rarest_gram(text, literal.bytes());
         let gram = self.gram(key).unwrap_or_else(|| self.add_gram(key));
+        let last = literal.bytes().len() - 1;
+        let ends = [literal.bytes()[0], literal.bytes()[last]];
         let number = self.literals.insert(Stored { literal, postings: SmallVec::new(), users: 1, gram });
         self.by_bytes.insert(hash, number);
-        self.grams[gram].literals.push((number, offset as u32));
+        self.grams[gram].literals.push(Listed { number, offset: offset as u32, last: last as u32, ends });
         let Text { counts, few, .. } = &mut self.texts[text];
         counts[usize::from(key.class)] += 1;
         match few {
@@ -177,7 +190,7 @@ impl Literals {
         let key = self.grams[gram].key;
         self.by_bytes.remove(self.by_bytes.hash((key.text, &literal)), number);
         self.literals.vacate(number);
-        self.grams[gram].literals.retain(|(other, _)| *other != number);
+        self.grams[gram].literals.retain(|other| other.number != number);
         if self.grams[gram].literals.is_empty() {
             self.by_key.remove(self.by_key.hash(key), gram);
             self.grams.vacate(gram);
@@ -265,22 +278,24 @@ impl Literals {
     }
 
     /// Compares the literals of a gram that occurs at this position.
+    #[inline(always)]
     fn compare(&self, gram: u32, framed: &[u8], at: usize, found: &mut Found) {
         /// A repetitive text could have a gram everywhere, so its literals are then searched for once and for all.
         const LAST_VISIT: u8 = u8::MAX - 1;
         let literals = &self.grams[gram].literals;
         match found.grams.add(gram) {
             ..LAST_VISIT => {
-                for &(number, offset) in literals {
-                    if !found.has(number)
-                        && let Some(start) = at.checked_sub(offset as usize)
+                for &Listed { number, offset, last, ends } in literals {
+                    if let Some(start) = at.checked_sub(offset as usize)
+                        && framed.get(start + last as usize).is_some_and(|end| [framed[start], *end] == ends)
+                        && !found.has(number)
                         && self.literals[number].literal.is_at(framed, start)
                     {
                         found.literals.add(number);
                     }
                 }
             }
-            LAST_VISIT => self.search_each(literals.iter().map(|(number, _)| *number), framed, found),
+            LAST_VISIT => self.search_each(literals.iter().map(|it| it.number), framed, found),
             u8::MAX => {}
         }
     }
