@@ -159,3 +159,12 @@ fn push_folded(character: char, out: &mut Vec<u8>) {
         lower => push(lower, out),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// A later version would turn separators into letters, so brokers would disagree on texts with such characters.
+    #[test]
+    fn letters_are_those_of_the_documented_unicode_version() {
+        assert_eq!(unicode_ident::UNICODE_VERSION, (18, 0, 0));
+    }
+}
