@@ -1,7 +1,8 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
+use super::fetch::START_MARGIN;
 use super::{Replays, Selection, Starts, Target};
-use crate::capabilities::Capabilities;
+use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::reserved::DISPENSABLE;
 use crate::envelope::{FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
@@ -31,7 +32,11 @@ impl Replays {
     pub(crate) fn feed_leaf(&mut self, leaf: BrokerId, mut request: FeedRequest, base: &mut Base, net: &mut Network) {
         let (starts, has_starts) = (Starts::of(&request), !request.starts.is_empty());
         drop_starts(&mut request);
-        let FeedRequest { feed, since, after, filter, .. } = request;
+        let FeedRequest { feed, mut since, after, filter, .. } = request;
+        if !has_starts && !net.supports(leaf, Capability::FeedStarts) {
+            // Without starts, the leaf does not notice that its request was slow. It skips the events that this adds.
+            since = since.saturating_add(START_MARGIN);
+        }
         let key = feed_key(leaf);
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
