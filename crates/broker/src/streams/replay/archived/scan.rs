@@ -79,6 +79,7 @@ impl Replays {
         if reading.at.map_or(may_reach_damage, |at| at < damaged) {
             self.on_entries_lost(key, damaged, base, net);
         }
+        self.update_askers(key);
     }
 
     /// Visits the entries up to a position while the replay has room, and returns whether it has visited all.
