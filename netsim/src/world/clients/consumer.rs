@@ -264,6 +264,13 @@ impl World {
                 | DurableRequest::Refused(place),
                 Reply::Refused(Refusal::TakenOver { .. } | Refusal::UnknownName { .. }),
             ) if !self.oracle.durable.has_consumer(place, session.0) => {}
+            // The refusal has waited for a fence, while the consumer began to create the subscription again.
+            (
+                DurableRequest::Acknowledged(place, _)
+                | DurableRequest::Done(place, _)
+                | DurableRequest::Refused(place),
+                Reply::Refused(Refusal::UnknownName { .. }),
+            ) if self.hosts[place.0].is_replicated && self.oracle.durable.confirmed_at(place).is_none() => {}
             (
                 DurableRequest::End(place @ (host, name)),
                 Reply::Stored | Reply::Refused(Refusal::UnknownName { .. }),
