@@ -94,7 +94,22 @@ impl Readers {
     /// The state of a stream at this core broker.
     pub(crate) fn supply(&self, origin: Origin, sources: &Sources, journal: &Journal, net: &Network) -> Supply {
         let has_all = self.is_drained(origin, journal, &net.cx) || self.is_current(origin, sources, journal, net);
-        if has_all { Supply::Complete } else { self.prospect(origin.0, journal, net) }
+        if has_all {
+            Supply::Complete
+        } else if self.has_ended_silently(origin, journal, net) {
+            Supply::Lost
+        } else {
+            self.prospect(origin.0, journal, net)
+        }
+    }
+
+    /// Whether only the roster shows the end of a reliable stream. A restarted leaf before 0.1.3 sends no prompt for it.
+    fn has_ended_silently(&self, origin: Origin, journal: &Journal, net: &Network) -> bool {
+        let cursor = self.cursors.get(&origin).filter(|it| origin.1 == Stream::Reliable && it.is_given_up);
+        cursor.zip(journal.roster_record(origin.0)).is_some_and(|(cursor, record)| {
+            cursor.prompt.max(cursor.offset).incarnation < record.entry.incarnation
+                && record.known_for(&net.cx) >= net.cx.config.grace
+        })
     }
 
     /// The state of a source for a reader that may lack some of its events.
