@@ -37,7 +37,9 @@ impl World {
 
     /// Whether a broker may be unable to learn that a source is complete again.
     fn may_have_legacy_path(&self, host: usize) -> bool {
-        self.net.is_leaf(host) && self.hosts.iter().any(|it| it.profile.legacy)
+        // A core broker without a roster does not see that a leaf's reliable stream has ended with a restart.
+        let misses_restarts = self.hosts[host].profile.legacy && self.has_volatile_events();
+        misses_restarts || self.net.is_leaf(host) && self.hosts.iter().any(|it| it.profile.legacy)
     }
 
     /// Whether a reader is a plain subscription at a leaf, and has not had every matching event.
