@@ -72,8 +72,7 @@ impl AuditFetch {
                 let start = before(it.since, DETECTION_MARGIN).max(cx.started_at);
                 (it.offset, Some(audit.start().since(start)))
             }
-            _ if origin.0 == cx.identity.id => (Position::default(), Some(Duration::ZERO)),
-            _ => (Position::default(), Some(audit.absence_of(origin.0))),
+            _ => (Position::default(), Some(Duration::ZERO)),
         };
         AuditFetch {
             lead,
@@ -185,11 +184,8 @@ impl Auditor {
             None => fetch.audit.filter.may_match(&event),
         });
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
-        // Retention during an absence may precede all subscriptions, and a leaf cannot narrow a gap.
-        let is_in_absence =
-            fetch.audit.absences.is_some() && fetch.lead.is_some() && part.age > fetch.audit.age(&net.cx);
         match part.status {
-            FetchStatus::Gap if is_recent && !is_in_absence => {
+            FetchStatus::Gap if is_recent => {
                 let gap = gap_of(fetch.origin.0, [part.previous, part.at], part.lost);
                 fetch.after = fetch.after.min(gap.after.into()).min(part.at);
                 fetch.lost_until = gap.until.into();

@@ -8,7 +8,6 @@
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
 //! 6. A finding waits while this broker catches up with its source, because the leaf may still get that event.
-//! 7. If a source was absent when this broker's last run ended, an audit across that end includes the absence.
 
 mod fetch;
 mod narrow;
@@ -18,7 +17,6 @@ mod tests;
 
 use super::archive::Archive;
 use super::base::Base;
-use super::journal::{Journal, RETIREMENT_TIME};
 use super::pacing::Pacer;
 use super::readers::Cursor;
 use super::replay::Finding;
@@ -29,9 +27,7 @@ use crate::capabilities::Capability;
 use crate::common::PeerFilter;
 use crate::context::{Context, Timer};
 use crate::envelope::RunScope;
-use crate::envelope::{
-    FeedRequest, Missed, Origin, Recheck, RosterState, Signal, Stream, StreamMessage, has_reserved_constraint,
-};
+use crate::envelope::{FeedRequest, Missed, Origin, Recheck, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
 use fetch::AuditFetch;
@@ -65,8 +61,6 @@ pub(crate) struct Auditor {
     suspected: BTreeSet<BrokerId>,
     /// The audits that stay open during [`DISCOVERY_TIME`], each under a number of its own.
     held: BTreeMap<u64, Origin>,
-    /// How long each broker of the recovered roster had been absent at the end of the last run.
-    absences: Arc<BTreeMap<BrokerId, Duration>>,
 }
 
 #[derive(Debug)]
@@ -90,19 +84,12 @@ struct Audit {
     asked_early: Vec<Origin>,
     /// The known sources that are not leaves.
     core_sources: Vec<Origin>,
-    /// See [`Auditor::absences`]. It is set if rule 7 applies.
-    absences: Option<Arc<BTreeMap<BrokerId, Duration>>>,
     requested_at: Time,
     /// The age of the outage at that time. It can exceed the range of this broker's clock.
     since: Duration,
 }
 
 impl Audit {
-    /// Applies rule 7 to a source. One that the roster lacked had never been connected.
-    fn absence_of(&self, source: BrokerId) -> Duration {
-        self.absences.as_ref().map_or(Duration::ZERO, |it| it.get(&source).copied().unwrap_or(RETIREMENT_TIME))
-    }
-
     fn start(&self) -> Time {
         before(self.requested_at, self.since)
     }
@@ -113,15 +100,6 @@ impl Audit {
 }
 
 impl Auditor {
-    /// Notes the absences in a recovered roster, before news replaces them.
-    pub(super) fn restore(&mut self, journal: &Journal, cx: &Context) {
-        let absences = journal.ledger().roster.iter().map(|(broker, record)| match record.entry.state {
-            RosterState::Connected => (*broker, Duration::ZERO),
-            _ => (*broker, record.age(cx).min(RETIREMENT_TIME)),
-        });
-        self.absences = Arc::new(absences.collect());
-    }
-
     /// Starts an audit, in place of the leaf's previous one.
     pub(super) fn audit_for_leaf(
         &mut self,
@@ -167,11 +145,6 @@ impl Auditor {
         let core_sources = candidates.iter().copied().filter(is_core).collect();
         let others = candidates.into_iter().filter(|it| cursors.contains_key(it) && may_have_passed(it));
         let origins: Vec<Origin> = own.into_iter().chain(others).filter(|origin| origin.0 != leaf).collect();
-        // Only a leaf that narrows its audit can skip the events from before its subscriptions.
-        let includes_absences = stream == Stream::Durable
-            && start <= net.cx.started_at
-            && !self.absences.is_empty()
-            && net.supports(leaf, Capability::Inquiries);
         let audit = Arc::new(Audit {
             leaf,
             filter: Arc::new(PeerFilter::new(Arc::new(request.filter.clone()))),
@@ -182,7 +155,6 @@ impl Auditor {
                 .filter(|it| base.readers.cursors().get(it).is_some_and(|it| !it.has_caught_up()))
                 .collect(),
             core_sources,
-            absences: includes_absences.then(|| self.absences.clone()),
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
         });

@@ -28,7 +28,6 @@ impl Streams {
         self.readers.restore_cursors(&self.journal);
         self.replays.archive = Archive::open(&self.journal, &net.cx);
         self.leaf_streams.restore(&self.journal);
-        self.auditor.restore(&self.journal, &net.cx);
         self.restore_delays(net);
         if self.durables.has_durable_subscriptions() {
             self.journal.note_old_subscriptions(&mut net.cx);

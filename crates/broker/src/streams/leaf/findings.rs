@@ -123,9 +123,7 @@ impl LeafStreams {
         let (audits, origin, plain) =
             (&mut self.audits, (after.origin, Stream::Durable), plain_filters(clients, latest));
         let may_repeat = audits.arrivals.get(&origin).is_some_and(|it| it.reported(after.into(), net.cx.now).is_some());
-        let may_be_early = audits.outages[Stream::Durable as usize].as_ref().is_some_and(|it| it.follows_new_core(net));
-        let is_exact =
-            matches!(&plain[..], [(_, only)] if audits.filter.as_ref() == Some(only)) && !may_repeat && !may_be_early;
+        let is_exact = matches!(&plain[..], [(_, only)] if audits.filter.as_ref() == Some(only)) && !may_repeat;
         if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) {
             return false;
         }

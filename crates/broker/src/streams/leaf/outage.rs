@@ -70,11 +70,6 @@ impl Outage {
         self.core == Some(core_of(net)) && !self.has_core_restarted
     }
 
-    /// Whether the audit is that of a new or restarted core broker, which can find events from before the outage.
-    pub(super) fn follows_new_core(&self, net: &Network) -> bool {
-        self.provisional.is_some() || !self.has_same_core(net)
-    }
-
     /// The time from which events may have been missed.
     pub(super) fn audited_from(&self, stream: Stream, net: &Network) -> Time {
         // The former core broker may have been cut off from a source for this long without reporting it.
