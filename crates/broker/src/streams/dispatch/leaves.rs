@@ -152,6 +152,10 @@ impl Streams {
     ) {
         let Some((mut gap, latest)) = self.leaf_streams.check_missed(stream, missed, concerned, &mut self.pacer, net)
         else {
+            // This path cannot continue an audit after an event that has arrived, so only a replay finds the later ones.
+            if stream == Stream::Durable && !net.supports(core_of(net), Capability::Lineage) {
+                self.retrieval.on_missed(missed.source, Position::default(), false, &mut net.cx);
+            }
             return;
         };
         // Even a finding without an end includes the events of this leaf's own outage, which only a retrieval brings.
