@@ -180,7 +180,7 @@ pub struct DurableInfo {
     pub filters: Option<u64>,
     /// The number of sources that were reported as unreachable, and whose events have not arrived yet.
     pub delayed_sources: u64,
-    /// The age of the oldest event that may still reach the broker, if that is known. Only a stored table is told.
+    /// The age of the oldest event that may still reach the broker, if that is known. It is set only for a stored table.
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_lag: Option<Duration>,
