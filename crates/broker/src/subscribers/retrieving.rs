@@ -36,9 +36,14 @@ impl Clients {
 
     /// All retrieving subscriptions, each with its client and the time from which it retrieves.
     pub(crate) fn retrieving(&self) -> impl Iterator<Item = (ClientId, Time, &Filter)> {
-        self.clients.iter().flat_map(move |(id, client)| {
+        self.clients.keys().flat_map(move |id| self.retrieving_of(*id).map(move |(since, filter)| (*id, since, filter)))
+    }
+
+    /// The retrieving subscriptions of one client, each with the time from which it retrieves.
+    pub(crate) fn retrieving_of(&self, id: ClientId) -> impl Iterator<Item = (Time, &Filter)> {
+        self.clients.get(&id).into_iter().flat_map(move |client| {
             client.retrieving.iter().filter_map(move |(name, since)| {
-                Some((*id, *since, &self.index[client.subscriptions.get(name, &self.index)?].filter))
+                Some((*since, &self.index[client.subscriptions.get(name, &self.index)?].filter))
             })
         })
     }

@@ -15,6 +15,7 @@ use crate::streams::replay::{Relay, RelayState, Replays, Selection};
 use crate::streams::shared::{core_of, event_id};
 use crate::subscribers::Clients;
 use crate::{BrokerId, ClientId, EventId, Gap, Time};
+use enroute_covering::filter_covers;
 use enroute_filter::{Event, Filter, Limits};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +27,8 @@ const STALL_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) filter: Filter,
+    /// The cover of the subscriptions at that time, from which `filter` is derived.
+    wanted: Filter,
     pub(super) sent_at: Time,
     /// Whether it waits for the events that leaves have not sent yet, or keep for themselves.
     asks_leaves: bool,
@@ -33,6 +36,18 @@ pub(super) struct Request {
     continued: Option<BTreeSet<BrokerId>>,
     /// The time at which it caught up, or last brought a message that was missing.
     active_at: Time,
+}
+
+impl Request {
+    /// Whether a message is for a client of which this replay omits other messages.
+    fn is_too_narrow_for(&self, event: &Event, latest: Time, clients: &mut Clients) -> bool {
+        if latest < self.sent_at {
+            return false;
+        }
+        let receivers = clients.retrieving_for(event, latest);
+        let mut filters = receivers.into_iter().flat_map(|client| clients.retrieving_of(client));
+        filters.any(|(since, filter)| (self.sent_at..=latest).contains(&since) && !filter_covers(&self.wanted, filter))
+    }
 }
 
 fn is_for_retrieval(output: &Output) -> bool {
@@ -127,7 +142,7 @@ impl Retrieval {
             return self.end(clients, replays, base, net);
         };
         let wanted = cover(clients.retrieving().flat_map(|(.., filter)| filter.conjunctions()), MAX_COVER_BYTES);
-        let filter = wanted.and(&retrievable(), &Limits::default()).unwrap_or(wanted);
+        let filter = wanted.and(&retrievable(), &Limits::default()).unwrap_or_else(|_| wanted.clone());
         let (start, now) = (self.start.max(oldest), net.cx.now);
         // Retention may have passed an older position without deleting any message of the outage.
         let mut after = self.inbox.positions_since(start);
@@ -146,7 +161,7 @@ impl Retrieval {
             after.entry(source).or_default();
         }
         self.path.request =
-            Some(Request { filter: filter.clone(), sent_at: now, asks_leaves, continued, active_at: now });
+            Some(Request { filter: filter.clone(), wanted, sent_at: now, asks_leaves, continued, active_at: now });
         self.phase = Phase::Fetching;
         let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
         replays.replay_only_relay(&key(), selection, asks_leaves, base, net);
@@ -154,7 +169,8 @@ impl Retrieval {
 
     fn on_replayed(&mut self, id: EventId, event: &Event, age: Duration, clients: &mut Clients, cx: &mut Context) {
         let (source, latest) = (id.origin, cx.latest_publish_time(age));
-        if source == cx.identity.id || !is_retrievable(event) {
+        // The next replay brings the rest again.
+        if source == cx.identity.id || !is_retrievable(event) || self.phase == Phase::Due {
             return;
         } else if self.inbox.is_overtaken(id) {
             // An age omits the time in transit, so a copy that has passed before a subscription can seem younger than that.
@@ -165,6 +181,11 @@ impl Retrieval {
             return;
         }
         let Some(request) = &mut self.path.request else { return };
+        let is_missing = !self.inbox.has_passed(id) && !self.inbox.remembers(id);
+        if is_missing && request.is_too_narrow_for(event, latest, clients) {
+            self.phase = Phase::Due;
+            return;
+        }
         // Even a joined source can have lost copies on another route, which only its next copy would show.
         if !self.path.joined.contains(&source) {
             request.active_at = cx.now;
