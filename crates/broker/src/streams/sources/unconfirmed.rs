@@ -92,9 +92,12 @@ impl Sources {
 
     /// Clears the marker at a stop, unless some broker may not know of the reliable stream.
     pub(super) fn confirm_reliable_stream(&mut self, pacer: &Pacer, journal: &mut Journal, net: &mut Network) {
+        let source = &self.streams[net.cx.own_stream(Stream::Reliable)];
         let is_drained = match net.interest.uplink {
             // Without an echo, the offer may have gone into a dead link.
             Some(_) if pacer.outbox((core_of(net), Stream::Reliable)).is_some_and(|it| !it.has_echo()) => false,
+            // The next run has to report the events that this one has not sent.
+            Some(_) if source.first_unsent() < source.events.len() => false,
             Some(_) => net.interest.has_path_to_core() && self.upstreams[Stream::Reliable as usize].is_offered(),
             None => self.is_known_to_core(journal, net),
         };
