@@ -164,6 +164,11 @@ impl ReliableOracle {
         }
     }
 
+    /// Whether a broker has learnt of the reliable stream that has an event.
+    pub(crate) fn has_heard(&self, at: BrokerId, id: EventId) -> bool {
+        self.known_streams.contains(&(id.origin, id.incarnation, at))
+    }
+
     /// Records a broker's crash, in which it forgets all streams.
     pub(crate) fn crash(&mut self, host: usize, broker: BrokerId) {
         self.attachments.crashed(broker);
@@ -296,9 +301,7 @@ impl ReliableOracle {
             }
         } else if gaps.iter().any(|gap| publication.is_in(gap)) {
             Outcome::Reported
-        } else if !self.known_streams.contains(&(id.origin, id.incarnation, home.broker))
-            && log.may_lack_marker(id.incarnation)
-        {
+        } else if !self.has_heard(home.broker, id) && log.may_lack_marker(id.incarnation) {
             Outcome::Undetectable
         } else {
             Outcome::Missing

@@ -63,14 +63,20 @@ impl World {
     }
 
     /// Checks rules 1 and 5.
-    fn check_deliveries(&mut self, Reader { plan, model, .. }: &Reader) -> Result<(), String> {
+    fn check_deliveries(&mut self, Reader { plan, host, model, .. }: &Reader) -> Result<(), String> {
         let (is_plain, mut missing) = (plan.kind == ReaderKind::Plain, Vec::new());
         let has_expired = |it: &ReliableEvent| {
             let ttl = it.event.get(TTL).and_then(|ttl| ttl.as_i64());
             ttl.is_some_and(|ttl| self.now.since(it.time).as_secs() as i64 >= ttl)
         };
+        // Release 0.1.2 stores no marker, so nothing remains of a reliable stream that it has not announced.
+        let is_untraceable = |it: &ReliableEvent| {
+            let is_other_core_broker = it.host != *host && !self.net.is_leaf(it.host);
+            let is_unheard = |id| !self.oracle.reliable.has_heard(self.hosts[*host].id, id);
+            is_other_core_broker && self.hosts[it.host].profile.legacy && it.id.is_some_and(is_unheard)
+        };
         for (&number, event) in &self.oracle.reliable.publications {
-            let is_promised = (event.is_durable || is_plain) && !has_expired(event);
+            let is_promised = (event.is_durable || is_plain && !is_untraceable(event)) && !has_expired(event);
             if is_promised && model.is_owed(number, event) && plan.filter.matches(&event.event) {
                 self.oracle.history.count("reader_deliveries_required");
                 let is_reported = is_plain && model.gaps.open_for(event).any(|gap| event.is_in(&gap));
