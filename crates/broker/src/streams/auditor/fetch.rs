@@ -1,14 +1,14 @@
 //! The fetch with which an audit searches one source, and the report of its finding.
 
 use super::narrow::Narrow;
-use super::{Audit, Auditor, MAX_AWAITED_AGE, scope};
+use super::{Audit, Auditor, ENDLESS, MAX_AWAITED_AGE, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher};
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::Readers;
+use crate::streams::readers::{Cursor, Readers};
 use crate::streams::shared::{before, gap_of};
 use crate::streams::signals::RESPONSE_SILENCE;
 use crate::streams::sources::Response;
@@ -121,11 +121,15 @@ impl Auditor {
         let is_paced =
             [fetch.origin.0, base.readers.proxy_or_source(fetch.origin)].iter().any(|it| base.pacer.is_paced(*it));
         let deadline = if is_paced { fetch.deadline + CONGESTION_TIME } else { fetch.deadline };
-        if loss_during(&fetch, base.readers).is_some() || is_reachable && net.cx.now >= deadline {
+        let may_lack_ended_run = fetch.scanned == Position::default()
+            && cursor.is_some_and(|it| it.has_ended_run_since(fetch.audit.start()));
+        if loss_during(&fetch, base.readers).is_some() || may_lack_ended_run || is_reachable && net.cx.now >= deadline {
             self.report_missed(number, None, base, net);
             return None;
         }
-        if let Some(cursor) = cursor.filter(|it| !is_reachable && (it.is_awaited() || it.is_final())) {
+        let is_absent =
+            |it: &&Cursor| it.is_awaited() || it.is_final() || it.is_given_up() && fetch.audit.reports_delays;
+        if let Some(cursor) = cursor.filter(|_| !is_reachable).filter(is_absent) {
             if fetch.scanned >= cursor.offset() {
                 self.close_audit_fetch(number, base.pacer, net);
                 return None;
@@ -301,5 +305,6 @@ impl Fetcher for Auditor {
 
 /// The end of the gaps that this broker has had in a fetch's stream since the leaf's outage began.
 fn loss_during(fetch: &AuditFetch, readers: &Readers) -> Option<Position> {
-    readers.cursors().get(&fetch.origin)?.lost_since(fetch.audit.start())
+    let (cursor, start) = (readers.cursors().get(&fetch.origin)?, fetch.audit.start());
+    cursor.lost_since(start).or((cursor.is_given_up_since(start) && !fetch.audit.reports_delays).then_some(ENDLESS))
 }

@@ -8,6 +8,10 @@
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
 //! 6. A finding waits while this broker catches up with its source, because the leaf may still get that event.
+//! 7. A source of durable events that was given up during the outage is a delay for the leaf, and rule 1 applies to it.
+//!    It is a gap if the leaf cannot learn of the end of a delay.
+//! 8. A reliable run that has ended cannot be searched. It is a gap if it lasted into the outage and the leaf names no
+//!    position in its source.
 
 mod fetch;
 mod narrow;
@@ -43,6 +47,9 @@ pub(super) const MAX_AWAITED_AGE: Duration = Duration::from_secs(24 * 3600);
 /// An audit stays open for up to this long after this broker's start, until that has met the known core brokers. If it
 /// fails meanwhile, the leaf repeats the request elsewhere.
 const DISCOVERY_TIME: Duration = Duration::from_secs(15);
+
+/// The end of the gap for an unreachable source.
+const ENDLESS: Position = Position { incarnation: u64::MAX, number: u64::MAX };
 
 /// The audits that this core broker runs for its leaves.
 #[derive(Debug, Default)]
@@ -84,6 +91,8 @@ struct Audit {
     asked_early: Vec<Origin>,
     /// The known sources that are not leaves.
     core_sources: Vec<Origin>,
+    /// Whether rule 7 makes a source that is given up a delay.
+    reports_delays: bool,
     requested_at: Time,
     /// The age of the outage at that time. It can exceed the range of this broker's clock.
     since: Duration,
@@ -128,8 +137,9 @@ impl Auditor {
                 || cursors[it].is_active_since(start)
                 || was_read_before(it)
         };
-        let has_recent_gap =
-            |it: &BrokerId| cursors.get(&(*it, stream)).is_none_or(|it| it.lost_since(start).is_some());
+        let has_recent_gap = |it: &BrokerId| {
+            cursors.get(&(*it, stream)).is_none_or(|it| it.lost_since(start).is_some() || it.is_given_up_since(start))
+        };
         let lossy = self.lossy.iter().copied().filter(has_recent_gap);
         let suspects: Option<BTreeSet<_>> = archive.map(|_| request.after.iter().map(|it| it.0).chain(lossy).collect());
         self.suspected
@@ -155,6 +165,7 @@ impl Auditor {
                 .filter(|it| base.readers.cursors().get(it).is_some_and(|it| !it.has_caught_up()))
                 .collect(),
             core_sources,
+            reports_delays: stream == Stream::Durable && net.supports(leaf, Capability::Inquiries),
             requested_at: net.cx.now,
             since: request.since.min(FOREVER),
         });
@@ -168,6 +179,9 @@ impl Auditor {
                 plain_filters,
             },
         );
+        for origin in origins.iter().filter(|it| cursors.get(it).is_some_and(|it| it.is_given_up_since(start))) {
+            report_delay(&audit, *origin, base.pacer, net);
+        }
         let register =
             |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, base.readers, &net.cx), base.readers);
         let numbers: Vec<u64> = origins.into_iter().map(register).collect();
@@ -328,6 +342,15 @@ impl Auditor {
             let missed = Missed { source, after, until, first: Position::default(), age: net.cx.now.since(latest) };
             send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), net);
         }
+    }
+}
+
+/// Repeats the gap of a source that was given up, if rule 7 makes that a delay.
+fn report_delay(audit: &Audit, (source, stream): Origin, pacer: &mut Pacer, net: &mut Network) {
+    if audit.reports_delays {
+        let (after, first) = Default::default();
+        let missed = Missed { source, after, until: ENDLESS, first, age: Duration::ZERO };
+        pacer.send_signal(audit.leaf, (audit.leaf, stream), Signal::Missed(missed, None), net);
     }
 }
 

@@ -177,7 +177,9 @@ impl Streams {
             gap.after = self.leaf_streams.start_of_gap(gap.after, net);
             self.leaf_streams.note_reported(stream, missed, net);
         }
-        report(gap, Cause::Loss, Audience::of(others), &mut net.cx);
+        // An earlier core broker does not audit such a source when it returns.
+        let is_delay = gap.is_unreachable() && net.supports(core_of(net), Capability::Inquiries);
+        report(gap, if is_delay { Cause::Outage(stream) } else { Cause::Loss }, Audience::of(others), &mut net.cx);
         if gap.is_unreachable() {
             report(gap, Cause::Outage(stream), Audience::of(retrieving), &mut net.cx);
         }

@@ -290,8 +290,8 @@ impl Streams {
     }
 
     /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
-    /// broker's start goes only to durable subscriptions, unless it is very recent: leaf brokers may have received it
-    /// before, and their duplicate detection is short. A live event has no `age`.
+    /// broker's start goes only to durable subscriptions, unless it is very recent or follows one that was: leaf brokers
+    /// may have received it before, and their duplicate detection is short. A live event has no `age`.
     pub(super) fn deliver_fetched(
         &mut self,
         id: EventId,
@@ -307,6 +307,7 @@ impl Streams {
         let age = age.unwrap_or_else(|| Age { downtime: waited(), ..Age::default() });
         let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         let origin = (id.origin, stream);
+        let passes_on = self.readers.passes_on(origin, id.into(), !is_old);
         let proxy = self.readers.proxy_or_source(origin);
         match Event::from_bytes(event, &net.cx.config.limits) {
             // The cursor has moved past it, so it is not fetched again.
@@ -314,7 +315,7 @@ impl Streams {
             Ok(event) => {
                 let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
-                let counts = (!is_old).then(|| {
+                let counts = passes_on.then(|| {
                     local.clients.deliver_published_by(id, &event, Passage { from, ..Passage::of(stream) }, latest, net)
                 });
                 let arrival = Arrival {

@@ -302,6 +302,16 @@ impl Readers {
         }
     }
 
+    /// Decides whether an event goes to the plain subscriptions and the leaves. Once a recent event has, all later ones
+    /// do, however old they become in transit: a leaf takes the copies of one path for complete.
+    pub(crate) fn passes_on(&mut self, origin: Origin, at: Position, is_recent: bool) -> bool {
+        let Some(cursor) = self.cursors.get_mut(&origin) else { return is_recent };
+        if is_recent {
+            cursor.first_passed.get_or_insert(at);
+        }
+        is_recent || cursor.first_passed.is_some_and(|first| first < at)
+    }
+
     /// Remembers a gap that is being reported.
     pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap, cx: &Context) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {

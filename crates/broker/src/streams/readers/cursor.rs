@@ -50,6 +50,8 @@ pub(crate) struct Cursor {
     pub(super) has_been_live: bool,
     /// The position at which that has last happened in this run.
     pub(super) caught_up_at: Option<Position>,
+    /// The first event that this run has passed to the plain subscriptions and the leaves.
+    pub(super) first_passed: Option<Position>,
     /// Whether the source has been reported as unreachable since it was last read to its end.
     pub(super) is_given_up: bool,
     /// The running time of that report, or of a later prompt.
@@ -176,11 +178,19 @@ impl Cursor {
         self.active_at >= Some(start) || self.lost.is_some_and(|(at, _)| at >= start)
     }
 
-    /// The end of the gaps, if there has been one since a time or the source is given up.
+    /// The end of the gaps, if there has been one since a time.
     pub(crate) fn lost_since(&self, start: Time) -> Option<Position> {
-        let lost = self.lost.filter(|(at, _)| *at >= start).map(|(_, until)| until);
-        let endless = Position { incarnation: u64::MAX, number: u64::MAX };
-        lost.or((self.is_given_up && self.is_active_since(start)).then_some(endless))
+        self.lost.filter(|(at, _)| *at >= start).map(|(_, until)| until)
+    }
+
+    /// Whether the source is given up, and that or a delivery has happened since a time.
+    pub(crate) fn is_given_up_since(&self, start: Time) -> bool {
+        self.is_given_up && self.is_active_since(start)
+    }
+
+    /// Whether a reliable run has ended with a goodbye, and may have had events since a time.
+    pub(crate) fn has_ended_run_since(&self, start: Time) -> bool {
+        self.ending.is_some_and(|it| it.active_at >= Some(start))
     }
 
     /// Moves the cursor, and returns whether it has left a run.
