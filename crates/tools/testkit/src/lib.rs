@@ -11,6 +11,8 @@ mod process;
 mod programs;
 mod random;
 mod temp_dir;
+#[cfg(unix)]
+pub mod transcript;
 
 pub use cases::{MatchCase, match_cases};
 pub use namespace::{in_network_namespace, ip};
