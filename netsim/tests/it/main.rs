@@ -13,6 +13,8 @@ mod fleet;
 mod groups;
 mod leaves;
 mod long_runs;
+#[cfg(unix)]
+mod manual;
 mod mqtt;
 mod operations;
 mod ordinary;

@@ -40,11 +40,73 @@ fn every_setting_is_in_the_manual() {
 #[test]
 fn examples_print_what_the_manual_says() {
     let program = enroute(&[]).get_program().to_str().unwrap().to_owned();
-    for page in ["reference/command-line.md", "reference/filters.md", "guides/eventbridge.md"].map(page) {
+    for page in ["reference/command-line.md", "reference/filters.md"].map(page) {
         run_examples(&page, |command| command.replacen("enroute", &program, 1));
     }
 }
 
+/// Returns the names of the pages in a directory below `docs`, and in its subdirectories.
+fn page_names(directory: &str) -> Vec<String> {
+    let entries = fs::read_dir(format!("{}/../../docs/{directory}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let mut names = Vec::new();
+    for entry in entries.map(Result::unwrap) {
+        let name = format!("{directory}{}", entry.file_name().display());
+        if entry.path().is_dir() {
+            names.extend(page_names(&format!("{name}/")));
+        } else if name.ends_with(".md") {
+            names.push(name);
+        }
+    }
+    names
+}
+
+#[test]
+fn every_page_is_in_the_book() {
+    let summary = page("SUMMARY.md");
+    for name in page_names("") {
+        assert!(name == "SUMMARY.md" || summary.contains(&format!("]({name})")), "docs/SUMMARY.md lacks {name}");
+    }
+}
+
+#[cfg(all(unix, feature = "gateway"))]
+mod transcripts {
+    use super::{blocks, page, page_names};
+    use enroute_testkit::{find_program, transcript};
+
+    const MQTT: &str = "guides/mqtt.md";
+    /// The tests of `netsim` follow this page, because only they have that program.
+    const SIMULATE: &str = "guides/simulate.md";
+
+    fn follow(name: &str) {
+        println!("following docs/{name}");
+        transcript::follow(&page(name), env!("CARGO_BIN_EXE_enroute").as_ref());
+    }
+
+    #[test]
+    fn the_tutorial_works_from_top_to_bottom() {
+        follow("start/tutorial.md");
+    }
+
+    #[test]
+    fn the_guides_work_from_top_to_bottom() {
+        let mut guides = page_names("guides/");
+        guides.retain(|name| name != MQTT && name != SIMULATE && !blocks(&page(name), "console").is_empty());
+        assert!(!guides.is_empty());
+        for name in guides {
+            follow(&name);
+        }
+    }
+
+    #[test]
+    fn the_mqtt_guide_works_from_top_to_bottom() {
+        if find_program(&["mosquitto_sub"]).is_some() {
+            follow(MQTT);
+        }
+    }
+}
+
+/// Checks the independent examples of a reference page, which show only excerpts of their output.
+///
 /// Runs each `$ command` example and compares its output, in which … matches anything.
 #[cfg(unix)]
 pub(crate) fn run_examples(page: &str, script: impl Fn(&str) -> String) {
