@@ -7,7 +7,7 @@
 
 use super::Sources;
 use super::response::Response;
-use super::source::ReaderState;
+use super::source::{ReaderState, Source};
 use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -15,7 +15,7 @@ use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::core_of;
-use crate::{BrokerId, Position};
+use crate::{BrokerId, Position, Time};
 use std::collections::BTreeMap;
 
 /// The state of the marker in this process.
@@ -60,8 +60,7 @@ impl Sources {
         let source = &self.streams[cx.own_stream(Stream::Reliable)];
         let Some((reader, record)) = source.readers.get(&broker).zip(journal.roster_record(broker)) else { return };
         // The goodbye may have been delayed, and the broker's next run may want the events since then.
-        let last_published = source.events.back().map(|it| it.published).or(source.evicted.map(|(_, time)| time));
-        let is_current = last_published.is_some_and(|time| record.age(cx) <= cx.uptime().since(time));
+        let is_current = last_published(source).is_some_and(|time| record.age(cx) <= cx.uptime().since(time));
         if !reader.is_due() && is_current && self.unconfirmed.departed.len() < cx.config.brokers {
             self.unconfirmed.departed.insert(broker, source.head());
         }
@@ -75,9 +74,12 @@ impl Sources {
     fn is_known_to_core(&self, journal: &Journal, net: &Network) -> bool {
         let (source, topology) = (&self.streams[net.cx.own_stream(Stream::Reliable)], net.router.topology());
         let departed = &self.unconfirmed.departed;
+        // Until then, a reader may have restarted unnoticed, and its new subscriptions may want the last events.
+        let is_settled = last_published(source).is_none_or(|at| net.cx.uptime().since(at) >= net.cx.config.unreachable);
         let is_informed = |broker: BrokerId| {
             // A broker becomes a reader only when it has answered the scope.
-            let has_fetched = source.readers.get(&broker).is_some_and(|it| it.state != ReaderState::Prompted);
+            let reader = source.readers.get(&broker).filter(|it| it.state != ReaderState::Prompted);
+            let has_fetched = reader.is_some_and(|it| is_settled || it.acked >= source.head());
             departed.get(&broker) == Some(&source.head())
                 || topology.route(broker).is_some() && (has_fetched || !net.router.supports_streams(broker))
         };
@@ -105,6 +107,10 @@ impl Sources {
             journal.confirm_reliable_events(&mut net.cx);
         }
     }
+}
+
+fn last_published(source: &Source) -> Option<Time> {
+    source.events.back().map(|it| it.published).or(source.evicted.map(|(_, time)| time))
 }
 
 /// The core brokers that the log knows. A start in a partition never learns their link states.
