@@ -204,8 +204,11 @@ impl Replays {
         else {
             return;
         };
-        let (key, source) = (key.clone(), *source);
+        let (key, source, is_backfill) = (key.clone(), *source, self.is_backfill(key.0));
         let Some(replay) = self.replays.get_mut(&key) else { return };
+        // A source's clock may overstate its downtime. The limit bounds the older events that a true downtime adds.
+        let may_follow_request =
+            is_backfill && (part.age..=net.cx.config.stream_age).contains(&net.cx.now.since(replay.created));
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         // A bookmark stands for the position of a covered source, unless the leaf waits to hear of that source.
@@ -257,7 +260,7 @@ impl Replays {
                 progress.abandoned = before;
             }
             let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
-            let is_too_old = progress.is_before_window && age.total() > window;
+            let is_too_old = progress.is_before_window && age.total() > window && !may_follow_request;
             progress.is_before_window &= is_too_old || part.event.is_empty();
             let is_known_loss =
                 part.lost.zip(progress.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
