@@ -64,7 +64,7 @@ impl Replays {
             .iter()
             .filter(|(source, it)| !it.is_live && replay.asks(**source, &self.archive) && lacks(**source, it));
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
-        self.mark_absent_sources(key);
+        self.mark_absent_sources(key, base.journal);
         for source in missing {
             self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);
         }

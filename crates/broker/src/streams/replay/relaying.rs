@@ -4,6 +4,7 @@ use super::{Key, Replays, Selection, Target};
 use crate::envelope::{FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::streams::base::Base;
+use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, Position};
@@ -64,13 +65,19 @@ impl Replays {
         self.send_to_feed(key, id, 0, |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up });
     }
 
-    /// Tells the leaf how far the archive has brought a relay in the absent sources that its request has named.
-    pub(super) fn mark_absent_sources(&mut self, key: &Key) {
+    /// Tells the leaf how far the archive has brought a relay in the sources that its request has named, unless those
+    /// answer themselves or a bookmark stands for them. A detached source prevents the bookmark.
+    pub(super) fn mark_absent_sources(&mut self, key: &Key, journal: &Journal) {
         let Some(replay) = self.replays.get(key).filter(|it| matches!(it.target, Target::Relay(..))) else { return };
-        let named = replay.reading.iter().filter(|it| it.asks_all).flat_map(|it| &it.named);
-        let absent = named.filter_map(|source| {
-            let progress = replay.sources.get(source).filter(|it| !it.is_live && !it.is_reported)?;
-            (progress.offset != Position::default()).then(|| event_id(*source, progress.offset))
+        let Some(reading) = replay.reading.as_ref().filter(|it| it.asks_all || !it.detached.is_empty()) else { return };
+        let absent = reading.named.iter().filter_map(|&source| {
+            let progress = replay.sources.get(&source).filter(|it| !it.is_live && !it.is_reported)?;
+            let at = match replay.asks(source, &self.archive) {
+                true if reading.asks_all => progress.offset,
+                true => return None,
+                false => progress.offset.max(self.archive.stored_head(source, journal)),
+            };
+            (at != Position::default()).then(|| event_id(source, at))
         });
         for id in absent.collect::<Vec<_>>() {
             self.send_mark(key, id, Duration::ZERO);

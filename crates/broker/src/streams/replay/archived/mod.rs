@@ -43,7 +43,7 @@ pub(super) struct Reading {
     sent: Bookmark,
     /// Whether only a bookmark tells how far the receiver has read.
     relies_on_bookmark: bool,
-    detached: BTreeMap<BrokerId, Detachment>,
+    pub(super) detached: BTreeMap<BrokerId, Detachment>,
     /// Whether it asks the covered sources too.
     pub(super) asks_all: bool,
     /// The sources of which the receiver names positions.
@@ -65,7 +65,7 @@ enum Phase {
 
 /// The reason for which a replay fetches from a covered source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Detachment {
+pub(super) enum Detachment {
     /// The archive lacks some of its events.
     Incomplete,
     /// The source had deleted some of its events before they could be archived.
