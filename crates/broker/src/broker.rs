@@ -173,6 +173,19 @@ impl Broker {
         self.streams.has_replay(&(client, name.clone()))
     }
 
+    /// Estimates the memory of the stored state, in constant time. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn stored_memory(&self) -> crate::StoredMemory {
+        self.streams.durables.stored_memory(&self.streams.journal)
+    }
+
+    /// Makes the broker refuse new stored state with an error that names this limit, or with `None` accept it again.
+    /// Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn set_reached_memory_limit(&mut self, limit: Option<u64>) {
+        self.net.cx.reached_memory_limit = limit;
+    }
+
     /// Whether this broker stores a filter set of this name. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn has_filter_set(&self, name: &str) -> bool {

@@ -35,6 +35,34 @@ pub struct ConfigExt {
     /// filters of sets keep their ages across a restart. Only this project's drivers set it, and it may change.
     #[doc(hidden)]
     pub boot_clock: Option<(u64, Duration)>,
+    /// Replaces the limit on the events that wait for the holders of stored sessions without being stored. Only this
+    /// project's driver sets it, and it may change.
+    #[doc(hidden)]
+    pub passing_bytes: Option<usize>,
+}
+
+/// The estimated memory of a broker's stored state, in bytes. Only this project's driver uses it, and it may change.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredMemory {
+    /// Retained messages and their tombstones.
+    pub retained: usize,
+    /// Stored sessions, with their subscriptions and queues.
+    pub sessions: usize,
+    /// The filters of sets.
+    pub filter_sets: usize,
+    /// The stored form of tables.
+    pub tables: usize,
+    /// The events that wait for the holders of sessions. They are not stored, and are not part of the total.
+    pub passing: usize,
+}
+
+impl StoredMemory {
+    /// The memory of all stored state.
+    pub fn total(&self) -> usize {
+        self.retained + self.sessions + self.filter_sets + self.tables
+    }
 }
 
 /// The retention limits of a log with an archive. Health compares them with the archive's growth.

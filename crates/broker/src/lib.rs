@@ -124,7 +124,9 @@ pub use envelope::{
     Lane, event_of, group_event_of, invites_to, invites_to_durable, is_about_request, is_control, is_housekeeping,
     is_recoverable, response_without_event, restore_tests, without_event, without_retained,
 };
-pub use extension::{ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig};
+pub use extension::{
+    ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,
+};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Recovered};

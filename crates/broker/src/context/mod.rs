@@ -36,6 +36,8 @@ pub(crate) struct Context {
     pub(crate) earlier_uptime: Duration,
     /// The wall clock in microseconds since 1970, minus `now`. Only retained messages use it.
     pub(crate) wall_clock_offset: i64,
+    /// The driver's limit on memory, while it has none for new stored state.
+    pub(crate) reached_memory_limit: Option<u64>,
     pub(crate) timers: Timers,
     pub(crate) round_trips: RoundTrips,
     pub(crate) statements: Statements,
@@ -74,6 +76,7 @@ impl Context {
             started_at: now,
             earlier_uptime: Duration::ZERO,
             wall_clock_offset: 0,
+            reached_memory_limit: None,
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
             statements: Statements::default(),

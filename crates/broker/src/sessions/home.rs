@@ -10,7 +10,7 @@ use crate::envelope::session::{
 };
 use crate::interest::Requester;
 use crate::output::Output;
-use crate::streams::{Journal, Session, Step};
+use crate::streams::{Journal, Session, Step, check_memory};
 use crate::{BrokerId, ClientId, Position, Refusal, RejectionKind, RequestId, SessionCommand};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -191,6 +191,9 @@ impl Sessions {
             return Err(Refusal::UnknownName { name });
         }
         let is_kept = Session::is_kept_after(session, &edit.change);
+        if matches!(access, Access::Create { .. }) && edit.change.is_persistent == Some(true) {
+            check_memory("stored sessions", cx)?;
+        }
         if access != Access::End {
             lower.streams.durables.check_edit(&name, &edit, journal, cx)?;
         }
@@ -390,9 +393,12 @@ impl Sessions {
         edit: Box<Edit>,
         lower: &mut Layers,
     ) -> Result<(), Refusal> {
-        let (name, _) = self.home.attachment(circuit).ok_or(Refusal::TakenOver { name: Arc::default() })?;
+        let (name, holder) = self.home.attachment(circuit).ok_or(Refusal::TakenOver { name: Arc::default() })?;
         let journal = &mut lower.streams.journal;
         lower.streams.durables.check_edit(&name, &edit, journal, &mut lower.net.cx)?;
+        if !is_housekeeping(holder.access) {
+            lower.streams.durables.check_edit_memory(&name, &edit, then, journal, &lower.net.cx)?;
+        }
         let session = journal.session(&name);
         let is_kept = session.is_some_and(Session::is_kept) || Session::is_kept_after(session, &edit.change);
         // A failed log has no unstored entries, so the response would not wait and would confirm what a restart loses.

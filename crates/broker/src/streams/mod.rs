@@ -75,7 +75,7 @@ mod sources;
 mod statements;
 
 pub(crate) use dispatch::Streams;
-pub(crate) use durable::Urgency;
+pub(crate) use durable::{Urgency, check_memory};
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{
     Journal, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps,

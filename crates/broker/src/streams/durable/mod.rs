@@ -18,6 +18,7 @@ mod inspect;
 mod intake;
 mod lookup;
 mod losses;
+mod memory;
 mod producers;
 mod read_ahead;
 mod redelivery;
@@ -34,6 +35,7 @@ mod tests;
 
 pub(crate) use homes::{SESSIONS_NAME, announce_home};
 pub(crate) use intake::Arrival;
+pub(crate) use memory::check_memory;
 pub(crate) use retained::Urgency;
 
 use super::gaps::{Audience, Cause, report};

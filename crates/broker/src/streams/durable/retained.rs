@@ -14,6 +14,7 @@
 //! publication is refused, and a message of another broker is dropped. All three are counted and logged. Without a log
 //! the map works in the same way, in memory.
 
+use super::memory::check_retained_memory;
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::output::Output;
@@ -91,9 +92,24 @@ impl RetainedStore {
         self.change.take()
     }
 
-    /// Refuses a retained message for which the map has no room. Returns whether the map would record the event.
+    /// Refuses a retained message for which the map or the memory has no room. Returns whether the map would record the
+    /// event.
     #[inline]
     pub(crate) fn check_retained(
+        &mut self,
+        event: &Event,
+        journal: &Journal,
+        cx: &mut Context,
+    ) -> Result<bool, Refusal> {
+        if cx.reached_memory_limit.is_some() && self.keeps_retained() {
+            check_retained_memory(event, journal, cx)?;
+        }
+        self.check_retained_limits(event, journal, cx)
+    }
+
+    /// As [`RetainedStore::check_retained`], for the map's own limits alone.
+    #[inline]
+    pub(crate) fn check_retained_limits(
         &mut self,
         event: &Event,
         journal: &Journal,
@@ -113,6 +129,13 @@ impl RetainedStore {
             return;
         }
         let Some(topic) = retained_topic(event) else { return };
+        // Deletions are never refused, so those of unknown topics could otherwise fill the memory with tombstones. A
+        // leaf that copies on demand needs them all, because they carry its deletions to its parent.
+        let is_short = cx.reached_memory_limit.is_some() && !cx.retains_on_demand();
+        if is_short && is_deletion(event) && journal.retained().get(topic).is_none() {
+            self.counts.evicted_tombstones += 1;
+            return;
+        }
         let stated = plausible_time(event, cx);
         let version = stated.unwrap_or(cx.unix_micros()).max(next_version(topic, journal));
         let urgency = if stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };

@@ -407,6 +407,9 @@ impl Durables {
 pub(super) fn check_room_for(name: &str, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
     journal.check_storage(0, cx)?;
     let subscriptions = &journal.ledger().subscriptions;
+    if !subscriptions.contains_key(name) {
+        super::check_memory("durable subscriptions", cx)?;
+    }
     match subscriptions.contains_key(name) || subscriptions.len() < MAX_SUBSCRIPTIONS {
         true => Ok(()),
         false => {

@@ -267,3 +267,28 @@ fn a_winner_that_stops_being_persistent_after_a_transfer_causes_no_loss() {
     publish_all(&mut world, van, [1]);
     assert_eq!((drain(&mut world, holder), totals(&mut world, &[hub, other])), (vec![1], (1, 0)));
 }
+
+#[test]
+fn sessions_merge_and_resume_during_a_shortage_of_memory() {
+    let mut world = World::new();
+    let (brokers, filters) = (cores::<2>(&mut world), ["x < 4", "x > 2"]);
+    for (broker, filter) in brokers.into_iter().zip(filters) {
+        subscribe_as_before(&mut world, broker, filter);
+        world.broker(broker).set_reached_memory_limit(Some(64 << 20));
+    }
+    publish_all(&mut world, brokers[0], 1..=6);
+    for (broker, filter) in brokers.into_iter().zip(filters) {
+        convert(&mut world, broker, filter);
+    }
+    publish_all(&mut world, brokers[0], [0, 7]);
+    assert_eq!(resume_and_drain(&mut world, brokers[0]), [1, 2, 3, 4, 5, 6, 0, 7]);
+    assert_eq!(totals(&mut world, &brokers), (1, 0));
+
+    let is_refused = |reply| matches!(reply, Some(Reply::Refused(it)) if it.to_string().contains("memory_limit"));
+    let holder = Holder::resume(&mut world, brokers[0], "s");
+    holder.update(&mut world, subscribe(filters[0], "x < 3"));
+    assert!(is_refused(holder.call(&mut world, SessionCommand::Update(subscribe("new", "y = 1")))));
+    let newcomer = Holder::claim(&mut world, brokers[0], "new", OpenMode::Resume, persistent());
+    world.advance(SECOND);
+    assert!(is_refused(newcomer.reply(&world, newcomer.opening)));
+}

@@ -32,7 +32,7 @@ impl Durables {
                 journal.check_storage(event.as_bytes().len(), cx)?;
                 self.check_retention(event.as_bytes().len(), journal, cx)?;
             }
-            self.retained.check_retained(event, journal, cx)?;
+            self.retained.check_retained_limits(event, journal, cx)?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ mod compat;
 mod edits;
 mod merge;
 mod overlap;
+mod passing;
 mod queue;
 
 pub(crate) use queue::Body;
@@ -67,6 +68,15 @@ pub(crate) struct SessionStore {
 impl SessionStore {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub(super) fn filter_count(&self) -> usize {
+        self.filter_count
+    }
+
+    /// The number of events in all queues. An event counts once for each session.
+    pub(super) fn queued(&self) -> usize {
+        self.queues.total()
     }
 
     pub(crate) fn has_filters(&self) -> bool {

@@ -9,6 +9,7 @@
 
 use super::SessionStore;
 use super::merge::Inventory;
+use super::passing::{Passing, PassingMemory, PassingQueue};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -20,7 +21,7 @@ use crate::streams::journal::{Entry, Journal, LogRecord, ReadResult, Session, Se
 use crate::{After, EventId, Position, Problem, Time};
 use enroute_filter::{Event, ValueRef};
 use std::collections::btree_map::Entry as MapEntry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,10 +33,9 @@ const CACHE_BYTES: usize = 16 << 20;
 const MEMORY_BYTES: usize = 256 << 20;
 /// The size of one read from the log.
 const READ_BYTES: usize = 64 << 10;
-/// The most bytes of passing events for one session, and for all. Beyond the latter, each session keeps a few.
+/// The most bytes of passing events for one session, and by default for all.
 const MAX_PASSING_BYTES: usize = 16 << 20;
 const MAX_TOTAL_PASSING_BYTES: usize = 192 << 20;
-const GUARANTEED_PASSING_BYTES: usize = 64 << 10;
 /// Losses are logged at most this often, and make the broker degraded for the second span.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const ALERT_TIME: Duration = Duration::from_secs(3_600);
@@ -52,8 +52,8 @@ pub(crate) struct Body {
 }
 
 impl Body {
-    fn size(&self) -> usize {
-        self.event.as_bytes().len() + size_of::<Passing>()
+    pub(super) fn size(&self) -> usize {
+        self.event.as_bytes().len() + size_of::<Body>() + size_of::<Passing>()
     }
 
     fn of_entry(entry: &Entry, cx: &Context) -> Option<Body> {
@@ -87,7 +87,7 @@ pub(super) struct Queues {
     cached_bytes: usize,
     /// The sessions whose events are being delivered.
     readers: BTreeMap<Arc<str>, Reader>,
-    passing_bytes: usize,
+    passing: PassingMemory,
     /// The sessions into which others are being merged.
     pub(super) inventories: BTreeMap<Arc<str>, Inventory>,
     /// Those that may have an event to deliver, and those whose next event is not stored yet.
@@ -104,18 +104,8 @@ struct Reader {
     cursor: u64,
     /// The events that a holder has left unacknowledged while others stay.
     returned: BTreeSet<u64>,
-    passing: VecDeque<Passing>,
-    passing_bytes: usize,
+    passing: PassingQueue,
     is_reading: bool,
-}
-
-#[derive(Debug)]
-struct Passing {
-    /// The sequence number of the queued event before it.
-    after: u64,
-    /// The position that has to be stored before it may leave.
-    at: Position,
-    body: Body,
 }
 
 impl Queues {
@@ -300,23 +290,29 @@ impl SessionStore {
         if names.is_empty() {
             return;
         }
-        let (body, queues) = (Body { event: body.event.unshared(), ..*body }, &mut self.queues);
+        let (body, queues) = (Arc::new(Body { event: body.event.unshared(), ..*body }), &mut self.queues);
+        let (memory, mut dropped) = (&mut queues.passing, 0);
+        memory.add(&body);
         for name in names {
             let session = journal.ledger().sessions.sessions.get(name);
             let Some((reader, session)) = queues.readers.get_mut(name).zip(session) else { continue };
-            let is_crowded = queues.passing_bytes > MAX_TOTAL_PASSING_BYTES;
-            while reader.passing_bytes > if is_crowded { GUARANTEED_PASSING_BYTES } else { MAX_PASSING_BYTES }
-                && let Some(oldest) = reader.passing.pop_front()
-            {
-                reader.passing_bytes -= oldest.body.size();
-                queues.passing_bytes -= oldest.body.size();
-                cx.counters.lost_overflow += 1;
-            }
-            reader.passing_bytes += body.size();
-            queues.passing_bytes += body.size();
-            reader.passing.push_back(Passing { after: session.last_sequence, at, body: body.clone() });
+            dropped += reader.passing.shorten(MAX_PASSING_BYTES, 0, memory);
+            reader.passing.push(Passing { after: session.last_sequence, at, body: Arc::clone(&body) }, memory);
             queues.ready.insert(name.clone());
         }
+        memory.release(body);
+        let limit = cx.config_ext.passing_bytes.unwrap_or(MAX_TOTAL_PASSING_BYTES);
+        dropped += memory.enforce(limit, queues.readers.values_mut().map(|reader| &mut reader.passing));
+        cx.counters.lost_overflow += dropped;
+    }
+
+    pub(crate) fn passing_memory(&self) -> usize {
+        self.queues.passing.bytes()
+    }
+
+    /// The size of the queued events that no log has.
+    pub(crate) fn only_copies(&self, journal: &Journal) -> usize {
+        if journal.is_logging() { 0 } else { self.queues.cached_bytes }
     }
 
     /// Passes a retained message to the connected sessions that have subscribed to it between two times.
@@ -457,8 +453,8 @@ impl SessionStore {
 
     /// Stops delivering, and returns the highest sequence number that was delivered.
     pub(crate) fn stop_delivering(&mut self, name: &str) -> u64 {
-        let reader = self.queues.readers.remove(name).unwrap_or_default();
-        self.queues.passing_bytes -= reader.passing_bytes;
+        let mut reader = self.queues.readers.remove(name).unwrap_or_default();
+        reader.passing.shorten(0, 0, &mut self.queues.passing);
         reader.cursor
     }
 
@@ -535,9 +531,7 @@ impl SessionStore {
             return None;
         }
         if sequence == 0 {
-            let body = reader.passing.pop_front()?.body;
-            reader.passing_bytes -= body.size();
-            queues.passing_bytes -= body.size();
+            let body = reader.passing.pop(&mut queues.passing)?;
             let (Body { id, event, is_durable, .. }, age) = (body.clone(), body.age + cx.uptime().since(body.stored));
             return Some(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery: false });
         }

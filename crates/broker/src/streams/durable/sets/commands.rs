@@ -7,6 +7,7 @@ use crate::envelope::has_reserved_constraint;
 use crate::interest::Network;
 use crate::streams::durable::admin::{unsupported, with_options};
 use crate::streams::durable::inspect::Caller;
+use crate::streams::durable::memory::check_memory;
 use crate::streams::durable::state::checkpoint_room;
 use crate::streams::durable::subscriptions::{check_readable, check_room_for};
 use crate::streams::durable::{Durables, Lower, announce_home};
@@ -207,6 +208,8 @@ struct Room {
     bytes: usize,
     max_bytes: usize,
     max_filters: usize,
+    /// The refusal of further filters during a shortage of memory.
+    memory: Result<(), Refusal>,
 }
 
 impl Room {
@@ -221,6 +224,7 @@ impl Room {
             bytes,
             max_bytes: share.min(log_share).min(bytes + checkpoint_room(session_bytes, journal, cx)),
             max_filters: max_filters.unwrap_or(usize::MAX),
+            memory: check_memory("filters", cx),
         }
     }
 
@@ -241,6 +245,8 @@ impl Room {
             Err(limit("clauses in the filter sets of this broker", MAX_CLAUSES))
         } else if bytes > self.max_bytes.max(self.bytes) {
             Err(limit("bytes of the filter sets of this broker", self.max_bytes))
+        } else if old.is_none() && self.memory.is_err() {
+            self.memory.clone()
         } else {
             self.bytes = bytes;
             Ok(())

@@ -80,7 +80,7 @@ impl SetIndex {
     }
 
     /// The sum of [`clauses_of`] over all filters.
-    pub(super) fn clauses(&self) -> usize {
+    pub(crate) fn clauses(&self) -> usize {
         self.clauses
     }
 
