@@ -15,6 +15,7 @@ x-broker: &broker
   image: ${ENROUTE_IMAGE:-localhost/enroute}
   # A broker that is stopping sends the backlogs of its links for up to 30 s.
   stop_grace_period: 40s
+  mem_limit: 1g
   healthcheck:
     test: [CMD, enroute, status]
     interval: 10s
@@ -26,6 +27,8 @@ x-settings: &settings
   ENROUTE_RUN_GATEWAY_HTTP: 0.0.0.0:7480
   ENROUTE_RUN_GATEWAY_MQTT: 0.0.0.0:1883
   ENROUTE_RUN_TOKEN_FILE: /run/secrets/token
+  # Keep this equal to mem_limit. Unlike "auto", a size also works where the engine cannot limit memory.
+  ENROUTE_RUN_MEMORY_LIMIT: 1GiB
 
 services:
   broker1:

@@ -88,6 +88,8 @@ spec:
             - {name: ENROUTE_RUN_TOKEN_FILE, value: /run/token/token}
             # The volume also needs room for the Raft log, and for a second copy of the log after damage.
             - {name: ENROUTE_RUN_RETENTION_SIZE, value: 4GiB}
+            - name: ENROUTE_RUN_MEMORY_LIMIT
+              valueFrom: {resourceFieldRef: {resource: limits.memory}}
             - {name: ENROUTE_IDENTITY, value: /run/enroute/client}
             - {name: ENROUTE_INVITATION_FILE, value: /run/enroute/client.invitation}
           ports:

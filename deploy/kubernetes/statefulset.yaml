@@ -86,6 +86,8 @@ spec:
             - {name: ENROUTE_RUN_TOKEN_FILE, value: /run/token/token}
             # Keep this below the size of the volume.
             - {name: ENROUTE_RUN_RETENTION_SIZE, value: 8GiB}
+            - name: ENROUTE_RUN_MEMORY_LIMIT
+              valueFrom: {resourceFieldRef: {resource: limits.memory}}
             - {name: ENROUTE_IDENTITY, value: /run/enroute/client}
             - {name: ENROUTE_INVITATION_FILE, value: /run/enroute/client.invitation}
           ports:

@@ -54,6 +54,20 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left."
 
+      - alert: EnrouteMemoryFull
+        expr: enroute_problem{kind="memory_full"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has reached its memory_limit, and refuses new stored state."
+
+      - alert: EnrouteMemoryLow
+        expr: enroute_problem{kind="memory_low"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near a limit on memory; enroute_memory_used_bytes shows the owners."
+
       - alert: EnrouteConsumerLagging
         expr: enroute_durable_oldest_age_seconds > 300 and enroute_durable_consumers > 0
         for: 5m
@@ -80,7 +94,8 @@ groups:
           enroute_problem{
             kind!~"broker_unreachable|peer_unreachable|no_uplink",
             kind!~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link",
-            kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full"
+            kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full",
+            kind!~"memory_full|memory_low"
           } == 1
         for: 5m
         labels: {severity: warning}

@@ -93,6 +93,31 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations: {summary: "The disk of a has 5% left."}
 
+  - name: EnrouteMemoryFull
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="memory_full"}', values: 0 1x7}
+    alert_rule_test:
+      - {alertname: EnrouteMemoryFull, eval_time: 1m}
+      - {alertname: EnrouteDegraded, eval_time: 7m}
+      - alertname: EnrouteMemoryFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: memory_full}
+            exp_annotations: {summary: "a has reached its memory_limit, and refuses new stored state."}
+
+  - name: EnrouteMemoryLow
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="memory_low"}', values: 0 1x2}
+    alert_rule_test:
+      - {alertname: EnrouteMemoryLow, eval_time: 1m}
+      - alertname: EnrouteMemoryLow
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: memory_low}
+            exp_annotations: {summary: "a is near a limit on memory; enroute_memory_used_bytes shows the owners."}
+
   - name: EnrouteConsumerLagging
     interval: 1m
     input_series:

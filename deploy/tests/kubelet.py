@@ -19,6 +19,11 @@ def create_secret(commands):
     return {key or file: Path(file).read_bytes() for key, file in files}
 
 
+def quantity(text):
+    """Converts a size such as 1Gi to bytes."""
+    return int(text[:-2]) << {"Mi": 20, "Gi": 30}[text[-2:]]
+
+
 class Cluster:
     def __init__(self, manifests, image, network, directory, secret):
         self.network, self.directory, self.secret, self.pods = network, directory, secret, {}
@@ -49,7 +54,12 @@ class Cluster:
         environment = {"ENROUTE_PORT": "tcp://192.0.2.254:7440", "ENROUTE_SERVICE_HOST": "192.0.2.254"}
         fields = {"metadata.name": host.name, "metadata.namespace": self.namespace}
         for variable in spec.get("env", []):
-            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            source = variable.get("valueFrom", {})
+            if "resourceFieldRef" in source:
+                kind, resource = source["resourceFieldRef"]["resource"].split(".")
+                value = str(quantity(spec["resources"][kind][resource]))
+            else:
+                value = variable.get("value") or fields[source["fieldRef"]["fieldPath"]]
             environment[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda name: environment[name[1]], value)
         mounts = [(volumes[it["name"]], it["mountPath"], it.get("readOnly", False)) for it in spec["volumeMounts"]]
         return Container(self.image, host, spec.get("args"), environment, mounts)

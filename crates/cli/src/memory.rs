@@ -4,6 +4,8 @@
 #![allow(unsafe_code, reason = "two functions of the allocator, which take numbers")]
 
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
+use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
 use std::time::Duration;
 
 /// How often free memory is returned to the operating system.
@@ -11,31 +13,57 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(15);
 /// `mi_option_purge_delay` in mimalloc.h, which the crate does not export: the milliseconds after which any thread
 /// purges.
 const PURGE_DELAY: mi_option_t = 15;
+/// `mi_option_page_max_reclaim`: the pages of one size above which a thread does not take back a page that it has left.
+/// Without a limit, an idle thread keeps the pages of a past peak, and no other thread can purge them.
+const PAGE_MAX_RECLAIM: mi_option_t = 41;
+/// How often a broker that uses more than half of its `memory_limit` returns free memory.
+const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(500);
+
+static PURGE_THREAD: OnceLock<Thread> = OnceLock::new();
 
 /// Returns free memory from a dedicated thread. By default, mimalloc does that in whichever thread frees memory next.
 ///
-/// Call this before the broker's threads start. It does nothing if the environment sets the purge delay.
+/// Call this before the broker's threads start. Options that the environment sets are respected.
 pub(crate) fn spawn_purge_thread() {
+    if std::env::var_os("MIMALLOC_PAGE_MAX_RECLAIM").is_none() {
+        // SAFETY: this stores a number in mimalloc's table of options. The only other thread is waiting for log lines.
+        unsafe { mi_option_set(PAGE_MAX_RECLAIM, 16) };
+    }
     if std::env::var_os("MIMALLOC_PURGE_DELAY").is_some() {
         return;
     }
-    // SAFETY: this stores a number in mimalloc's table of options. The only other thread is waiting for log lines.
+    // SAFETY: as above.
     unsafe { mi_option_set(PURGE_DELAY, 60_000) };
     // If the thread cannot start, memory is returned after the purge delay.
-    let _ = std::thread::Builder::new().name("memory".into()).spawn(|| {
+    let spawned = std::thread::Builder::new().name("memory".into()).spawn(|| {
         // mimalloc collects nothing for a thread that has never allocated.
         drop(std::hint::black_box(Box::new(0_u8)));
         loop {
-            std::thread::sleep(PURGE_INTERVAL); // sleep: memory that is reused meanwhile need not be purged
+            // Memory that is reused meanwhile need not be purged.
+            std::thread::park_timeout(PURGE_INTERVAL);
             // SAFETY: any thread may call this at any time; it touches only unused memory.
             unsafe { mi_collect(true) };
         }
     });
+    if let Ok(spawned) = spawned {
+        PURGE_THREAD.get_or_init(|| spawned.thread().clone());
+    }
+}
+
+/// Returns free memory sooner as the broker approaches its `memory_limit`, where it would look like a shortage.
+pub(crate) async fn purge_near_limit(node: Arc<enroute_node::Node>) {
+    let account = node.memory();
+    let Some((limit, thread)) = account.limit().zip(PURGE_THREAD.get()) else { return };
+    while tokio::time::timeout(TIGHT_PURGE_INTERVAL, node.stopped()).await.is_err() {
+        if account.resident() > limit / 2 {
+            thread.unpark();
+        }
+    }
 }
 
 /// Disables transparent huge pages until the broker has enough filters to benefit from them.
 #[cfg(target_os = "linux")]
-pub(crate) async fn defer_huge_pages(node: std::sync::Arc<enroute_node::Node>) {
+pub(crate) async fn defer_huge_pages(node: Arc<enroute_node::Node>) {
     use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
     const MIN_HUGE_PAGE_FILTERS: u64 = 20_000;
     // If they are already disabled, respect that and never enable them.

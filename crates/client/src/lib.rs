@@ -55,7 +55,7 @@ pub use enroute_session::{
     Replay, RequestError, ResumeToken, SharedSubscription, Sharing, SlowSubscriber, StartPosition, StatusReport,
     Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
-pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, Resources};
+pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
 pub use enroute_session::{FleetBroker, FleetStatus, Presence};
 pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
 pub use enroute_session::{consumer, filter_set, live};

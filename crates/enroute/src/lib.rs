@@ -163,8 +163,8 @@ pub mod connection {
 pub mod status {
     pub use enroute_client::{
         BrokerTrace, ClientStatus, DiskUsage, DroppedEvents, Health, HealthState, LinkCompression, LinkQueueStatus,
-        LinkReason, LinkTraffic, MemberStatus, NodeStatus, PeerStatus, RefusedStatus, ReplicaRole, ReplicaSetStatus,
-        ReplicaStatus, Resources, StatusReport, SubscriptionTrace, Trace, Verdict,
+        LinkReason, LinkTraffic, MemberStatus, MemoryUsage, NodeStatus, PeerStatus, RefusedStatus, ReplicaRole,
+        ReplicaSetStatus, ReplicaStatus, Resources, StatusReport, SubscriptionTrace, Trace, Verdict,
     };
 }
 
@@ -192,9 +192,9 @@ pub mod node {
     pub use enroute_node::*;
     pub use enroute_node::{
         AccessRules, AccessStatus, Advertisement, BackupReport, Compression, DataDir, Denial, FullLink, Interested,
-        Invitation, Invited, LinkProfile, LogDamage, LogReport, LostRange, Node, NodeBuilder, NodeConfig, NodeError,
-        Options, Permit, Problem, REVOCATION, RetentionPolicy, RevocationInfo, Right, Settings, Signatures, StatusExt,
-        StopReason, backup, check_log, parse_who, read_invitation, read_keypair, repair_log, revoke,
+        Invitation, Invited, LinkProfile, LogDamage, LogReport, LostRange, MemoryLimit, Node, NodeBuilder, NodeConfig,
+        NodeError, Options, Permit, Problem, REVOCATION, RetentionPolicy, RevocationInfo, Right, Settings, Signatures,
+        StatusExt, StopReason, backup, check_log, parse_who, read_invitation, read_keypair, repair_log, revoke,
     };
 }
 

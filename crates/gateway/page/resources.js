@@ -4,11 +4,25 @@
  * @typedef {object} Resources The member `resources` of the status.
  * @property {number | null} cpu_time_us
  * @property {number | null} memory_bytes
+ * @property {Record<string, number | null> | null} [memory] The limits, and the bytes of each owner.
  * @property {{ log_bytes: number, available_bytes: number, size_bytes: number } | null} disk
  */
 
 /** The free space is highlighted below this share of the file system. */
 const LOW_DISK_SHARE = 0.1;
+/** The memory is highlighted from this share of its limit. */
+const HIGH_MEMORY_SHARE = 0.8;
+/** The owners of memory, by their fields in the status. */
+const MEMORY_OWNERS = {
+  input_bytes: "input",
+  client_queue_bytes: "client queues",
+  connection_bytes: "connections",
+  link_queue_bytes: "link queues",
+  retained_bytes: "retained",
+  session_bytes: "sessions",
+  filter_set_bytes: "filter sets",
+  table_bytes: "tables",
+};
 
 /**
  * Formats a number of bytes in a binary unit.
@@ -74,6 +88,19 @@ const resourceCards = {
 };
 
 /**
+ * Describes the owners that hold at least 1 MiB, beginning with the largest.
+ * @param {Resources} resources
+ * @returns {string[]}
+ */
+function memoryOwners({ memory }) {
+  return Object.entries(MEMORY_OWNERS)
+    .map(([field, name]) => ({ name, bytes: memory?.[field] ?? 0 }))
+    .filter(({ bytes }) => bytes >= 2 ** 20)
+    .sort((one, other) => other.bytes - one.bytes)
+    .map(({ name, bytes }) => `${name} ${byteSize(bytes).join(" ")}`);
+}
+
+/**
  * @param {Resources | null | undefined} resources Brokers older than 0.1.2 report none.
  * @param {number} now
  * @returns {void}
@@ -83,7 +110,9 @@ function showResources(resources, now) {
   if (!resources) return;
   const { cpu_time_us: cpuTime, memory_bytes: memory, disk } = resources;
   resourceCards.cpu.show(cpuTime == null ? null : perSecond("cpu", cpuTime, now) / 10_000, "100 % is one core");
-  resourceCards.memory.show(memory, "resident");
+  const limit = resources.memory?.limit_bytes ?? resources.memory?.container_limit_bytes;
+  const note = [limit ? `resident, of ${byteSize(limit).join(" ")}` : "resident", ...memoryOwners(resources)].join("; ");
+  resourceCards.memory.show(memory, note, limit != null && (memory ?? 0) >= HIGH_MEMORY_SHARE * limit);
   resourceCards.log.show(disk?.log_bytes, "including reserved space");
   const isLow = disk != null && disk.available_bytes < LOW_DISK_SHARE * disk.size_bytes;
   resourceCards.disk.show(disk?.available_bytes, `of ${byteSize(disk?.size_bytes ?? 0).join(" ")}`, isLow);

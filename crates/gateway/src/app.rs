@@ -7,6 +7,7 @@ use crate::problem::Problem;
 use crate::quotas::{HttpQuotas, ReachedLimits, StreamKind, StreamPermit, UserQuotas};
 use crate::status::StatusClient;
 use enroute_protocol::Refusal;
+use enroute_session::memory::Account;
 use enroute_session::{Client, ClientError, Options};
 use std::collections::HashMap;
 use std::fmt;
@@ -149,6 +150,11 @@ impl App {
     /// Returns the gateway's own client, to which no access rule applies.
     pub(crate) fn own(&self) -> &Client {
         &self.0.own
+    }
+
+    /// Returns the broker's account of memory, or the gateway's own if the broker is in another process.
+    pub(crate) fn memory(&self) -> Arc<Account> {
+        Arc::clone(self.0.own.memory().get_or_init(Arc::default))
     }
 
     /// Returns the gateway's own status client, for health checks.

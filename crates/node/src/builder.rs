@@ -3,6 +3,7 @@
 use crate::channels::event_loop::{CONTROL_CAPACITY, CoreHandle, TRAFFIC_CAPACITY};
 use crate::channels::swarm::SWARM_COMMAND_CAPACITY;
 use crate::clock::{is_clock_behind, unix_milliseconds};
+use crate::config::memory_limit::Shares;
 use crate::event_loop::{self, EventLoop};
 use crate::handles::Handles;
 use crate::links::acceptors::Acceptors;
@@ -226,8 +227,12 @@ impl NodeBuilder {
         let mut replicated = replicated.filter(|_| FULL_FEATURED);
         let replicated_files = replicated.as_ref().map(|storage| storage.files());
         let NodeBuilder { mut config, mut settings, core, keypair, access, proxied } = self;
+        let shares = Shares::of(&config, &settings)?;
         let mut core = core.unwrap_or_else(|| {
             let mut core = Config::default();
+            if let Some(shares) = &shares {
+                shares.lower(&mut core);
+            }
             // Each connection to a gateway may become a client, and these must not lock out the others.
             core.clients += raise_open_file_limit().min(MAX_COUNTED_FILES) as usize;
             core
@@ -298,7 +303,8 @@ impl NodeBuilder {
         let (commands, swarm_commands) = mpsc::channel(SWARM_COMMAND_CAPACITY);
         let local = LocalBroker::new(config, settings, core.limits.clone(), own, invitation, incarnation, start_nonce);
         let core_handle = CoreHandle { control, traffic };
-        let handles = Box::new(Handles::new(local, access, admission, core_handle, commands, replicated_files.clone()));
+        let handles =
+            Box::new(Handles::new(local, shares, access, admission, core_handle, commands, replicated_files.clone()));
         let Handles { local, tasks, .. } = &*handles;
         let (links, clients) = (handles.for_links(), handles.for_clients(core.clients));
         let mut listeners = Vec::new();
@@ -328,6 +334,9 @@ impl NodeBuilder {
         tasks.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
         tasks.spawn_until_stopped(event_loop::forward_rule_changes(handles.access.subscribe(), handles.core.clone()));
         tasks.spawn_until_stopped(handles.status.clone().sample_periodically());
+        if shares.is_some() {
+            tasks.spawn_until_stopped(handles.status.memory.clone().watch(handles.core.clone()));
+        }
         if FULL_FEATURED {
             acceptors.spawn(&links, &clients);
         }

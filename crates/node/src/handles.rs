@@ -3,10 +3,12 @@
 use crate::channels::event_loop::CoreHandle;
 use crate::channels::swarm::SwarmCommand;
 use crate::clients::ClientContext;
+use crate::config::memory_limit::Shares;
 use crate::event_loop::LoopContext;
 use crate::links::LinkContext;
 use crate::local::LocalBroker;
 use crate::membership::revocations::Revocations;
+use crate::memory::Memory;
 use crate::problems::Problems;
 use crate::queues::long_filters::LongFilters;
 use crate::queues::outbox::Budget;
@@ -49,6 +51,7 @@ pub(crate) struct Handles {
 impl Handles {
     pub(crate) fn new(
         local: LocalBroker,
+        shares: Option<Shares>,
         access: Access,
         admission: Admission,
         core: CoreHandle,
@@ -67,6 +70,7 @@ impl Handles {
             problems: Arc::default(),
             remote_addresses: Arc::default(),
             resources: ResourceMeter::new(),
+            memory: Arc::new(Memory::new(shares)),
             devices: Mutex::default(),
             replicas: OnceLock::new(),
         });
@@ -85,7 +89,7 @@ impl Handles {
             tasks: Arc::default(),
             lost_at_shutdown: Arc::default(),
             long_filters: Arc::default(),
-            budget: Arc::default(),
+            budget: Arc::new(shares.map_or_else(Budget::default, |shares| Budget::fixed(shares.client_queues))),
         }
     }
 
@@ -101,6 +105,7 @@ impl Handles {
             problems: self.problems.clone(),
             long_filters: self.long_filters.clone(),
             budget: self.budget.clone(),
+            memory: self.status.memory.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
             stopping: self.tasks.stopping.clone(),
         }
@@ -137,6 +142,7 @@ impl Handles {
             status: self.status.clone(),
             long_filters: self.long_filters.clone(),
             budget: self.budget.clone(),
+            account: self.status.memory.account.clone(),
             max_clients,
             clients: AtomicUsize::new(0),
             diagnostics_lock: tokio::sync::Mutex::default(),

@@ -51,6 +51,7 @@
 
 mod advertisement;
 mod builder;
+mod cgroup;
 mod channels;
 mod clients;
 mod clock;
@@ -66,6 +67,7 @@ mod links;
 mod local;
 mod log_throttle;
 mod membership;
+mod memory;
 mod neighbours;
 mod node;
 mod open_files;
@@ -80,6 +82,7 @@ mod tasks;
 pub use advertisement::Advertisement;
 pub use builder::NodeBuilder;
 pub use config::links::{Compression, Signatures};
+pub use config::memory_limit::MemoryLimit;
 pub use config::settings::{RetainedMessages, Settings};
 pub use config::{FullLink, LinkProfile, NodeConfig};
 pub use enroute_broker::RevocationInfo;

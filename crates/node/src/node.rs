@@ -129,6 +129,12 @@ impl Node {
         self.handles.core.query(ControlInput::FilterCount).await
     }
 
+    /// The account of the node's memory. Only the `enroute` program uses it, and it may change.
+    #[doc(hidden)]
+    pub fn memory(&self) -> Arc<enroute_session::memory::Account> {
+        Arc::clone(&self.clients.account)
+    }
+
     /// The broker's counters and gauges by name; see [`NodeStatus::metrics`].
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use crate::consume::home::{ConsumerSessions, HomeConnector};
 use crate::consume::inbox::Inbox;
 use crate::consume::queue::SubscriptionQueue;
 use crate::in_process::PendingQueue;
+use crate::memory::Account;
 use crate::publish::offline_buffer::OfflineBuffer;
 use crate::{ClientError, ConnectionStatus, NodeStatus, Notice, Options, Publisher, Response, Settings};
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter};
@@ -19,8 +20,8 @@ use futures::TryFutureExt;
 use futures::stream::{BoxStream, StreamExt, unfold};
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{oneshot, watch};
 use tracing::Instrument;
@@ -52,6 +53,8 @@ pub(crate) struct Shared {
     losses: watch::Receiver<u64>,
     /// The number of [traces](Client::trace) so far, which makes the names of their advertisements unique.
     traces: AtomicU64,
+    /// The account of a broker in this process.
+    memory: OnceLock<Arc<Account>>,
 }
 
 impl Drop for Shared {
@@ -193,8 +196,8 @@ impl Client {
             offline: OfflineBuffer::new(settings.waiting_publications),
             reason: session_ended(),
         };
-        let (consumers, traces) = (ConsumerSessions::default(), AtomicU64::new(0));
-        let shared = Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces });
+        let (consumers, traces, memory) = (ConsumerSessions::default(), AtomicU64::new(0), OnceLock::new());
+        let shared = Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces, memory });
         (Client::from_shared(shared), SessionTask::new(brokers, options, session))
     }
 
@@ -204,6 +207,19 @@ impl Client {
 
     pub(crate) fn has_extensions(&self) -> bool {
         self.shared.status.borrow().has_extensions
+    }
+
+    /// The memory account of a broker in this process, which `enroute-node` sets. It may change.
+    #[doc(hidden)]
+    pub fn memory(&self) -> &OnceLock<Arc<Account>> {
+        &self.shared.memory
+    }
+
+    /// Leaves events in the queue of a broker in this process until they are about to be read, so that its limits apply
+    /// to them. Call this before the first subscription. Only the gateway uses it, and it may change.
+    #[doc(hidden)]
+    pub fn narrow_window(&self) {
+        self.shared.inbox.narrow();
     }
 
     /// Sets the function that opens sessions with other brokers. `enroute-client` calls this.

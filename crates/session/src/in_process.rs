@@ -14,7 +14,7 @@ use enroute_protocol::{BrokerId, EventId, MatchedSubscriptions, Receipt, Request
 use enroute_wire::ServerFrame;
 use std::fmt;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
 /// A valid event and its id, which all recipients share.
@@ -57,6 +57,17 @@ impl DirectInbox {
         matches!(delivery.subscriptions, MatchedSubscriptions::Names(_))
     }
 
+    /// Whether the session has a [narrow window](crate::Client::narrow_window).
+    pub fn is_narrow(&self) -> bool {
+        self.inbox.is_narrow()
+    }
+
+    /// The bytes of plain deliveries for which the session has room. One delivery may exceed that. If there is no room,
+    /// `feeder` is woken when there is some again.
+    pub fn room(&self, feeder: Option<&Waker>) -> usize {
+        self.inbox.room(feeder)
+    }
+
     /// Delivers events for which the broker has credit.
     ///
     /// # Panics
@@ -82,8 +93,10 @@ impl DirectInbox {
     /// # Errors
     /// The frame is not a [`ServerFrame::DurableDelivery`] of a valid event.
     pub fn push_durable(&self, mut frame: ServerFrame) -> Result<(), ClientError> {
-        if let ServerFrame::DurableDelivery { delivery, .. } = &mut frame {
-            // The event may be a small part of a large read buffer.
+        if let ServerFrame::DurableDelivery { delivery, .. } = &mut frame
+            && !delivery.subscriptions.is_empty()
+        {
+            // The event may be a small part of a large read buffer, unless it comes from a stored session.
             delivery.event = Bytes::copy_from_slice(&delivery.event);
         }
         dispatch_durable(frame, self.broker, &Limits::default(), &self.inbox)

@@ -30,6 +30,8 @@ mod hint;
 pub mod in_process;
 pub mod live;
 mod mailbox;
+#[doc(hidden)]
+pub mod memory;
 mod options;
 mod publish;
 mod status;
@@ -104,7 +106,7 @@ pub use status::node::{
 };
 pub use status::replicas::{ReplicaRole, ReplicaSetStatus, ReplicaStatus};
 pub use status::report::{DroppedEvents, LinkCompression, LinkTraffic, StatusReport};
-pub use status::resources::{DiskUsage, Resources};
+pub use status::resources::{DiskUsage, MemoryUsage, Resources};
 pub use trace_context::TraceContext;
 
 #[cfg(test)]

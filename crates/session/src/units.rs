@@ -70,6 +70,12 @@ pub fn size<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D:
     T::try_from(bytes).map_err(|_| D::Error::custom(format!("{bytes} bytes is too large for this machine")))
 }
 
+/// Reads a size, or the word `auto`, for which it returns `u64::MAX`.
+pub fn size_or_auto<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let parse = |text: &str| if text == "auto" { Some(u64::MAX) } else { parse_size(text) };
+    Quantity { hint: "a size such as \"512 MiB\", or \"auto\"", parse, accepts_numbers: true }.read(from)
+}
+
 /// Reads a size that has no default.
 pub fn optional_size<'de, D: Deserializer<'de>>(from: D) -> Result<Option<usize>, D::Error> {
     size(from).map(Some)

@@ -317,6 +317,20 @@ impl FrameReader {
         (byte == kind as u8 && content.len() <= max_length && kind.places().contains(&self.traffic)).then_some(content)
     }
 
+    /// The kind and the size of the next frame, which may be incomplete or invalid. Only `enroute-node` uses it, and it
+    /// may change.
+    #[doc(hidden)]
+    pub fn announced(&self) -> Option<(Kind, usize)> {
+        let (length, rest) = self.buffer.split_first_chunk()?;
+        Some((Kind::from_byte(*rest.first()?)?, (u32::from_le_bytes(*length) as usize).saturating_add(4)))
+    }
+
+    /// Gives up the memory that a large frame has needed. Only `enroute-node` uses it, and it may change.
+    #[doc(hidden)]
+    pub fn shrink(&mut self) {
+        (self.buffer, self.room) = (BytesMut::from(&self.buffer[..]), BytesMut::new());
+    }
+
     /// The kind of the stream, and its unconsumed bytes.
     pub(crate) fn unread(&self) -> (Traffic, &[u8]) {
         (self.traffic, &self.buffer)

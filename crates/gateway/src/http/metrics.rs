@@ -11,7 +11,9 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use enroute_protocol::{DurableInfo, FleetStatus, GroupStatus, MqttStatus};
-use enroute_session::{Health, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport};
+use enroute_session::{
+    Health, MemoryUsage, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport,
+};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -166,6 +168,7 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
     families.extend(report.extension.iter().flat_map(|extension| of_fleet(&extension.fleet)));
     families.extend(report.mqtt.iter().flat_map(of_mqtt));
     families.extend(report.resources.iter().flat_map(of_resources));
+    families.extend(report.resources.iter().flat_map(|resources| &resources.memory).flat_map(of_memory));
     families.extend(report.replicas.iter().flat_map(of_replica_set));
     families.extend(of_links(status));
     families.extend(of_groups(status));
@@ -210,6 +213,20 @@ fn of_resources(resources: &Resources) -> [Family; 7] {
             true,
             BTreeMap::from([(String::new(), resources.connections_turned_away as f64)]),
         ),
+    ]
+}
+
+/// The use of memory by owner. A limit that the broker does not have has no series.
+fn of_memory(memory: &MemoryUsage) -> [Family; 4] {
+    let limit = |name, help, value: Option<u64>| {
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value as f64))))
+    };
+    let owners = BTreeMap::from_iter(memory.owners().map(|(owner, bytes)| (label("owner", owner), bytes as f64)));
+    [
+        Family::new("memory_used_bytes", "Estimated memory that each owner holds.", false, owners),
+        limit("memory_limit_bytes", "The setting memory_limit.", memory.limit_bytes),
+        limit("memory_stored_limit_bytes", "The share of memory_limit for stored state.", memory.stored_limit_bytes),
+        limit("memory_container_limit_bytes", "The limit of the control group.", memory.container_limit_bytes),
     ]
 }
 

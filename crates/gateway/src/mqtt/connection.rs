@@ -2,6 +2,7 @@
 
 use super::delivery::Aliases;
 use super::feed::Feed;
+use super::holding::Holding;
 use super::incoming::Incoming;
 use super::outgoing::Outgoing;
 use super::packet::{Disconnect, Malformed, Packet, Reason};
@@ -58,6 +59,7 @@ pub(super) struct Connection {
     pub(super) system: SystemFeed,
     pub(super) incoming: Incoming,
     pub(super) outgoing: Outgoing,
+    pub(super) holding: Holding,
     pub(super) aliases: Aliases,
     /// SUBSCRIBE and UNSUBSCRIBE requests that the broker has not answered yet.
     pub(super) pending: FuturesUnordered<BoxFuture<'static, Outcome>>,
@@ -111,6 +113,7 @@ impl Connection {
         let Err(reason) = self.exchange().await;
         // A client that reconnects at once may have sent DISCONNECT here, which discards its will.
         if matches!(reason, CloseReason::TakenOver { .. } | CloseReason::Stopping) {
+            self.wire.stop_waiting();
             let _ = self.wire.transfer(true).now_or_never();
             if let Err(CloseReason::Disconnected(disconnect)) = Box::pin(self.process_packets()).await {
                 return CloseReason::Disconnected(disconnect);
@@ -138,6 +141,8 @@ impl Connection {
             self.process_ready().await?;
             let (reads, sends, client) = (self.can_read(), self.has_room(), self.feed.client.clone());
             let is_wire_full = self.wire.is_full();
+            let is_held_up = (!reads || self.wire.awaits_turn()) && !self.wire.is_backlogged();
+            self.holding.update(self.wire.buffered() + self.outgoing.bytes(), self.wire.traffic(), is_held_up);
             tokio::select! {
                 biased;
                 is_read = self.wire.transfer(reads) => if is_read.map_err(CloseReason::Lost)? {
@@ -150,13 +155,18 @@ impl Connection {
                 arrival = self.feed.next(), if sends => self.deliver(arrival?),
                 () = &mut silence => {
                     // The client is not silent if the gateway has stopped reading because it waits for the broker.
-                    if !reads && !self.wire.is_backlogged() {
+                    if is_held_up {
                         self.last_read = Instant::now();
                     }
                     if self.last_read + idle_timeout <= Instant::now() {
                         return Err(Malformed::new(Reason::KeepAliveTimeout, "keep-alive timeout").into());
                     }
                     silence.as_mut().reset(self.last_read + idle_timeout);
+                }
+                () = self.holding.stalled() => {
+                    let detail = "the client has stalled, and the broker is near its memory_limit";
+                    tracing::warn!(client = self.software, "disconnecting an MQTT client: {detail}");
+                    return Err(Malformed::new(Reason::QuotaExceeded, detail).into());
                 }
                 error = ended_by_rules(client) => return Err(Malformed::new(Reason::NotAuthorized, error).into()),
                 interruption = self.session.interrupted() => return Err(interruption.into()),
@@ -224,7 +234,7 @@ impl Connection {
                 if !self.pending.is_empty() {
                     Box::pin(self.await_recent()).await?;
                 }
-                self.incoming.publish(&mut publish).await?;
+                self.incoming.publish(&mut publish, self.wire.lease.take()).await?;
             }
             Packet::PublishAck(ack) => self.outgoing.on_acknowledged(ack.packet_id),
             Packet::PublishReceived(ack) if ack.reason_code as u8 >= 0x80 => {

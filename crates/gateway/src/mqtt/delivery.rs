@@ -97,7 +97,7 @@ impl Connection {
     pub(super) fn send(&mut self, mut publish: Publish) {
         let (id, payload_bytes) = (publish.packet_id, publish.payload.len());
         let new_alias = self.aliases.shorten(&mut publish);
-        if self.wire.put(publish.into()).is_ok() {
+        if self.wire.put_publish(publish) {
             self.aliases.numbers.extend(new_alias);
             return self.device.count_sent(payload_bytes);
         }

@@ -7,6 +7,7 @@
 use super::incoming::refusal;
 use super::lifecycle::limit_expiry;
 use super::service::Service;
+use super::session::Session;
 use super::shared;
 use super::stored::{self, ClientEntry, Entries, seconds};
 use super::will::Will;
@@ -95,7 +96,8 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     change.alarm = Some(Some(expiry));
     match will {
         Some(will) if idle >= will.due_after(client.expiry) => {
-            publish_will(service, &client, &Will { silence: service.sessions.will_age(idle), ..will }).await?;
+            publish_will(service, &session, &client, &Will { silence: service.sessions.will_age(idle), ..will })
+                .await?;
             change.remove.push(stored::WILL.into());
         }
         Some(will) => change.alarm = Some(Some(will.due_after(client.expiry))),
@@ -111,7 +113,12 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
 }
 
 /// Publishes a will under the current rights of its client. Fails only if a later attempt may succeed.
-async fn publish_will(service: &Service, client: &ClientEntry, will: &Will) -> Result<(), ClientError> {
+async fn publish_will(
+    service: &Service,
+    session: &Session,
+    client: &ClientEntry,
+    will: &Will,
+) -> Result<(), ClientError> {
     let Some(event) = will.event() else { return Ok(()) };
     let callers = client.as_former_client().callers(&service.policy.get());
     let Some(caller) = callers.into_iter().find(|caller| caller.authorize_publish(&event).is_ok()) else {
@@ -121,13 +128,13 @@ async fn publish_will(service: &Service, client: &ClientEntry, will: &Will) -> R
     };
     let publish = async {
         let publisher = service.app.sessions(&caller).await?.publisher.clone();
-        publisher.publish_as(service.mode(&will.publish), event).await
+        service.try_publish_will(&publisher, session, will, event).await
     };
     match publish.await {
         Err(error) if refusal(&error).is_some() => {
             tracing::warn!(client = client.id, reason = %error, "cannot publish an MQTT will");
             Ok(())
         }
-        result => result.map(drop),
+        result => result,
     }
 }

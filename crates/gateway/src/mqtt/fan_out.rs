@@ -6,6 +6,7 @@ use super::feed::{Arrival, Cause};
 use super::message;
 use super::packet::QoS;
 use super::stored::SubscriptionEntry;
+use super::wire::SHARED_PAYLOAD_BYTES;
 use crate::renderings::{Key, Renderings};
 use std::cell::RefCell;
 
@@ -21,6 +22,7 @@ impl Connection {
         let [name] = &names[..] else { return None };
         let subscription = self.subscriptions.named(name)?;
         let is_common = self.outgoing.is_drained()
+            && event.as_bytes().len() < SHARED_PAYLOAD_BYTES
             && !self.aliases.are_allowed()
             && !subscription.selection.is_view
             && !subscription.options.no_local

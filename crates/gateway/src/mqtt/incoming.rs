@@ -15,6 +15,7 @@ use crate::payload::Converted;
 use crate::topics;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
+use enroute_session::memory::Lease;
 use enroute_session::{Client, ClientError, Publication, SessionChange};
 use futures::future::{BoxFuture, poll_fn};
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -65,6 +66,7 @@ struct Pending {
     state: State,
     /// A warning for the client.
     warning: Option<String>,
+    _lease: Option<Lease>,
 }
 
 enum State {
@@ -86,13 +88,13 @@ impl Incoming {
         self.open.len() >= usize::from(self.limits.receive_maximum)
     }
 
-    /// Authorises and publishes a message.
-    pub(super) async fn publish(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
-        let result = self.try_publish(publish).await;
+    /// Authorises and publishes a message. Its lease ends when the broker has answered.
+    pub(super) async fn publish(&mut self, publish: &mut Publish, lease: Option<Lease>) -> Result<(), Malformed> {
+        let result = self.try_publish(publish, lease).await;
         result.inspect_err(|malformed| self.sender.log_refusal(&publish.topic, &malformed.detail))
     }
 
-    async fn try_publish(&mut self, publish: &mut Publish) -> Result<(), Malformed> {
+    async fn try_publish(&mut self, publish: &mut Publish, lease: Option<Lease>) -> Result<(), Malformed> {
         self.resolve_alias(publish)?;
         check(publish)?;
         if publish.payload.len() > MAX_PAYLOAD_BYTES {
@@ -117,9 +119,9 @@ impl Incoming {
         match (publish.packet_id, state) {
             (Some(id), state) => {
                 let message = Some((publish.qos, publish.topic.to_string()));
-                self.open.push_back(Pending { id, message, state, warning });
+                self.open.push_back(Pending { id, message, state, warning, _lease: lease });
             }
-            (None, State::Publishing(publication)) => self.unconfirmed.push(publication, &publish.topic),
+            (None, State::Publishing(publication)) => self.unconfirmed.push(publication, &publish.topic, lease),
             (None, State::Refused(_, detail)) => self.sender.log_refusal(&publish.topic, &detail),
             (None, State::Storing(stored)) => {
                 if let Err(error) = stored.await {
@@ -139,7 +141,7 @@ impl Incoming {
             change.remove.push(stored::key(stored::INBOUND, id));
             State::Storing(Box::pin(session.update(change)))
         });
-        self.open.push_back(Pending { id, message: None, state, warning: None });
+        self.open.push_back(Pending { id, message: None, state, warning: None, _lease: None });
     }
 
     /// Passes an event to the broker.
@@ -219,7 +221,7 @@ impl Incoming {
             State::Storing(stored) => stored.await,
             State::Refused(..) | State::Done => Ok(()),
         };
-        let Pending { id, message, state, warning } = self.open.pop_front().expect("the oldest request exists");
+        let Pending { id, message, state, warning, .. } = self.open.pop_front().expect("the oldest request exists");
         let refused = match (result, state) {
             (Err(error), _) => {
                 let Some(reason) = refusal(&error) else {

@@ -3,6 +3,7 @@
 use super::connection::Connection;
 use super::delivery::Aliases;
 use super::feed::Feed;
+use super::holding::Holding;
 use super::incoming::{Incoming, Sender};
 use super::outgoing::Outgoing;
 use super::packet::{Connect, ConnectAck, ConnectAckReason, MAX_SAFE_PACKET_BYTES, Malformed, Packet, Reason};
@@ -242,7 +243,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
     if let Some(will) = entries.will.take().filter(|will| !state.is_present || state.idle >= seconds(will.delay))
         && let Some(event) = will.authorized_event(&caller)
     {
-        let _ = timeout(CLOSE_TIMEOUT, service.publish_will(&publisher, &will, event)).await;
+        let _ = timeout(CLOSE_TIMEOUT, service.publish_will(&publisher, &session, &will, event)).await;
     }
     if !state.is_present {
         for (_, queue) in std::mem::take(&mut entries).shares {
@@ -290,6 +291,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
     let window = connect.receive_max.map_or(u16::MAX, NonZeroU16::get).min(limits.max_inflight);
     let mut connection = Box::new(Connection {
         system: SystemFeed::new(service.app.clone(), caller.clone()),
+        holding: Holding::new(service.app.memory()),
         software,
         owner,
         will: will.map(Box::new),

@@ -10,6 +10,7 @@
 //! | `wire.rs`, `packet.rs`, `websocket.rs` | buffered I/O, the codec, and the WebSocket transport |
 //! | `layout.rs` | corrections to valid packets that the codec would reject |
 //! | `incoming.rs`, `outgoing.rs` | unacknowledged messages in each direction |
+//! | `holding.rs` | the memory that a connection holds, and its end if it stalls during a shortage |
 //! | `feed.rs`, `delivery.rs` | the sources of a client's events, and the packets that these become |
 //! | `fan_out.rs` | the packets that many clients have in common |
 //! | `message.rs` | conversion between messages and events |
@@ -27,6 +28,7 @@ mod delivery;
 mod expiry;
 mod fan_out;
 mod feed;
+mod holding;
 mod incoming;
 mod layout;
 mod lifecycle;
@@ -85,6 +87,8 @@ impl Mqtt {
         from: Peer,
         permit: Permit,
     ) -> impl Future<Output = ()> + use<> {
-        lifecycle::serve(Arc::clone(&self.0), Wire::new(stream, permit), from)
+        let mut wire = Wire::new(stream, permit, self.0.app.memory());
+        wire.is_websocket = from.scheme.starts_with("ws");
+        lifecycle::serve(Arc::clone(&self.0), wire, from)
     }
 }

@@ -119,6 +119,11 @@ impl Outgoing {
         self.in_flight + self.unsent.len() < self.limit && self.bytes < MAX_IN_FLIGHT_BYTES
     }
 
+    /// Returns the size of the messages that the client has not acknowledged.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight
     }

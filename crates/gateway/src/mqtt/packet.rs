@@ -174,6 +174,24 @@ impl Codec {
     }
 }
 
+/// Returns the length that the packet at the start of `input` announces, if its header is complete and valid.
+pub(super) fn announced_length(input: &[u8]) -> Option<usize> {
+    length(input, MAX_PACKET_BYTES).ok()?
+}
+
+/// Changes the length in the header of an encoded packet, so that it includes `more` bytes that follow it.
+pub(super) fn lengthen(packet: &[u8], more: usize) -> BytesMut {
+    let header = 2 + packet[1..].iter().take_while(|byte| *byte & 0x80 != 0).count();
+    let (mut remaining, mut longer) = (packet.len() - header + more, BytesMut::from(&packet[..1]));
+    while remaining >= 0x80 {
+        longer.extend_from_slice(&[remaining as u8 | 0x80]);
+        remaining >>= 7;
+    }
+    longer.extend_from_slice(&[remaining as u8]);
+    longer.extend_from_slice(&packet[header..]);
+    longer
+}
+
 /// Returns the total length of the packet at the start of `input`, or `None` if its header is incomplete.
 fn length(input: &[u8], limit: usize) -> Result<Option<usize>, Malformed> {
     let mut length = 0;

@@ -7,7 +7,7 @@ use super::losses::log_losses;
 use super::packet::{Publish, QoS};
 use super::refusals::Refusals;
 use super::retained::Retained;
-use super::session::Sessions;
+use super::session::{Session, Sessions};
 use super::will::Will;
 use crate::access::Caller;
 use crate::app::App;
@@ -15,7 +15,7 @@ use crate::policy::SharedPolicy;
 use crate::task::{spawn, spawn_until};
 use enroute_filter::Event;
 use enroute_protocol::{Refusal, RejectionKind};
-use enroute_session::{Client, ClientError, Mode};
+use enroute_session::{Client, ClientError, Mode, SessionChange};
 use std::sync::Arc;
 
 /// Events buffered in a client's session. The broker queues the rest, within its limits.
@@ -64,6 +64,7 @@ impl Service {
     /// Connects a broker session for one MQTT client.
     pub(super) async fn client(&self, caller: &Caller, software: &str) -> Result<Client, ClientError> {
         let client = self.app.client(caller.behalf(), software, DELIVERY_WINDOW).await?;
+        client.narrow_window();
         spawn(log_losses(client.connection(), software.to_owned()));
         Ok(client)
     }
@@ -76,16 +77,35 @@ impl Service {
     }
 
     /// Publishes a will as an ordinary message.
-    pub(super) async fn publish_will(&self, publisher: &Client, will: &Will, event: Event) {
-        let mut result = publisher.publish_as(self.mode(&will.publish), event.clone()).await;
+    pub(super) async fn publish_will(&self, publisher: &Client, session: &Session, will: &Will, event: Event) {
+        let mut result = self.try_publish_will(publisher, session, will, event.clone()).await;
         let has_no_room = |refusal: &Refusal| refusal.rejection().is_some_and(|it| it.kind == RejectionKind::LogFull);
         if let Err(ClientError::Refused(refusal)) = &result
             && (matches!(refusal, Refusal::StorageFailed { .. }) || has_no_room(refusal))
         {
-            result = publisher.publish(event).await;
+            result = publisher.publish(event).await.map(drop);
         }
         if let Err(error) = result {
             tracing::warn!(topic = &*will.publish.topic, reason = %error, "cannot publish an MQTT will");
+        }
+    }
+
+    /// Publishes a will under the rights of `publisher`. A broker that is short of memory refuses a new retained
+    /// message, but accepts it as the will of a session.
+    pub(super) async fn try_publish_will(
+        &self,
+        publisher: &Client,
+        session: &Session,
+        will: &Will,
+        event: Event,
+    ) -> Result<(), ClientError> {
+        match publisher.publish_as(self.mode(&will.publish), event.clone()).await {
+            Err(ClientError::Refused(Refusal::Limit { what, .. })) if what.contains("memory_limit") => {
+                let mut change = SessionChange::default();
+                change.publish = Some(event);
+                session.update(change).await
+            }
+            result => result.map(drop),
         }
     }
 }

@@ -161,7 +161,7 @@ impl Departure {
             Err(error) => return Err(error),
         }
         let publisher = self.service.app.sessions(&self.caller).await?.publisher.clone();
-        self.service.publish_will(&publisher, &will, event).await;
+        self.service.publish_will(&publisher, &self.session, &will, event).await;
         self.finish(change).await
     }
 

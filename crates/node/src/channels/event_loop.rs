@@ -5,7 +5,7 @@ use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
 use enroute_broker::{
     BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, LinkState, Message,
-    Purpose, RequestId, StatusExt, Trace,
+    Purpose, RequestId, StatusExt, StoredMemory, Trace,
 };
 use enroute_filter::{Event, Filter};
 use enroute_session::NodeStatus;
@@ -70,6 +70,7 @@ pub(crate) enum ControlInput {
     StatusExt(oneshot::Sender<StatusExt>),
     /// Asks for the number of filters that an event is matched against.
     FilterCount(oneshot::Sender<u64>),
+    Memory(oneshot::Sender<CoreMemory>),
     /// Asks how rarely an idle log may record the running time.
     IdleRecordInterval(oneshot::Sender<Option<std::time::Duration>>),
     /// Asks for one page of clients.
@@ -102,6 +103,12 @@ pub(crate) enum ControlInput {
         others: usize,
         joined: oneshot::Sender<()>,
     },
+}
+
+/// The part of the memory that only the event loop can see.
+pub(crate) struct CoreMemory {
+    pub(crate) stored: StoredMemory,
+    pub(crate) link_queues: usize,
 }
 
 /// A broker in the core's topology, which includes this one.

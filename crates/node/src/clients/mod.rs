@@ -28,6 +28,7 @@ use crate::status::health::HealthTracker;
 use crate::tasks::Tasks;
 use bytes::BytesMut;
 use enroute_session::descriptors::{self, BUDGET};
+use enroute_session::memory::Account;
 use enroute_session::{Client, ClientError, IdleTimeout, Keepalive, Options, SlowSubscriber};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{
@@ -69,6 +70,7 @@ pub(crate) struct ClientContext {
     /// The number of admitted clients.
     pub(crate) clients: AtomicUsize,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) account: Arc<Account>,
     /// Held while a status or trace request is being answered.
     pub(crate) diagnostics_lock: tokio::sync::Mutex<()>,
 }
@@ -86,13 +88,16 @@ pub(crate) async fn connect(
     pipe_bytes: usize,
     options: Options,
 ) -> Result<Client, ClientError> {
+    let account = Arc::clone(&context.account);
     let connect = move || {
         let (near, far) = tokio::io::duplex(pipe_bytes);
         let (sender, queue) = oneshot::channel();
         context.tasks.spawn(serve(context.clone(), principal.clone(), far, Location::InProcess(sender)));
         (near, queue)
     };
-    Client::start_in_process(connect, options).await
+    let client = Client::start_in_process(connect, options).await?;
+    client.memory().get_or_init(|| account);
+    Ok(client)
 }
 
 /// Serves one client, from the handshake until its stream closes.
@@ -208,6 +213,10 @@ async fn run<S: AsyncRead + AsyncWrite + Send + Unpin>(
         Location::InProcess(session) => (None, Some(session)),
     };
     let (mut frames, mut writer) = frames.split();
+    // The events of a session in this process are in memory already, and a gateway's carries the requests of many.
+    if connection.is_some() {
+        frames.take_turns(&context.account);
+    }
     if !greet(context, version, connection.is_some(), &mut writer).await {
         return;
     }

@@ -1,6 +1,7 @@
 //! The configuration of a node.
 
 pub(crate) mod links;
+pub(crate) mod memory_limit;
 mod parse;
 pub(crate) mod settings;
 

@@ -3,7 +3,7 @@
 use crate::config::links::{Compression, Signatures};
 use crate::config::{LinkProfile, parse, units};
 use crate::invitation::{Invitation, read_invitation};
-use crate::{ClientIds, NodeConfig, NodeError, RetentionPolicy};
+use crate::{ClientIds, MemoryLimit, NodeConfig, NodeError, RetentionPolicy};
 use bytes::Bytes;
 use enroute_broker::RetainedConfig;
 use enroute_transport::{TransportOptions, parse_peer_id};
@@ -90,6 +90,9 @@ pub struct Settings {
     /// The longest time for which a broker that is stopping sends the backlogs of its links. Default: 30 s.
     #[serde(deserialize_with = "units::optional_duration", serialize_with = "units::write_optional_duration")]
     pub shutdown_timeout: Option<Duration>,
+    /// The memory that the whole process may use, from which the limits on queues and stored state follow. Near it, the
+    /// broker slows publishers, refuses new stored state and disconnects stalled clients. Default: no limit.
+    pub memory_limit: Option<MemoryLimit>,
 }
 
 /// The retained MQTT messages that a leaf broker copies.
@@ -131,6 +134,7 @@ impl Default for Settings {
             open_network: false,
             link_profile: LinkProfile::Standard,
             shutdown_timeout: None,
+            memory_limit: None,
         }
     }
 }
@@ -161,6 +165,7 @@ const NAMES: &[&str] = &[
     "open_network",
     "link_profile",
     "shutdown_timeout",
+    "memory_limit",
 ];
 
 /// The old and the new names of renamed settings. The last one belongs to [`NodeConfig`].
@@ -276,6 +281,7 @@ impl Settings {
             let size = self.max_retained_size;
             return Err(NodeError::Config(format!("max_retained_size is {size} bytes, but must be at most 512 MiB")));
         }
+        self.memory_limit.map_or(Ok(()), MemoryLimit::check)?;
         self.membership().map(drop)
     }
 

@@ -4,6 +4,7 @@
 mod fan_out;
 mod inserter;
 mod matching;
+mod memory;
 mod outputs;
 mod traffic;
 
@@ -13,6 +14,7 @@ use crate::clock::{boot_clock, latest_incarnation, unix_time};
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::{Link, PastNeighbours};
 use crate::local::LocalBroker;
+use crate::memory::Memory;
 use crate::problems::Problems;
 use crate::queues::backlog::Backlog;
 use crate::queues::long_filters::LongFilters;
@@ -58,9 +60,6 @@ const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest time for which the clients' queues can grow beyond their budget.
-const MAX_REVIEW_INTERVAL: Duration = Duration::from_millis(50);
-
 /// The handles that the event loop needs.
 pub(crate) struct LoopContext {
     pub(crate) local: Arc<LocalBroker>,
@@ -69,6 +68,7 @@ pub(crate) struct LoopContext {
     pub(crate) problems: Arc<Problems>,
     pub(crate) long_filters: Arc<LongFilters>,
     pub(crate) budget: Arc<Budget>,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     pub(crate) stopping: CancellationToken,
 }
@@ -114,7 +114,7 @@ pub(crate) struct EventLoop {
     interrupted: VecDeque<InterruptedSource>,
     /// The time at which publishers stop waiting for the disk's next commit.
     disk_deadline: Option<Instant>,
-    /// The earliest time for the next review of the clients' budget.
+    /// The earliest time for the next review of the queues.
     next_review: Instant,
     /// The position of the last commit.
     stored: Position,
@@ -157,6 +157,7 @@ impl EventLoop {
         config.run = Some(run);
         config.boot_clock = boot_clock(started);
         config.name = context.local.settings.display_name();
+        config.passing_bytes = context.memory.shares.map(|shares| shares.passing);
         broker.configure(config);
         broker.use_fan_out();
         let mut event_loop = EventLoop {
@@ -194,6 +195,7 @@ impl EventLoop {
         if let Some(recovered) = recovered {
             event_loop.handle(Input::Recovered(recovered));
         }
+        event_loop.review_stored_state();
         event_loop
     }
 
@@ -223,7 +225,7 @@ impl EventLoop {
             self.release_held();
             let has_input = !(control.is_empty() && traffic.is_empty());
             self.flush_fan_out(has_input);
-            self.review_budget();
+            self.review_memory();
             let is_idle = !has_input && self.interrupted.is_empty();
             self.wake_for_receipts(is_idle).await;
             // Woken writers, and the polling of sockets, may be waiting for this thread.
@@ -336,6 +338,7 @@ impl EventLoop {
                 drop(answer.send(self.broker.status_ext()));
             }
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
+            ControlInput::Memory(answer) => _ = answer.send(self.core_memory()),
             ControlInput::IdleRecordInterval(answer) => _ = answer.send(self.broker.idle_record_interval(self.now())),
             ControlInput::Clients { after, limit, answer } => {
                 self.fan_out.flush();
@@ -417,17 +420,6 @@ impl EventLoop {
         match endpoint {
             Endpoint::Client(client) => Some(self.clients.get(&client)?.outbox.backlog()),
             Endpoint::Link(link) => Some(self.links.get(&link)?.events.backlog()),
-        }
-    }
-
-    /// Keeps the clients' queues within their budget. A review that takes longer is repeated less often.
-    fn review_budget(&mut self) {
-        if self.context.budget.needs_review()
-            && let now = Instant::now()
-            && now >= self.next_review
-        {
-            self.context.budget.review(self.clients.values().map(|entry| &entry.outbox));
-            self.next_review = now + (20 * now.elapsed()).clamp(WAKE_INTERVAL, MAX_REVIEW_INTERVAL);
         }
     }
 

@@ -126,7 +126,7 @@ impl EventLoop {
                 let frame = ServerFrame::DurableDelivery { at, delivery, durable, age, tries };
                 match is_droppable {
                     true => self.deliver(client, |outbox| outbox.deliver_replayed(frame)),
-                    false => self.answer(client, frame),
+                    false => self.deliver_durably(client, frame),
                 }
             }
             Output::Answer { client, to, event } => self.enqueue(client, |outbox| outbox.push_response(to, event)),
@@ -170,6 +170,13 @@ impl EventLoop {
             }
             Output::Warning(warning) => tracing::warn!("{warning}"),
             _ => tracing::error!("the node does not know an output of its core, which is a bug"),
+        }
+    }
+
+    fn deliver_durably(&mut self, client: ClientId, frame: ServerFrame) {
+        let Some((entry, needs_wake_up)) = self.fan_out.settle(client) else { return };
+        if entry.outbox.send_with(frame, |name| self.broker.has_replay(client, name)) || needs_wake_up {
+            self.to_wake.push(Endpoint::Client(client));
         }
     }
 

@@ -45,6 +45,7 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         problems: Arc::default(),
         long_filters: Arc::default(),
         budget: Arc::default(),
+        memory: Arc::default(),
         lost_at_shutdown: Arc::default(),
         stopping: CancellationToken::new(),
     };

@@ -4,7 +4,8 @@ mod link_frames;
 
 use crate::endpoints::link::Link;
 use crate::frames::link_frames::LinkFrames;
-use enroute_wire::{Frame, FrameReader, Traffic, WireError};
+use enroute_session::memory::{Account, Inlet, STEP_BYTES};
+use enroute_wire::{Frame, FrameReader, Kind, Traffic, WireError};
 use futures::FutureExt;
 use std::future::poll_fn;
 use std::io;
@@ -21,6 +22,11 @@ const READ_SIZES: [usize; 3] = [1 << 10, 8 << 10, 64 << 10];
 /// A read that fills at most this fraction of its buffer is followed by a smaller one.
 const SHRINK_DIVISOR: usize = 8;
 
+/// After a frame of this size, a client's reader gives up its buffer.
+const LARGE_FRAME_BYTES: usize = 256 << 10;
+/// While a frame waits for memory, the stream counts as read at this interval, because its peer is not silent.
+const WAITING_INTERVAL: Duration = Duration::from_millis(50);
+
 const MAX_HELLO_BYTES: usize = 4 << 10;
 /// The timeout for writing a final frame, and for closing the stream after it.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -31,6 +37,8 @@ pub(crate) struct FramedReader<R> {
     frames: FrameReader,
     /// Present on the streams of a link whose neighbour sends link frames.
     link_frames: Option<Box<LinkFrames>>,
+    /// Present on the stream of a remote client, whose large publications wait for memory.
+    inlet: Option<Box<Inlet>>,
     read_size: usize,
     reads: Arc<AtomicU64>,
 }
@@ -52,6 +60,7 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
             reader,
             frames: FrameReader::new(traffic),
             link_frames: None,
+            inlet: None,
             read_size: READ_SIZES[0],
             reads: Arc::default(),
         }
@@ -68,12 +77,33 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         self
     }
 
+    /// Makes the large publications of this stream wait for room in an account.
+    pub(crate) fn take_turns(&mut self, account: &Arc<Account>) {
+        self.inlet = Some(Box::new(Inlet::new(Arc::clone(account))));
+    }
+
     /// Returns the next frame if it is buffered.
     fn next_buffered(&mut self) -> Result<Option<Frame>, WireError> {
-        match &mut self.link_frames {
-            Some(link_frames) => link_frames.next_frame(&mut self.frames),
-            None => self.frames.next_frame(),
+        if let Some(link_frames) = &mut self.link_frames {
+            return link_frames.next_frame(&mut self.frames);
         }
+        let mut frame = self.frames.next_frame()?;
+        if let Some(frame) = frame.as_mut().filter(|frame| is_large_publication(frame.kind, frame.size())) {
+            if frame.size() >= LARGE_FRAME_BYTES {
+                self.frames.shrink();
+            }
+            if let Some(lease) = self.inlet.as_mut().and_then(|inlet| inlet.finish(frame.size())) {
+                frame.content = lease.attach(std::mem::take(&mut frame.content));
+            }
+        }
+        Ok(frame)
+    }
+
+    /// Returns the inlet if the incomplete frame in the buffer has to wait for its turn.
+    fn waiting_inlet(&mut self) -> Option<&mut Inlet> {
+        let inlet = self.inlet.as_mut()?;
+        let (_, size) = self.frames.announced().filter(|(kind, size)| is_large_publication(*kind, *size))?;
+        (!inlet.admits(self.frames.pending(), size)).then_some(inlet)
     }
 
     /// Waits for the first frame. It must be a short hello, so that an unidentified peer cannot make the node buffer
@@ -97,6 +127,13 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
                 let reason = format!("it begins with more than {limit} bytes, where a hello was expected");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason).into());
             }
+            if let Some(inlet) = self.waiting_inlet() {
+                let turn = tokio::time::timeout(WAITING_INTERVAL, poll_fn(|context| inlet.poll_turn(context)));
+                // Boxed, so that the rare wait does not enlarge every client's task.
+                let _ = Box::pin(turn).await;
+                self.reads.fetch_add(1, Ordering::Relaxed);
+                continue;
+            }
             let room = self.frames.room(self.read_size);
             let size = room.len();
             let mut read = pin!(self.reader.read(room));
@@ -104,6 +141,9 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
                 let polled = read.as_mut().poll(context);
                 if let (Poll::Pending, Some(link_frames)) = (&polled, &mut self.link_frames) {
                     link_frames.on_wait();
+                }
+                if let (Poll::Pending, Some(inlet)) = (&polled, &self.inlet) {
+                    inlet.await_sender();
                 }
                 polled
             });
@@ -133,6 +173,9 @@ impl<R: AsyncRead + Unpin> FramedReader<R> {
         loop {
             if let Some(frame) = self.next_buffered()? {
                 return Ok(Some(frame));
+            }
+            if self.waiting_inlet().is_some() {
+                return Ok(None);
             }
             let room = self.frames.room(self.read_size);
             let size = room.len();
@@ -166,12 +209,18 @@ impl<S: AsyncRead + AsyncWrite> FramedReader<S> {
                 reader,
                 frames: self.frames,
                 link_frames: self.link_frames,
+                inlet: self.inlet,
                 read_size: self.read_size,
                 reads: self.reads,
             },
             writer,
         )
     }
+}
+
+/// The limits on a client's batches bound its smaller publications.
+fn is_large_publication(kind: Kind, size: usize) -> bool {
+    size > 2 * STEP_BYTES && matches!(kind, Kind::Publish | Kind::PublishAs)
 }
 
 /// Writes and flushes.

@@ -95,6 +95,18 @@ impl Lanes {
     }
 }
 
+/// Keeps the queues of all links near `share` bytes together. Beyond it, those above an equal part accept no more
+/// events. A link that blocks its sources keeps its own limit, `max_bytes`.
+pub(crate) fn share_among<'a>(queues: impl Iterator<Item = &'a EventQueue> + Clone, share: usize, max_bytes: usize) {
+    let sizes = queues.clone().map(|queue| queue.backlog().queued().1);
+    let (total, holders) =
+        sizes.fold((0, 0), |(total, holders), bytes| (total + bytes, holders + usize::from(bytes > 0)));
+    let ceiling = if total > share { share / holders } else { share };
+    for mut backlog in queues.map(EventQueue::backlog).filter(|it| it.policy != SlowSubscriber::PushBack) {
+        backlog.max_bytes = ceiling.min(max_bytes);
+    }
+}
+
 impl EventQueue {
     pub(crate) fn new(version: u16, policy: FullLink, max_events: usize, max_bytes: usize) -> EventQueue {
         let policy = match policy {
@@ -262,6 +274,18 @@ mod tests {
 
     fn sequences(frames: &[EventFrame]) -> Vec<u64> {
         frames.iter().map(|frame| frame.id.sequence).collect()
+    }
+
+    #[test]
+    fn beyond_their_share_only_the_longer_queues_drop() {
+        let blocking = EventQueue::new(1, FullLink::PushBack, 100, 50_000);
+        let queues = [queue(100, 50_000), queue(100, 50_000), blocking];
+        assert!(queues.iter().zip([8_000, 1_000, 8_000]).all(|(queue, size)| push(queue, 1, size)));
+        share_among(queues.iter(), 10_000, 50_000);
+        assert_eq!(queues.each_ref().map(|queue| push(queue, 2, 1_000)), [false, true, true]);
+        queues[2].take_unsent();
+        share_among(queues[..2].iter(), 20_000, 50_000);
+        assert!(push(&queues[0], 3, 1_000));
     }
 
     #[test]

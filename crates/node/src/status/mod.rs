@@ -7,6 +7,7 @@ pub(crate) mod resources;
 use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::channels::swarm::{DialStatus, SwarmCommand};
 use crate::local::LocalBroker;
+use crate::memory::Memory;
 use crate::problems::Problems;
 use crate::security::access::Access;
 use crate::security::refusals::Refusals;
@@ -36,6 +37,7 @@ pub(crate) struct StatusReporter {
     pub(crate) problems: Arc<Problems>,
     pub(crate) remote_addresses: Arc<RemoteAddresses>,
     pub(crate) resources: ResourceMeter,
+    pub(crate) memory: Arc<Memory>,
     /// The source of the MQTT clients.
     pub(crate) devices: Mutex<Option<Arc<dyn enroute_session::DeviceDirectory>>>,
     /// The source of the replicas.
@@ -48,6 +50,7 @@ impl StatusReporter {
         let mut status = self.core.query(ControlInput::StatusExt).await?;
         status.problems.extend(self.problems.all());
         status.problems.extend(enroute_session::descriptors::BUDGET.problem());
+        status.problems.extend(self.memory.problems(&self.core).await);
         Some(status)
     }
 
@@ -60,7 +63,9 @@ impl StatusReporter {
                 report.client_addresses.insert(client.client, address);
             }
         }
-        report.resources = Some(self.resources.measure(self.local.config.data_dir.as_deref()).await);
+        let mut resources = self.resources.measure(self.local.config.data_dir.as_deref()).await;
+        resources.memory = self.memory.usage(&self.core).await;
+        report.resources = Some(resources);
         report.replicas = self.replicas.get().map(|status| status());
         let devices = self.devices.lock().clone();
         if let Some(devices) = devices {

@@ -1,6 +1,7 @@
 //! Measures the CPU time, memory and disk space for the status.
 
 use crate::clock::unix_seconds;
+use crate::memory::resident_memory;
 use crate::storage::LOG_DIRECTORY;
 use crate::storage::space::file_system;
 use enroute_session::{DiskUsage, Resources};
@@ -36,7 +37,7 @@ impl ResourceMeter {
         resources.uptime_seconds = self.started.elapsed().as_secs();
         resources.connections_turned_away = enroute_session::descriptors::BUDGET.turned_away();
         resources.cpu_time_us = cpu_time().and_then(|time| time.as_micros().try_into().ok());
-        resources.memory_bytes = fs::read("/proc/self/status").ok().and_then(|status| resident_bytes(&status));
+        resources.memory_bytes = resident_memory();
         resources
     }
 
@@ -55,13 +56,6 @@ fn cpu_time() -> Option<Duration> {
     return rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok();
     #[cfg(not(any(target_os = "linux", target_os = "macos")))]
     None
-}
-
-/// Parses Linux's `/proc/self/status`, which need not be UTF-8 because it contains the program's name.
-fn resident_bytes(status: &[u8]) -> Option<u64> {
-    let line = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(b"VmRSS:"))?;
-    let kibibytes: u64 = str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()?;
-    kibibytes.checked_mul(1024)
 }
 
 fn disk_usage(data_dir: &Path) -> Option<DiskUsage> {

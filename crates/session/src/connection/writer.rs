@@ -196,6 +196,10 @@ impl<S: AsyncWrite> Writer<S> {
     async fn flush(&mut self) -> Result<(), ClientError> {
         if !self.buffer.is_empty() {
             self.writer.write_all(&self.buffer).await.map_err(connection_lost)?;
+            // A gateway has a session for each user, and they must not all keep room for their largest event.
+            if self.buffer.len() > 4 * WRITE_THRESHOLD {
+                self.buffer = BytesMut::new();
+            }
             self.buffer.clear();
             self.writer.flush().await.map_err(connection_lost)?;
         }

@@ -4,10 +4,12 @@ use super::attached::ConsumerQueues;
 use super::losses::Loss;
 use super::queue::SubscriptionQueue;
 use crate::mailbox::{Contents, Mailbox};
+use crate::memory::WINDOW_BYTES;
 use crate::publish::request_reply::ReplyRouter;
 use crate::{ClientError, Delivery};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 use tokio::sync::Notify;
 
@@ -18,6 +20,8 @@ pub(crate) struct Inbox {
     pub(crate) mailbox: Mailbox<Delivery, State>,
     /// The maximum number of deliveries that are buffered or in transit.
     window: usize,
+    /// Whether a broker in this process also limits the mailbox to [`WINDOW_BYTES`].
+    is_narrow: AtomicBool,
     /// Signals that enough credit can be granted to be worth a frame.
     emptied: Notify,
     /// The events of acknowledging consumers, which need no credit.
@@ -42,6 +46,8 @@ pub(crate) struct State {
     has_streams: bool,
     /// Whether it has ever had one without. If not, the application does not read the mailbox.
     has_others: bool,
+    /// The task that waits for room in a narrow window, and the length of the mailbox at which it is woken.
+    feeder: Option<(Waker, usize)>,
 }
 
 impl Contents<Delivery, State> {
@@ -66,6 +72,27 @@ impl Contents<Delivery, State> {
 impl Inbox {
     pub(crate) fn new(window: usize) -> Inbox {
         Inbox { window: window.max(1), ..Inbox::default() }
+    }
+
+    pub(crate) fn narrow(&self) {
+        self.is_narrow.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_narrow(&self) -> bool {
+        self.is_narrow.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of events for which the mailbox has room. If it has none, `feeder` is woken when it is half empty.
+    pub(crate) fn room(&self, feeder: Option<&Waker>) -> usize {
+        if !self.is_narrow() {
+            return usize::MAX;
+        }
+        let mut contents = self.mailbox.lock();
+        let room = WINDOW_BYTES.saturating_sub(contents.items.iter().map(|it| it.event.as_bytes().len()).sum());
+        if let Some(feeder) = feeder.filter(|_| room == 0) {
+            contents.state.feeder = Some((feeder.clone(), contents.items.len() / 2));
+        }
+        room
     }
 
     /// Discards the credit of the previous connection.
@@ -206,6 +233,9 @@ impl Inbox {
     }
 
     fn wake_granter(&self, contents: &mut Contents<Delivery, State>) {
+        if let Some((feeder, _)) = contents.state.feeder.take_if(|(_, length)| contents.items.len() <= *length) {
+            feeder.wake();
+        }
         if self.grantable(contents).is_some() && !std::mem::replace(&mut contents.state.is_granter_woken, true) {
             self.emptied.notify_one();
         }

@@ -4,6 +4,7 @@ use super::feed::{AttachedFeed, Feed};
 use super::{Consumer, ConsumerError, Message};
 use crate::consume::attached::Bookmark;
 use crate::consume::attached::{Attached, Received};
+use crate::memory::WINDOW_BYTES;
 use crate::{ClientError, Delivery, ResumeToken};
 use enroute_protocol::Gap;
 use std::collections::BTreeMap;
@@ -61,7 +62,8 @@ impl ReplayCursor {
         }
         self.unacked += 1;
         self.unacked_bytes += received.delivery.event.as_bytes().len();
-        if self.unacked >= ACK_EVENTS || self.unacked_bytes >= ACK_BYTES {
+        let ack_bytes = if attached.client.inbox().is_narrow() { WINDOW_BYTES } else { ACK_BYTES };
+        if self.unacked >= ACK_EVENTS || self.unacked_bytes >= ack_bytes {
             (self.unacked, self.unacked_bytes) = (0, 0);
             attached.acknowledge_nowait(received.at);
         }

@@ -20,6 +20,55 @@ pub struct Resources {
     pub disk: Option<DiskUsage>,
     /// The connections that were refused or had to wait because of the process's limit of open files.
     pub connections_turned_away: u64,
+    /// The limits on memory, and its use by owner. Brokers before release 0.1.4 do not report it.
+    pub memory: Option<MemoryUsage>,
+}
+
+/// The limits on a broker's memory, and estimates of the bytes that each owner holds. The owners do not add up to the
+/// resident memory, which also has subscriptions, caches and the allocator's free memory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemoryUsage {
+    /// The setting `memory_limit`, if it is set.
+    pub limit_bytes: Option<u64>,
+    /// The limit of the process's control group, if it has one.
+    pub container_limit_bytes: Option<u64>,
+    /// The memory that retained messages, sessions, filter sets and tables may take together under `memory_limit`.
+    pub stored_limit_bytes: Option<u64>,
+    /// Messages that are being read, or that wait for the broker.
+    pub input_bytes: u64,
+    /// Events that wait for clients.
+    pub client_queue_bytes: u64,
+    /// The buffers and the unacknowledged messages of MQTT connections.
+    pub connection_bytes: u64,
+    /// Events that wait for other brokers.
+    pub link_queue_bytes: u64,
+    /// Retained MQTT messages and their tombstones.
+    pub retained_bytes: u64,
+    /// Stored MQTT sessions.
+    pub session_bytes: u64,
+    /// The filters of sets.
+    pub filter_set_bytes: u64,
+    /// The stored form of tables.
+    pub table_bytes: u64,
+}
+
+impl MemoryUsage {
+    /// The name and the bytes of each owner.
+    pub fn owners(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+        [
+            ("input", self.input_bytes),
+            ("client_queues", self.client_queue_bytes),
+            ("connections", self.connection_bytes),
+            ("link_queues", self.link_queue_bytes),
+            ("retained", self.retained_bytes),
+            ("sessions", self.session_bytes),
+            ("filter_sets", self.filter_set_bytes),
+            ("tables", self.table_bytes),
+        ]
+        .into_iter()
+    }
 }
 
 /// The size of a broker's log, and the file system that holds it.

@@ -131,6 +131,7 @@ impl Broker {
     ) -> Result<Broker, Failure> {
         #[cfg(target_os = "linux")]
         tokio::spawn(crate::memory::defer_huge_pages(Arc::clone(node)));
+        tokio::spawn(crate::memory::purge_near_limit(Arc::clone(node)));
         let tables = tables.start(node).await?;
         let gateway = Arc::new(start_gateway.await?);
         reloader.attach(node, &gateway);

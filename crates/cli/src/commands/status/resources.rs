@@ -1,7 +1,7 @@
 //! The broker's CPU time, memory and disk space, as text.
 
 use crate::table::span;
-use enroute_client::Resources;
+use enroute_client::{MemoryUsage, Resources};
 
 /// Returns a label and a value for each resource that the broker has measured.
 ///
@@ -16,8 +16,18 @@ pub(crate) fn resource_usage(now: &Resources, earlier: Option<(&Resources, f64)>
     let disk = now.disk.map(|disk| {
         format!("log {}, {} of {} free", size(disk.log_bytes), size(disk.available_bytes), size(disk.size_bytes))
     });
-    let values = [("CPU", cpu), ("memory", now.memory_bytes.map(size)), ("disk", disk)];
+    let values = [("CPU", cpu), ("memory", now.memory_bytes.map(|bytes| memory(bytes, now.memory))), ("disk", disk)];
     values.into_iter().filter_map(|(label, value)| Some((label, value?))).collect()
+}
+
+/// Describes the resident memory, its limit, and the owners that hold at least 1 MiB, beginning with the largest.
+fn memory(resident: u64, usage: Option<MemoryUsage>) -> String {
+    let usage = usage.unwrap_or_default();
+    let limit = usage.limit_bytes.map(|limit| format!(" of {}", size(limit))).unwrap_or_default();
+    let mut owners: Vec<_> = usage.owners().filter(|(_, bytes)| *bytes >= 1 << 20).collect();
+    owners.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+    let owners = owners.iter().map(|(owner, bytes)| format!(", {} {}", owner.replace('_', " "), size(*bytes)));
+    format!("{}{limit}{}", size(resident), owners.collect::<String>())
 }
 
 /// Formats a number of bytes in a binary unit: 1.5 GiB.

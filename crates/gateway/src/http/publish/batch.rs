@@ -17,8 +17,9 @@ use std::collections::VecDeque;
 
 /// The response header that marks the repetition of a request with an idempotency key.
 const REPLAYED: &str = "idempotent-replayed";
-/// Maximum outstanding receipts per request.
+/// Maximum outstanding receipts per request, and the approximate size of their events.
 const MAX_PENDING_RECEIPTS: usize = 256;
+const MAX_PENDING_BYTES: usize = 4 << 20;
 /// Maximum receipts listed in a response.
 const MAX_LISTED_RECEIPTS: usize = 1_000;
 /// Maximum warnings listed in a response. A body may be endless.
@@ -99,17 +100,18 @@ impl<'c> Batch<'c> {
         let warning = self.trace.apply(&mut event);
         self.warn(warning.map(|warning| format!("line {line}: {warning}")));
         super::authorize(&self.caller, &event).map_err(|problem| problem.with("line", line))?;
+        let window = (MAX_PENDING_BYTES / event.as_bytes().len().max(1)).clamp(1, MAX_PENDING_RECEIPTS);
         if let Some(digest) = digest {
             self.advance_key(Some(Deferred { line, event, digest }), false);
             // Until an event is new, the next one may show that the key was used for another body.
             let has_new = self.published.published > self.duplicates;
-            return self.collect_receipts(if has_new { MAX_PENDING_RECEIPTS } else { 0 }).await;
+            return self.collect_receipts(if has_new { window } else { 0 }).await;
         }
         let publication = self.client.publish_as_nowait(self.mode, event).await;
         let publication = publication.map_err(|error| Problem::from(error).with("line", line))?;
         self.open.push_back((line, Pending::Plain(publication)));
         // Polling for a receipt takes the session's lock, so it is not done for every event.
-        if self.open.len() > MAX_PENDING_RECEIPTS { self.collect_available().await } else { Ok(()) }
+        if self.open.len() > window { self.collect_receipts(window).await } else { Ok(()) }
     }
 
     /// Collects the receipts that have arrived, and waits only while too many are outstanding.

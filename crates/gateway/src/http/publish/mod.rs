@@ -1,5 +1,6 @@
 //! Publishing: JSON objects and CloudEvents at `POST /v1/events`, and any body at `POST /v1/topics/…`.
 
+mod admission;
 mod batch;
 mod charset;
 mod cloud_events;
@@ -53,6 +54,7 @@ pub(crate) async fn publish(
 ) -> Result<Response, Problem> {
     let sessions = app.sessions(&caller).await?;
     let mut batch = Batch::new(&sessions.publisher, caller, mode(&parameters)?, &parameters, &headers)?;
+    let (body, _room) = admission::admit(body, &app);
     if cloud_events::is_binary_mode(&headers) {
         parameters.only(&MODES)?;
         return publish_one(batch, read_binary_mode(&headers, body).await?, None).await;
@@ -101,6 +103,7 @@ pub(crate) async fn publish_to_topic(
     }
     let sessions = app.sessions(&caller).await?;
     let batch = Batch::new(&sessions.publisher, caller, mode, &parameters, &headers)?;
+    let (body, _room) = admission::admit(body, &app);
     let body = read_payload(body).await?;
     attributes.extend(clearing_mark(retain, &body));
     // The event of a retained message has the time of this attempt.

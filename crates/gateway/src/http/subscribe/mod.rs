@@ -45,6 +45,7 @@ pub(crate) async fn subscribe(
     let reports_completion = parameters.flag("complete")?;
     let format = StreamFormat::of(&headers);
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::Events).await?;
+    client.narrow_window();
     let past = ReplayStart::of(&parameters, &headers)?;
     let past = past.or_else(|| (format == StreamFormat::EventStream).then(ReplayStart::now));
     // If the request is cancelled here, dropping the client removes its subscriptions.

@@ -5,6 +5,7 @@ mod documents;
 mod fan_out;
 mod hostile;
 mod local;
+mod memory;
 mod messages;
 mod recovery;
 mod rights;

@@ -4,20 +4,28 @@
 //! limit, the event loop reviews the memory that they really hold. It finds the highest **ceiling** at which they fit,
 //! and shortens those above it. A queue within an equal share of the limit is always below the ceiling.
 
-use super::Outbox;
+use super::replays::LastCopy;
+use super::{MAX_BLOCK_TIME, Outbox, State, durable_size};
+use enroute_session::SlowSubscriber;
+use enroute_session::memory::{STALL_TIMEOUT, WINDOW_BYTES};
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use tokio::time::Instant;
 
-/// The limit, unless three times the limit of one queue is more.
+/// The limit without `memory_limit`, unless this many full queues are more.
 const MAX_TOTAL_BYTES: usize = 192 << 20;
+const FULL_QUEUES: usize = 3;
 /// The lowest ceiling. It is also the granularity of the running total.
 pub(super) const GUARANTEED_BYTES: usize = 64 << 10;
 
 /// See the [module documentation](self).
 pub(crate) struct Budget {
     limit: usize,
+    /// The limit grows to hold this many full queues.
+    full_queues: usize,
     pub(super) total: AtomicUsize,
     ceiling: AtomicUsize,
+    pub(super) last_copy: LastCopy,
 }
 
 /// The contents of one queue.
@@ -26,6 +34,13 @@ pub(super) struct Holding {
     pub(super) bytes: usize,
     /// The same, with each shared event divided among its holders.
     pub(super) memory: usize,
+}
+
+/// The number of deliveries that a client has taken, and the time since which that is known not to have changed.
+#[derive(Clone, Copy)]
+pub(super) struct Stall {
+    delivered: u64,
+    since: Instant,
 }
 
 impl Holding {
@@ -46,7 +61,13 @@ impl Default for Budget {
 
 impl Budget {
     pub(super) fn new(limit: usize) -> Budget {
-        Budget { limit, total: AtomicUsize::new(0), ceiling: AtomicUsize::new(usize::MAX) }
+        Budget { full_queues: FULL_QUEUES, ..Budget::fixed(limit) }
+    }
+
+    /// Creates a budget that does not grow with the limits of the queues.
+    pub(crate) fn fixed(limit: usize) -> Budget {
+        let (total, ceiling) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));
+        Budget { limit, full_queues: 0, total, ceiling, last_copy: LastCopy::default() }
     }
 
     /// The size beyond which no queue may grow.
@@ -61,7 +82,8 @@ impl Budget {
     /// Sets the ceiling, and shortens the longest queues until all fit.
     pub(crate) fn review<'a>(&self, outboxes: impl Iterator<Item = &'a Outbox>) {
         let mut holders: Vec<_> = outboxes.map(|it| (it, it.holding())).filter(|(_, it)| it.bytes > 0).collect();
-        let limit = holders.iter().map(|(it, _)| it.max_bytes.saturating_mul(3)).fold(self.limit, usize::max);
+        let limit =
+            holders.iter().map(|(it, _)| it.max_bytes.saturating_mul(self.full_queues)).fold(self.limit, usize::max);
         let memory_below = |ceiling| holders.iter().map(|(_, it)| it.memory_below(ceiling)).sum::<usize>();
         let mut excess = memory_below(usize::MAX).saturating_sub(limit);
         if excess == 0 {
@@ -85,5 +107,71 @@ impl Budget {
             }
         }
         self.ceiling.store(ceiling, Ordering::Relaxed);
+    }
+}
+
+impl Outbox {
+    fn holding(&self) -> Holding {
+        let state = self.state.lock();
+        let bytes = state.deliveries.queued().1;
+        let memory = (bytes - state.deliveries.shared.saved_bytes()).saturating_sub(state.replays.saved_bytes());
+        Holding { bytes, memory }
+    }
+
+    /// Makes room for other clients, as far as the policy allows. Returns the size of the remaining events.
+    fn shorten(&self, ceiling: usize) -> usize {
+        let mut state = self.state.lock();
+        let (events, bytes) = state.deliveries.queued();
+        let is_blocking = state.backpressure.is_none_or(|since| since.elapsed() < MAX_BLOCK_TIME);
+        match state.deliveries.policy {
+            // An empty queue accepts an event of any size.
+            _ if events <= 1 || bytes <= ceiling => return bytes,
+            SlowSubscriber::PushBack if is_blocking => return bytes,
+            SlowSubscriber::Disconnect => {
+                tracing::warn!("disconnected a slow client, because the queues of all clients together are full");
+                let queued = state.deliveries.disconnect();
+                self.conclude(&mut state, queued);
+            }
+            SlowSubscriber::PushBack | SlowSubscriber::DropOldest | SlowSubscriber::DropNewest => {
+                state.deliveries.max_bytes = ceiling;
+                state.make_room(0);
+                state.deliveries.shared.shrink();
+                state.update_total(&self.budget.total);
+            }
+        }
+        let left = state.deliveries.queued().1;
+        self.unlock_and_wake(state);
+        left
+    }
+
+    /// The memory of all queued events.
+    pub(crate) fn memory(&self) -> usize {
+        self.holding().memory + self.state.lock().undroppable_bytes()
+    }
+
+    /// Disconnects the client if durable deliveries wait for it, and it has taken none since a call [`STALL_TIMEOUT`]
+    /// ago. They cannot be dropped, but the log has them for its next connection.
+    pub(crate) fn disconnect_if_stalled(&self, now: Instant) {
+        let mut state = self.state.lock();
+        let delivered = state.delivered;
+        if state.deliveries.finished || state.undroppable_bytes() < WINDOW_BYTES {
+            state.stall = None;
+            return;
+        }
+        let since = state.stall.filter(|stall| stall.delivered == delivered).map_or(now, |stall| stall.since);
+        state.stall = Some(Stall { delivered, since });
+        if now >= since + STALL_TIMEOUT {
+            tracing::warn!("disconnected a stalled client, because the broker is near its memory_limit");
+            state.replies = Default::default();
+            let queued = state.deliveries.disconnect();
+            self.conclude(&mut state, queued);
+            self.unlock_and_wake(state);
+        }
+    }
+}
+
+impl State {
+    fn undroppable_bytes(&self) -> usize {
+        self.replies.frames().chain(self.replays.held()).filter_map(durable_size).sum()
     }
 }

@@ -1,11 +1,13 @@
 //! Puts a few deliveries straight into the inbox of a session in this process, which costs less than waking its task.
 
+use super::replies::ReplyQueue;
 use super::{Receipts, State};
 use crate::queues::backlog::Backlog;
 use crate::queues::frame_queue::CHUNK_BYTES;
 use enroute_session::in_process::DirectInbox;
 use enroute_wire::{Goodbye, ServerFrame, ShortText};
 use std::sync::Arc;
+use std::task::Waker;
 use tokio::sync::Semaphore;
 
 const MAX_DELIVERIES: usize = 4;
@@ -29,22 +31,36 @@ pub(super) fn try_deliver(state: &mut State) -> bool {
         return false;
     }
     let shared = state.take_shared(0);
-    let (inbox, _) = state.inbox.as_ref().expect("direct delivery is possible");
-    let mut result = Ok(());
-    while result.is_ok()
+    let is_passed = pass_durable(state, |_| true);
+    state.inbox.as_ref().expect("direct delivery is possible").0.push(shared);
+    is_passed
+}
+
+/// Precedes a take by the session's task. It finds the room in the inbox, and passes on the next deliveries of stored
+/// sessions, so that all their recipients share one copy of each event.
+pub(super) fn prepare_take(state: &mut State, task: &Waker) {
+    let Some((inbox, _)) = &state.inbox else { return };
+    // The deliveries that have credit precede a goodbye.
+    state.room = if state.deliveries.finished { usize::MAX } else { inbox.room(Some(task)) };
+    pass_durable(state, ReplyQueue::is_at_session_delivery);
+}
+
+/// Passes on the oldest replies while they are durable deliveries and `is_next` holds. Returns false after an error.
+fn pass_durable(state: &mut State, is_next: fn(&ReplyQueue) -> bool) -> bool {
+    let Some((inbox, _)) = &state.inbox else { return false };
+    while is_next(&state.replies)
         && let Some(frame) = state.replies.pop_delivery()
     {
         state.delivered += 1;
-        result = inbox.push_durable(frame);
+        if let Err(error) = inbox.push_durable(frame) {
+            // Acknowledging a later event would also acknowledge this one.
+            state.replies = Default::default();
+            state.deliveries.finish();
+            state.goodbye = Some(Goodbye::Other(ShortText::clip(error.to_string())));
+            return false;
+        }
     }
-    inbox.push(shared);
-    if let Err(error) = &result {
-        // Acknowledging a later event would also acknowledge this one.
-        state.replies = Default::default();
-        state.deliveries.finish();
-        state.goodbye = Some(Goodbye::Other(ShortText::clip(error.to_string())));
-    }
-    result.is_ok()
+    true
 }
 
 /// Whether the session's task waits, and would have nothing to do but pass on a few deliveries.
@@ -62,4 +78,5 @@ fn is_possible(state: &State) -> bool {
         && shared.bytes() <= CHUNK_BYTES
         && shared.iter().all(DirectInbox::accepts)
         && state.replies.frames().all(is_short_delivery)
+        && (shared.is_empty() || state.inbox.as_ref().is_some_and(|(inbox, _)| inbox.room(None) > 0))
 }

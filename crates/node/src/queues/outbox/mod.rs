@@ -7,10 +7,11 @@ mod replays;
 mod replies;
 
 use crate::queues::backlog::{Backlog, PushOutcome, Queued, Room, WakeUp};
+use crate::queues::frame_queue::CHUNK_BYTES;
 use crate::queues::shared_queue::{SharedQueue, encode_shared, named_delivery_size, share, shared_delivery};
 use crate::security::access::Permit;
 pub(crate) use budget::Budget;
-use budget::{GUARANTEED_BYTES, Holding};
+use budget::{GUARANTEED_BYTES, Stall};
 use bytes::{Bytes, BytesMut};
 use definitions::PendingDefinitions;
 use enroute_broker::{Delivery, EventId, Gap, Handles, MatchedSubscriptions, Reply, ReplyExt, RequestId};
@@ -60,6 +61,8 @@ struct State {
     definitions: PendingDefinitions,
     /// The number of deliveries that the client has room for.
     credit: u64,
+    /// The bytes of deliveries that it had room for at the last take. Only a narrow window limits them.
+    room: usize,
     delivered: u64,
     /// The number of dropped deliveries that have been reported to the client.
     reported_drops: u64,
@@ -67,6 +70,7 @@ struct State {
     counted: usize,
     /// The time since which this client has blocked publishers.
     backpressure: Option<Instant>,
+    stall: Option<Stall>,
     goodbye: Option<Goodbye>,
     /// The permissions of a restricted client that reads a durable subscription, whose filter other clients can change.
     permit: Option<Permit>,
@@ -121,10 +125,12 @@ impl Outbox {
             replays: ReplayQueues::default(),
             definitions: PendingDefinitions::default(),
             credit: 0,
+            room: usize::MAX,
             delivered: 0,
             reported_drops: 0,
             counted: 0,
             backpressure: None,
+            stall: None,
             goodbye: None,
             permit: None,
             writer: None,
@@ -160,7 +166,12 @@ impl Outbox {
     }
 
     /// Queues a frame that must not be dropped. Returns whether to wake the writer.
-    pub(crate) fn send(&self, mut frame: ServerFrame) -> bool {
+    pub(crate) fn send(&self, frame: ServerFrame) -> bool {
+        self.send_with(frame, |_| false)
+    }
+
+    /// As [`Outbox::send`]. The durable deliveries of a replay wait for room in a narrow window.
+    pub(crate) fn send_with(&self, mut frame: ServerFrame, is_replay: impl FnOnce(&Arc<str>) -> bool) -> bool {
         let mut state = self.state.lock();
         // The filter of a peeked subscription is covered by the rule, but can still match forbidden dead letters.
         if let (Some(permit), ServerFrame::Status { request, json }) = (&state.permit, &frame)
@@ -186,6 +197,16 @@ impl Outbox {
         }
         let replaced = state.replays.forget_replaced(&frame);
         state.release_replayed(replaced);
+        if let ServerFrame::DurableDelivery { delivery, .. } = &frame
+            && state.is_narrow()
+            && !state.deliveries.finished
+            && delivery.subscriptions.first().is_some_and(is_replay)
+        {
+            let (size, state) = (frame_size(delivery), &mut *state);
+            let is_first = state.replies.len() == 0;
+            let waiting = state.replays.try_send(frame, size, true, &mut state.replies);
+            return waiting.map(|frame| state.replays.hold_delivery(frame)).is_none() && is_first;
+        }
         state.replays.hold(frame).is_some_and(|frame| state.push_reply(frame, None))
     }
 
@@ -216,13 +237,13 @@ impl Outbox {
         let state = &mut *guard;
         let replaced = state.replays.forget_replaced(&frame);
         state.release_replayed(replaced);
-        let is_first = state.replies.len() == 0;
-        let Some(frame) = state.replays.try_send(frame, size, &mut state.replies) else {
+        let (is_first, is_narrow) = (state.replies.len() == 0, state.is_narrow());
+        let Some(frame) = state.replays.try_send(frame, size, is_narrow, &mut state.replies) else {
             let wake_up = if is_first { WakeUp::AfterBatch } else { WakeUp::NotNeeded };
             return Queued { outcome: PushOutcome::Done, wake_up };
         };
         self.apply_limits(state, size);
-        let queued = state.deliveries.put_moved(size, || state.replays.push(frame, size));
+        let queued = state.deliveries.put_moved(size, || state.replays.push(frame, size, &self.budget.last_copy));
         self.conclude(state, queued);
         queued
     }
@@ -255,19 +276,12 @@ impl Outbox {
 
     /// Queues a gap notification for reliable events that are no longer available. Returns whether to wake the writer.
     pub(crate) fn push_gap(&self, gap: Gap) -> bool {
-        let mut state = self.state.lock();
-        // A client that has stopped reading needs no more than the many gaps that are already queued.
-        supports_reliable(self.version)
-            && state.replies.len() < MAX_REPLIES_FOR_GAPS
-            && state.push_reply(ServerFrame::Gap(gap), None)
+        supports_reliable(self.version) && self.state.lock().push_notice(ServerFrame::Gap(gap))
     }
 
     /// Queues the notice that a source is complete again, with the limit of gaps. Returns whether to wake the writer.
     pub(crate) fn push_end_of_delay(&self, frame: ServerFrame) -> bool {
-        let mut state = self.state.lock();
-        enroute_wire::supports_extensions(self.version)
-            && state.replies.len() < MAX_REPLIES_FOR_GAPS
-            && state.push_reply(frame, None)
+        enroute_wire::supports_extensions(self.version) && self.state.lock().push_notice(frame)
     }
 
     /// Queues another client's response to a request of this one. It is dropped if responses have reached the queue's
@@ -360,7 +374,7 @@ impl Outbox {
             state.update_total(&self.budget.total);
         }
         let room = self.room(&mut state);
-        if wakes && state.credit > 0 {
+        if wakes && state.can_deliver() {
             self.unlock_and_wake(state);
         }
         room
@@ -424,8 +438,8 @@ impl Outbox {
         self.apply_limits(state, size);
         let mut queued = state.deliveries.put_with(size, push);
         self.conclude(state, queued);
-        if state.credit == 0 && queued.outcome != PushOutcome::Disconnect {
-            // The writer can send nothing now, and new credit wakes it.
+        if !state.can_deliver() && queued.outcome != PushOutcome::Disconnect {
+            // The writer can send nothing now, and new credit or room wakes it.
             queued.wake_up = WakeUp::NotNeeded;
         }
         queued
@@ -456,38 +470,6 @@ impl Outbox {
             ceiling if ceiling >= self.max_bytes => self.max_bytes,
             ceiling => state.deliveries.queued().1.clamp(ceiling, self.max_bytes),
         }
-    }
-
-    fn holding(&self) -> Holding {
-        let deliveries = self.backlog();
-        let bytes = deliveries.queued().1;
-        Holding { bytes, memory: bytes - deliveries.shared.saved_bytes() }
-    }
-
-    /// Makes room for other clients, as far as the policy allows. Returns the size of the remaining events.
-    fn shorten(&self, ceiling: usize) -> usize {
-        let mut state = self.state.lock();
-        let (events, bytes) = state.deliveries.queued();
-        let is_blocking = state.backpressure.is_none_or(|since| since.elapsed() < MAX_BLOCK_TIME);
-        match state.deliveries.policy {
-            // An empty queue accepts an event of any size.
-            _ if events <= 1 || bytes <= ceiling => return bytes,
-            SlowSubscriber::PushBack if is_blocking => return bytes,
-            SlowSubscriber::Disconnect => {
-                tracing::warn!("disconnected a slow client, because the queues of all clients together are full");
-                let queued = state.deliveries.disconnect();
-                self.conclude(&mut state, queued);
-            }
-            SlowSubscriber::PushBack | SlowSubscriber::DropOldest | SlowSubscriber::DropNewest => {
-                state.deliveries.max_bytes = ceiling;
-                state.make_room(0);
-                state.deliveries.shared.shrink();
-                state.update_total(&self.budget.total);
-            }
-        }
-        let left = state.deliveries.queued().1;
-        self.unlock_and_wake(state);
-        left
     }
 
     /// Locks the queue of deliveries.
@@ -535,6 +517,7 @@ impl Outbox {
     pub(crate) fn poll_take(&self, context: &Context<'_>) -> Poll<Result<Option<WriteBatch>, WireError>> {
         let mut state = self.state.lock();
         state.writer = None;
+        direct::prepare_take(&mut state, context.waker());
         if supports_loss_reports(self.version) {
             state.report_drops();
         }
@@ -558,6 +541,21 @@ impl State {
     /// Whether an encoded delivery is of use to the client, and would overtake no shared one.
     fn accepts_encoded(&self) -> bool {
         self.inbox.is_none() && self.deliveries.shared.is_empty()
+    }
+
+    fn can_deliver(&self) -> bool {
+        self.credit > 0 && self.room > 0
+    }
+
+    fn is_narrow(&self) -> bool {
+        self.inbox.as_ref().is_some_and(|(inbox, _)| inbox.is_narrow())
+    }
+
+    /// Queues a notice about a source. It stays behind the deliveries that wait for a narrow window.
+    fn push_notice(&mut self, frame: ServerFrame) -> bool {
+        // A client that has stopped reading needs no more than the many gaps that are already queued.
+        self.replies.len() < MAX_REPLIES_FOR_GAPS
+            && self.replays.hold_notice(frame, MAX_REPLIES_FOR_GAPS).is_some_and(|frame| self.push_reply(frame, None))
     }
 
     /// Takes the shared deliveries that have credit, for a write that has `used` bytes already.
@@ -640,7 +638,7 @@ impl State {
 
     fn take_batch(&mut self) -> Result<Option<WriteBatch>, WireError> {
         let mut batch = WriteBatch::default();
-        self.delivered += self.replies.take(&mut batch)?;
+        self.delivered += self.replies.take(&mut batch, self.inbox.is_some())?;
         if !self.deliveries.definitions.is_empty() {
             batch.replies.unsplit(std::mem::take(&mut self.deliveries.definitions));
         }
@@ -650,7 +648,9 @@ impl State {
             self.delivered += piece.frames as u64;
             batch.deliveries = piece.bytes;
         }
-        batch.shared = self.take_shared(batch.deliveries.len());
+        if self.room > 0 {
+            batch.shared = self.take_shared(batch.deliveries.len().max(CHUNK_BYTES.saturating_sub(self.room)));
+        }
         if batch.is_empty()
             && let Some(goodbye) = self.goodbye.take()
         {
@@ -662,6 +662,11 @@ impl State {
 
 fn frame_size(delivery: &Delivery) -> usize {
     named_delivery_size(&delivery.event, &delivery.subscriptions)
+}
+
+/// The size of a frame, if it is a durable delivery.
+fn durable_size(frame: &ServerFrame) -> Option<usize> {
+    if let ServerFrame::DurableDelivery { delivery, .. } = frame { Some(frame_size(delivery)) } else { None }
 }
 
 #[cfg(test)]

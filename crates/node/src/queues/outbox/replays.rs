@@ -3,19 +3,45 @@
 //! The core sends durable events at the client's pace, because they wait in a log. Other events cannot wait there, so
 //! they wait here once the replay's window is full. They count towards the client's queue, whose policy may drop them.
 //! A replay's other frames queue behind them, because the client discards a delivery that arrives out of order.
+//!
+//! A gateway's stream has a narrow window, for which durable events wait here too. They share their memory with other
+//! recipients until they leave.
 
+use super::durable_size;
 use super::replies::ReplyQueue;
 use bytes::Bytes;
+use enroute_session::memory;
 use enroute_wire::ServerFrame;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The most events that are not durable, and their bytes, that a replay may leave unacknowledged. Released clients
 /// acknowledge after 512 events or 4 MiB.
 const WINDOW_EVENTS: usize = 4_096;
 const WINDOW_BYTES: usize = 8 << 20;
+/// A client with a narrow window acknowledges after [`memory::WINDOW_BYTES`] of events, not counting their frames.
+const NARROW_WINDOW_BYTES: usize = 4 * memory::WINDOW_BYTES;
+/// The number of waiting events from which a queue estimates its savings.
+const SAMPLES: usize = 16;
 
-/// The replays of one client that have received an event which is not durable.
+/// The copy of the event that was queued last. Its other recipients follow directly, and share it.
+#[derive(Default)]
+pub(super) struct LastCopy(Mutex<Weak<Bytes>>);
+
+impl LastCopy {
+    /// Returns a copy, because the event may be a small part of a large read buffer.
+    fn of(&self, event: &[u8]) -> Arc<Bytes> {
+        let mut last = self.0.lock();
+        last.upgrade().filter(|copy| copy[..] == *event).unwrap_or_else(|| {
+            let copy = Arc::new(Bytes::copy_from_slice(event));
+            *last = Arc::downgrade(&copy);
+            copy
+        })
+    }
+}
+
+/// The replays of one client that have received an event which is not durable, or any in a narrow window.
 #[derive(Default)]
 pub(super) struct ReplayQueues {
     by_name: BTreeMap<Arc<str>, ReplayQueue>,
@@ -25,11 +51,12 @@ pub(super) struct ReplayQueues {
 struct ReplayQueue {
     /// The number of the last delivery.
     last: u64,
-    /// The numbers and sizes of the unacknowledged events that are not durable.
+    is_narrow: bool,
+    /// The numbers and sizes of the unacknowledged events. Durable ones count only in a narrow window.
     in_flight: VecDeque<(u64, usize)>,
     in_flight_bytes: usize,
-    /// The waiting events that are not durable.
-    droppable: VecDeque<Waiting>,
+    /// The waiting events that are not durable, each with a reference that counts the holders of its copy.
+    droppable: VecDeque<(Waiting, Arc<Bytes>)>,
     /// The frames that wait behind those, each with the number of the last delivery. The core's window limits them.
     held: VecDeque<(u64, ServerFrame)>,
 }
@@ -54,7 +81,8 @@ fn address(frame: &ServerFrame) -> Option<(&Arc<str>, Option<u64>)> {
 
 impl ReplayQueue {
     fn has_room(&self) -> bool {
-        self.in_flight.len() < WINDOW_EVENTS && self.in_flight_bytes < WINDOW_BYTES
+        let window = if self.is_narrow { NARROW_WINDOW_BYTES } else { WINDOW_BYTES };
+        self.in_flight.len() < WINDOW_EVENTS && self.in_flight_bytes < window
     }
 
     fn is_empty(&self) -> bool {
@@ -67,8 +95,30 @@ impl ReplayQueue {
         replies.push(frame, None);
     }
 
+    /// Sends the held frames that precede the delivery with the number `next`, as far as they fit.
+    fn send_held(&mut self, next: u64, replies: &mut ReplyQueue) {
+        while let Some((number, frame)) = self.held.front().filter(|(number, _)| *number < next) {
+            let (number, size) = (*number, durable_size(frame).filter(|_| self.is_narrow));
+            let fits = size.is_none() || self.has_room();
+            let Some((_, frame)) = self.held.pop_front_if(|_| fits) else { return };
+            match size {
+                Some(size) => self.send(Waiting { number, size, frame }, replies),
+                None => _ = replies.push(frame, None),
+            }
+        }
+    }
+
     fn waiting(&self) -> Removed {
-        (self.droppable.len(), self.droppable.iter().map(|waiting| waiting.size).sum())
+        (self.droppable.len(), self.droppable.iter().map(|(waiting, _)| waiting.size).sum())
+    }
+
+    fn saved_bytes(&self) -> usize {
+        let (mut count, mut saved) = (0, 0);
+        for (_, copy) in self.droppable.iter().step_by(self.droppable.len() / SAMPLES + 1) {
+            let memory = copy.len() / Arc::strong_count(copy) + size_of::<Waiting>();
+            (count, saved) = (count + 1, saved + copy.len().saturating_sub(memory));
+        }
+        (saved / count.max(1)).saturating_mul(self.droppable.len())
     }
 }
 
@@ -93,6 +143,26 @@ impl ReplayQueues {
         Self::hold_in(self.by_name.get_mut(name), frame)
     }
 
+    /// Keeps a durable delivery that [`ReplayQueues::try_send`] has returned.
+    pub(super) fn hold_delivery(&mut self, frame: ServerFrame) {
+        if let Some(queue) = self.queue_of(&frame) {
+            queue.held.push_back((queue.last, frame));
+        }
+    }
+
+    /// Keeps a notice if events wait for a narrow window, or discards it if `limit` frames do. Otherwise returns it.
+    pub(super) fn hold_notice(&mut self, frame: ServerFrame, limit: usize) -> Option<ServerFrame> {
+        match self.by_name.values_mut().find(|queue| queue.is_narrow && !queue.is_empty()) {
+            Some(queue) if queue.held.len() >= limit => None,
+            queue => Self::hold_in(queue, frame),
+        }
+    }
+
+    /// The frames that wait and must not be dropped.
+    pub(super) fn held(&self) -> impl Iterator<Item = &ServerFrame> {
+        self.by_name.values().flat_map(|queue| &queue.held).map(|(_, frame)| frame)
+    }
+
     fn hold_in(queue: Option<&mut ReplayQueue>, frame: ServerFrame) -> Option<ServerFrame> {
         let Some(queue) = queue.filter(|queue| !queue.is_empty()) else { return Some(frame) };
         queue.held.push_back((queue.last, frame));
@@ -105,33 +175,42 @@ impl ReplayQueues {
         Some(self.by_name.entry(name.clone()).or_insert_with(new))
     }
 
-    /// Sends an event that is not durable if its replay has room. Otherwise returns it.
+    /// Sends an event if its replay has room. Otherwise returns it.
     pub(super) fn try_send(
         &mut self,
         frame: ServerFrame,
         size: usize,
+        is_narrow: bool,
         replies: &mut ReplyQueue,
     ) -> Option<ServerFrame> {
-        let Some(queue) = self.queue_of(&frame).filter(|it| it.is_empty() && it.has_room()) else { return Some(frame) };
+        let Some(queue) = self.queue_of(&frame) else { return Some(frame) };
+        queue.is_narrow = is_narrow;
+        if !(queue.is_empty() && queue.has_room()) {
+            return Some(frame);
+        }
         queue.send(Waiting { number: queue.last, size, frame }, replies);
         None
     }
 
     /// Queues an event that [`ReplayQueues::try_send`] has returned.
-    pub(super) fn push(&mut self, mut frame: ServerFrame, size: usize) {
-        if let ServerFrame::DurableDelivery { delivery, .. } = &mut frame {
-            // The event may be a small part of a large read buffer.
-            delivery.event = Bytes::copy_from_slice(&delivery.event);
-        }
+    pub(super) fn push(&mut self, mut frame: ServerFrame, size: usize, last: &LastCopy) {
+        let ServerFrame::DurableDelivery { delivery, .. } = &mut frame else { return };
+        let copy = last.of(&delivery.event);
+        delivery.event = Bytes::clone(&copy);
         if let Some(queue) = self.queue_of(&frame) {
-            queue.droppable.push_back(Waiting { number: queue.last, size, frame });
+            queue.droppable.push_back((Waiting { number: queue.last, size, frame }, copy));
         }
+    }
+
+    /// Estimates the bytes of waiting events that take no memory, because other clients wait for the same.
+    pub(super) fn saved_bytes(&self) -> usize {
+        self.by_name.values().map(ReplayQueue::saved_bytes).fold(0, usize::saturating_add)
     }
 
     /// Drops the oldest event of the longest queue, and returns its size.
     pub(super) fn drop_oldest(&mut self) -> Option<usize> {
         let longest = self.by_name.values_mut().max_by_key(|queue| queue.droppable.len())?;
-        longest.droppable.pop_front().map(|waiting| waiting.size)
+        longest.droppable.pop_front().map(|(waiting, _)| waiting.size)
     }
 
     /// Handles the acknowledgement of a replay's deliveries up to a number, and sends the frames that now fit.
@@ -142,12 +221,10 @@ impl ReplayQueues {
             queue.in_flight_bytes -= size;
         }
         loop {
-            let next = queue.droppable.front().map_or(u64::MAX, |waiting| waiting.number);
-            while let Some((_, frame)) = queue.held.pop_front_if(|(number, _)| *number < next) {
-                replies.push(frame, None);
-            }
+            let next = queue.droppable.front().map_or(u64::MAX, |(waiting, _)| waiting.number);
+            queue.send_held(next, replies);
             let has_room = queue.has_room();
-            let Some(waiting) = queue.droppable.pop_front_if(|_| has_room) else { return (events, bytes) };
+            let Some((waiting, _)) = queue.droppable.pop_front_if(|_| has_room) else { return (events, bytes) };
             (events, bytes) = (events + 1, bytes + waiting.size);
             queue.send(waiting, replies);
         }
@@ -157,5 +234,38 @@ impl ReplayQueues {
     pub(super) fn retain(&mut self, exists: impl Fn(&Arc<str>) -> bool) -> Removed {
         let ended = self.by_name.extract_if(.., |name, _| !exists(name)).map(|(_, queue)| queue.waiting());
         ended.fold((0, 0), |sum, (events, bytes)| (sum.0 + events, sum.1 + bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_broker::{BrokerId, Delivery, EventId, Gap};
+    use std::time::Duration;
+
+    #[test]
+    fn a_narrow_window_keeps_the_order_of_events_and_notices() {
+        let (mut queues, mut replies) = (ReplayQueues::default(), ReplyQueue::default());
+        let id = |sequence| EventId { origin: BrokerId(1), incarnation: 1, sequence };
+        let frames = [(1, true), (2, true), (3, false), (4, true)].map(|(number, durable)| {
+            let (event, subscriptions) = (vec![0; NARROW_WINDOW_BYTES].into(), ["1".into()].into());
+            let delivery = Delivery { id: id(number), event, subscriptions };
+            ServerFrame::DurableDelivery { at: id(number).into(), delivery, durable, age: Duration::ZERO, tries: 0 }
+        });
+        for frame in frames.clone() {
+            queues.forget_replaced(&frame);
+            match queues.try_send(frame, NARROW_WINDOW_BYTES, true, &mut replies) {
+                Some(frame @ ServerFrame::DurableDelivery { durable: true, .. }) => queues.hold_delivery(frame),
+                Some(frame) => queues.push(frame, NARROW_WINDOW_BYTES, &LastCopy::default()),
+                None => {}
+            }
+        }
+        let gap = ServerFrame::Gap(Gap::unreachable(id(4)));
+        assert_eq!(queues.hold_notice(gap.clone(), 10), None);
+        for number in 1..=3 {
+            assert_eq!(replies.len(), number);
+            queues.acknowledge("1", number as u64, &mut replies);
+        }
+        assert!(replies.frames().eq(frames.iter().chain([&gap])));
     }
 }

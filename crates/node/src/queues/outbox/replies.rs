@@ -64,17 +64,25 @@ impl ReplyQueue {
         self.waiting.pop_front_if(is_delivery).map(|queued| queued.frame)
     }
 
+    /// Whether the oldest frame is a delivery of a stored session.
+    pub(super) fn is_at_session_delivery(&self) -> bool {
+        let oldest = self.frames().next();
+        matches!(oldest, Some(ServerFrame::DurableDelivery { delivery, .. }) if delivery.subscriptions.is_empty())
+    }
+
     pub(super) fn event_bytes(&self) -> usize {
         self.event_bytes
     }
 
     /// Encodes one write's worth of frames into a batch. Returns the number of durable deliveries among them.
+    /// For a client in this process, it stops at a delivery of a stored session, which needs no encoding.
     ///
     /// # Errors
     /// A frame cannot be encoded. It is discarded.
-    pub(super) fn take(&mut self, batch: &mut WriteBatch) -> Result<u64, WireError> {
+    pub(super) fn take(&mut self, batch: &mut WriteBatch, is_in_process: bool) -> Result<u64, WireError> {
         let mut deliveries = 0;
         while batch.replies.len() < MAX_WRITE_BYTES
+            && !(is_in_process && self.is_at_session_delivery())
             && let Some(QueuedFrame { frame, .. }) = self.waiting.pop_front()
         {
             match &frame {

@@ -260,3 +260,50 @@ fn the_goodbye_comes_last() {
     assert_eq!(frames[1], ServerFrame::Goodbye(Goodbye::ShuttingDown));
     assert!(outbox.take().now_or_never().unwrap().unwrap().is_none());
 }
+
+#[test]
+fn a_memory_limit_does_not_grow_with_the_queues() {
+    let budget = Arc::new(Budget::fixed(MIB));
+    let outboxes = [(); 2].map(|()| Outbox::new(2, SlowSubscriber::DropOldest, usize::MAX, MIB).with_budget(&budget));
+    fill(&outboxes[0], MIB);
+    fill(&outboxes[1], MIB / 4);
+    budget.review(outboxes.iter());
+    assert!(waiting_bytes(&outboxes) <= MIB);
+    assert_eq!(outboxes.map(|it| it.counts().dropped > 0), [true, false]);
+}
+
+#[test]
+fn a_consumer_is_disconnected_only_if_it_takes_nothing() {
+    let outboxes = [(); 2].map(|()| Outbox::new(2, SlowSubscriber::DropOldest, 2, MIB));
+    let (start, [stalled, slow]) = (Instant::now(), &outboxes);
+    for (outbox, sequence) in outboxes.iter().flat_map(|outbox| (0..4_000).map(move |sequence| (outbox, sequence))) {
+        let (delivery, age) = (delivery(sequence), Duration::ZERO);
+        outbox.send(ServerFrame::DurableDelivery { at: delivery.id.into(), delivery, durable: true, age, tries: 0 });
+    }
+    for seconds in [0, 9, 10] {
+        assert!(stalled.memory() > 400_000);
+        slow.take().now_or_never().unwrap().unwrap();
+        for outbox in &outboxes {
+            outbox.disconnect_if_stalled(start + Duration::from_secs(seconds));
+        }
+    }
+    assert_eq!(sent(stalled), [ServerFrame::Goodbye(Goodbye::TooSlow)]);
+    assert!(slow.memory() > 0);
+}
+
+#[test]
+fn an_event_that_waits_for_many_replays_counts_once() {
+    let budget = Arc::new(Budget::fixed(6 * MIB));
+    let new = |()| Outbox::new(2, SlowSubscriber::DropOldest, usize::MAX, 64 * MIB).with_budget(&budget);
+    let outboxes = [(); 4].map(new);
+    // The first eight fill the replay's window.
+    for sequence in 1..=12 {
+        let (event, subscriptions) = (vec![sequence as u8; MIB].into(), ["1".into()].into());
+        let (delivery, age) = (Delivery { event, subscriptions, ..delivery(sequence) }, Duration::ZERO);
+        let frame = ServerFrame::DurableDelivery { at: delivery.id.into(), delivery, durable: false, age, tries: 0 };
+        assert!(outboxes.iter().all(|outbox| outbox.deliver_replayed(frame.clone()).outcome == PushOutcome::Done));
+    }
+    assert!(budget.needs_review());
+    budget.review(outboxes.iter());
+    assert_eq!(outboxes.map(|it| (it.counts().waiting, it.counts().dropped)), [(4, 0); 4]);
+}

@@ -66,6 +66,8 @@ impl Health {
         "log_gap",
         "log_unreadable",
         "log_unwritable",
+        "memory_full",
+        "memory_low",
         "no_uplink",
         "open_file_limit",
         "peer_unreachable",

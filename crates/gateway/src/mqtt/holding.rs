@@ -1,0 +1,92 @@
+//! The memory that a connection holds outside the broker's queues: its buffers and its unacknowledged messages.
+//!
+//! These cannot be dropped like queued events. A broker that is near its `memory_limit` therefore disconnects a client
+//! that holds some and has stopped moving. A stored session keeps its messages.
+
+use enroute_session::memory::{Account, Charge, STALL_TIMEOUT, WINDOW_BYTES};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// The interval at which a connection that holds memory is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Less traffic than this is no progress, because a stalled client may still send pings.
+const MIN_PROGRESS_BYTES: u64 = 64;
+
+pub(super) struct Holding {
+    charge: Charge,
+    /// Present while a broker with a limit waits for this client.
+    watch: Option<Watch>,
+}
+
+struct Watch {
+    /// The connection's traffic at its last progress, and the time of that.
+    traffic: u64,
+    since: Instant,
+    check: Pin<Box<Sleep>>,
+}
+
+impl Holding {
+    pub(super) fn new(account: Arc<Account>) -> Holding {
+        Holding { charge: Charge::new(account), watch: None }
+    }
+
+    /// Records the bytes that the connection holds, and all that it has read and written so far. `is_held_up` says
+    /// that it waits for the broker, which is not the client's fault.
+    pub(super) fn update(&mut self, bytes: usize, traffic: u64, is_held_up: bool) {
+        self.charge.set(bytes);
+        if bytes < WINDOW_BYTES || is_held_up || self.charge.account().limit().is_none() {
+            self.watch = None;
+            return;
+        }
+        let new = || Watch { traffic, since: Instant::now(), check: Box::pin(sleep(CHECK_INTERVAL)) };
+        let watch = self.watch.get_or_insert_with(new);
+        if traffic >= watch.traffic + MIN_PROGRESS_BYTES {
+            (watch.traffic, watch.since) = (traffic, Instant::now());
+        }
+    }
+
+    /// Waits until the client has to be disconnected. Cancel safe.
+    pub(super) async fn stalled(&mut self) {
+        let Some(Watch { since, check, .. }) = &mut self.watch else { return std::future::pending().await };
+        loop {
+            check.as_mut().await;
+            if since.elapsed() >= STALL_TIMEOUT && self.charge.account().is_short() {
+                return;
+            }
+            check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::timeout;
+
+    const LIMIT: u64 = 64 << 20;
+
+    /// Whether a client is disconnected within a minute, if it moves this many bytes per second.
+    async fn is_disconnected(resident: u64, bytes: usize, rate: u64, is_held_up: bool) -> bool {
+        let account = Arc::new(Account::new(Some(LIMIT)));
+        account.set_resident(resident);
+        let mut holding = Holding::new(account);
+        for second in 0..60 {
+            holding.update(bytes, second * rate, is_held_up);
+            if timeout(Duration::from_secs(1), holding.stalled()).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_stalled_client_that_holds_memory_is_disconnected_and_only_in_a_shortage() {
+        assert!(is_disconnected(LIMIT, WINDOW_BYTES, 2, false).await);
+        assert!(!is_disconnected(LIMIT / 2, WINDOW_BYTES, 0, false).await);
+        assert!(!is_disconnected(LIMIT, WINDOW_BYTES - 1, 0, false).await);
+        assert!(!is_disconnected(LIMIT, WINDOW_BYTES, 100, false).await);
+        assert!(!is_disconnected(LIMIT, WINDOW_BYTES, 0, true).await);
+    }
+}

@@ -1,0 +1,160 @@
+//! The broker's account of memory, and its behaviour at `memory_limit`.
+
+use super::client::{Client, message, persistent, will, with_qos};
+use crate::site::{Site, Stream, soon};
+use enroute_filter::Event;
+use enroute_node::{MemoryLimit, Node, NodeBuilder, Settings};
+use enroute_session::MemoryUsage;
+use enroute_session::memory::Inlet;
+use enroute_testkit::TempDir;
+use rmqtt_codec::types::{Publish, QoS};
+use rmqtt_codec::v5::{Connect, Packet};
+
+const MQTT: &str = "mqtt = '127.0.0.1:0'";
+const MIN_LIMIT: u64 = 64 << 20;
+
+fn limited(limit: Option<u64>, directory: &TempDir) -> NodeBuilder {
+    let mut settings = Settings::default();
+    settings.memory_limit = limit.map(MemoryLimit::Bytes);
+    Node::builder().settings(settings).data_dir(directory.path("data"))
+}
+
+/// Starts a broker whose stored state exceeds its share, because an earlier run without a limit has stored it.
+async fn overfull(directory: &TempDir) -> Site {
+    let site = Site::of(limited(None, directory), MQTT).await;
+    let (mut client, payload) = (Client::new(&site, "maps").await, "x".repeat(1 << 20));
+    for number in 0..13 {
+        client.publish(retained(&format!("maps/{number}"), &payload)).await;
+    }
+    Client::connect(&site, persistent("known")).await.0.disconnect().await;
+    drop(client);
+    site.gateway.shutdown().await;
+    site.node.shutdown().await;
+    drop(site);
+    Site::of(limited(Some(MIN_LIMIT), directory), MQTT).await
+}
+
+fn retained(topic: &str, payload: &str) -> Publish {
+    Publish { retain: true, ..message(topic, payload, QoS::AtLeastOnce) }
+}
+
+async fn usage(site: &Site) -> MemoryUsage {
+    site.node.status_report().await.unwrap().resources.unwrap().memory.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lower_limit_keeps_what_is_stored_and_refuses_more_except_for_wills() {
+    let directory = TempDir::new("memory");
+    let site = overfull(&directory).await;
+    let mut client = Client::new(&site, "client").await;
+    let Some(Packet::PublishAck(ack)) = client.ask(retained("new", "1").into()).await else { panic!("no PUBACK") };
+    assert!(ack.reason_code as u8 == 0x97 && ack.reason_string.unwrap().contains("memory_limit"));
+    assert_eq!(Client::connect(&site, persistent("unknown")).await.1.reason_code as u8, 0x97);
+    let metrics = site.call("GET /metrics", "", "").await.body;
+    for line in ["enroute_problem{kind=\"memory_full\"} 1", "enroute_memory_limit_bytes 67108864"] {
+        assert!(metrics.contains(line), "{metrics}");
+    }
+    assert!(usage(&site).await.retained_bytes > 13 << 20);
+
+    // The gateway publishes the first will when its connection ends, and the second when its delay has passed.
+    client.subscribe("wills/#", with_qos(QoS::AtMostOnce)).await;
+    let clean = Connect { clean_start: true, ..Connect::default() }.client_id("clean");
+    for (connect, topic, delay) in [(clean, "wills/0", 0), (persistent("known"), "wills/1", 1)] {
+        let (dying, ack) = Client::connect(&site, Connect { last_will: Some(will(topic, delay)), ..connect }).await;
+        assert_eq!(ack.reason_code as u8, 0);
+        drop(dying);
+        assert_eq!(client.message().await.topic, topic);
+    }
+    client.publish(retained("maps/0", "")).await;
+    let retained = site.node.status_ext().await.unwrap().retained;
+    assert_eq!((retained.messages, retained.tombstones, retained.dropped), (12 + 2, 1, 0));
+}
+
+#[tokio::test]
+async fn only_large_publications_wait_for_the_share_of_input() {
+    let site = Site::mqtt("").await;
+    let (mut large, mut subscriber) = (Client::new(&site, "large").await, Client::new(&site, "subscriber").await);
+    subscriber.subscribe("#", with_qos(QoS::AtLeastOnce)).await;
+    let occupy = || {
+        let mut inlet = Inlet::new(site.node.memory());
+        inlet.admits(usize::MAX, 1 << 30);
+        inlet
+    };
+    // Each waits for the one before it to expire, which takes them far beyond the test's deadline.
+    let queue: Vec<Inlet> = (0..100).map(|_| occupy()).collect();
+    large.send(message("large", &"x".repeat(40_000), QoS::AtLeastOnce)).await;
+
+    let mut other = Client::new(&site, "other").await;
+    other.ping().await;
+    for (topic, payload) in [("short", "1"), ("short", "")] {
+        other.publish(retained(topic, payload)).await;
+        assert_eq!(subscriber.take().await.topic, topic);
+    }
+    assert_eq!(site.call("GET /metrics", "", "").await.status, 200);
+    subscriber.ping().await;
+    drop(queue);
+    assert_eq!(subscriber.take().await.payload.len(), 40_000);
+    assert!(matches!(large.next().await, Packet::PublishAck(_)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_events_of_stalled_clients_stay_in_the_account_and_arrive_later() {
+    const MESSAGES: u64 = 64;
+    const BYTES: u64 = 100_000;
+    let directory = TempDir::new("memory");
+    let site = Site::of(Node::builder().data_dir(directory.path("data")), MQTT).await;
+    // One unacknowledged message stalls this client, whatever the kernel buffers.
+    let connect = Connect { clean_start: true, receive_max: 1.try_into().ok(), ..Connect::default() };
+    let mut stalled = Client::connect(&site, connect.client_id("stalled")).await.0;
+    stalled.subscribe("feed", with_qos(QoS::AtLeastOnce)).await;
+    let mut browser = Stream::open(&site, "/v1/events?topic=feed", "accept: text/event-stream").await;
+    let mut publisher = Client::new(&site, "publisher").await;
+    let payload = |number: u64| format!("{}{number:02}", "x".repeat(BYTES as usize));
+    for number in 0..MESSAGES {
+        publisher.publish(message("feed", &payload(number), QoS::AtLeastOnce)).await;
+    }
+    soon(async { while usage(&site).await.client_queue_bytes < (MESSAGES - 3) * BYTES / 2 {} }).await;
+    let clients = site.node.status().await.unwrap().clients;
+    assert!(clients.iter().any(|client| client.software.contains("stalled") && client.waiting >= MESSAGES - 3));
+
+    for number in 0..MESSAGES {
+        assert!(stalled.take().await.payload == payload(number));
+        let mut line = String::new();
+        while !line.starts_with("data: ") {
+            line = browser.line().await.unwrap();
+        }
+        assert!(line.contains(&payload(number)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_clients_leave_a_healthy_one_its_whole_window() {
+    const WINDOW: usize = 16;
+    let directory = TempDir::new("memory");
+    let site = Site::of(limited(Some(MIN_LIMIT), &directory), MQTT).await;
+    let publisher = site.node.client().await.unwrap();
+    let publish = async |topic: &str, bytes: usize| {
+        let event = Event::builder().attribute("topic", topic).attribute("topic.l1", topic).attribute("mqtt.qos", 1);
+        publisher.publish(event.payload(vec![0xff; bytes]).build().unwrap()).await.unwrap();
+    };
+    let mut stalled = Vec::new();
+    for name in ["a", "b", "c"] {
+        let connect = Connect { clean_start: true, receive_max: 1.try_into().ok(), ..Connect::default() };
+        let mut client = Client::connect(&site, connect.client_id(name)).await.0;
+        client.subscribe(name, with_qos(QoS::AtLeastOnce)).await;
+        for _ in 0..10 {
+            publish(name, 1 << 20).await;
+        }
+        stalled.push(client);
+    }
+    soon(async { while usage(&site).await.client_queue_bytes > MIN_LIMIT / 4 {} }).await;
+
+    let mut healthy = Client::new(&site, "healthy").await;
+    healthy.subscribe("alarms", with_qos(QoS::AtLeastOnce)).await;
+    for _ in 0..WINDOW {
+        publish("alarms", 100_000).await;
+    }
+    for _ in 0..WINDOW {
+        assert_eq!(healthy.message().await.payload.len(), 100_000);
+    }
+}

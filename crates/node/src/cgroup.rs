@@ -1,0 +1,47 @@
+//! Reads the memory limit of the process's control group. Systems other than Linux have no such files, and no limit.
+
+use std::fs;
+use std::path::Path;
+
+/// Version 1 writes a number near 2^63 for a group without a limit.
+const UNLIMITED: u64 = 1 << 60;
+
+/// The lowest limit of the process's group and its ancestors, in bytes.
+pub(crate) fn limit() -> Option<u64> {
+    limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?, |path| fs::read_to_string(path).ok())
+}
+
+/// A container may see its own group as the root and still be told the host's path, so missing levels are skipped.
+fn limit_of(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit_in_hierarchy = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            _ if controllers.split(',').any(|it| it == "memory") => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let levels = Path::new(group.trim_start_matches('/')).ancestors();
+        levels.filter_map(|level| read(&Path::new(root).join(level).join(file))?.trim().parse::<u64>().ok()).min()
+    };
+    groups.lines().filter_map(limit_in_hierarchy).min().filter(|limit| *limit < UNLIMITED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+        let is_at = |name: &str, path: &Path| Path::new("/sys/fs/cgroup").join(name) == path;
+        limit_of(groups, |path| files.iter().find(|(name, _)| is_at(name, path)).map(|(_, text)| format!("{text}\n")))
+    }
+
+    #[test]
+    fn the_lowest_limit_on_the_way_to_the_root_counts() {
+        assert_eq!(limit("0::/\n", &[("memory.max", "1000")]), Some(1_000));
+        assert_eq!(limit("0::/a/b\n", &[("a/b/memory.max", "max"), ("a/memory.max", "700")]), Some(700));
+        assert_eq!(limit("0::/a\n", &[("a/memory.max", "max")]), None);
+        let version_1 = "5:cpu:/other\n4:memory:/docker/1\n0::/\n";
+        assert_eq!(limit(version_1, &[("memory/memory.limit_in_bytes", "500")]), Some(500));
+        assert_eq!(limit(version_1, &[("memory/docker/1/memory.limit_in_bytes", "9223372036854771712")]), None);
+    }
+}

@@ -1,0 +1,129 @@
+//! The setting `memory_limit`, and the shares that follow from it.
+
+use crate::cgroup;
+use crate::config::units;
+use crate::{NodeConfig, NodeError, Settings};
+use enroute_broker::Config;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+const MIN_LIMIT: u64 = 64 << 20;
+
+/// The memory that a broker's process may use. See [`Settings::memory_limit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemoryLimit {
+    /// The limit of the process's control group on Linux, such as that of its container. A broker does not start if
+    /// there is none.
+    Auto,
+    /// This many bytes, and at least 64 MiB.
+    Bytes(u64),
+}
+
+impl MemoryLimit {
+    /// Checks what does not depend on the machine.
+    pub(crate) fn check(self) -> Result<(), NodeError> {
+        match self {
+            MemoryLimit::Bytes(bytes @ ..MIN_LIMIT) => {
+                Err(NodeError::Config(format!("memory_limit is {bytes} bytes, but must be at least 64 MiB")))
+            }
+            MemoryLimit::Bytes(_) | MemoryLimit::Auto => Ok(()),
+        }
+    }
+
+    fn bytes(self, container_limit: impl FnOnce() -> Option<u64>) -> Result<u64, NodeError> {
+        let unlimited = "memory_limit is \"auto\", but no control group limits the memory of this process: give its \
+                         container or service a limit, or write a size such as \"512 MiB\"";
+        let bytes = match self {
+            MemoryLimit::Bytes(bytes) => bytes,
+            MemoryLimit::Auto => container_limit().ok_or_else(|| NodeError::Config(unlimited.into()))?,
+        };
+        MemoryLimit::Bytes(bytes).check().map(|()| bytes)
+    }
+}
+
+impl Serialize for MemoryLimit {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            MemoryLimit::Auto if to.is_human_readable() => to.serialize_str("auto"),
+            MemoryLimit::Auto => to.serialize_u64(u64::MAX),
+            MemoryLimit::Bytes(bytes) => to.serialize_u64(*bytes),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for MemoryLimit {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<MemoryLimit, D::Error> {
+        Ok(match units::size_or_auto(from)? {
+            u64::MAX => MemoryLimit::Auto,
+            bytes => MemoryLimit::Bytes(bytes),
+        })
+    }
+}
+
+/// The parts of the limit, in bytes. The account derives the share of input itself, and the rest is for subscriptions,
+/// connections, checkpoints and the allocator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Shares {
+    pub(crate) limit: u64,
+    pub(crate) client_queues: usize,
+    pub(crate) link_queues: usize,
+    /// The events that wait for the holders of stored sessions without being stored.
+    pub(crate) passing: usize,
+    /// Retained messages, sessions, filter sets and tables. It only refuses, and replaces none of their own limits.
+    pub(crate) stored: usize,
+}
+
+impl Shares {
+    /// Returns `None` without a limit.
+    pub(crate) fn of(config: &NodeConfig, settings: &Settings) -> Result<Option<Shares>, NodeError> {
+        let Some(limit) = settings.memory_limit else { return Ok(None) };
+        let limit = limit.bytes(cgroup::limit)?;
+        // A share grows to hold any limit that the operator has changed.
+        let changed = |value: usize, default: usize| if value == default { 0 } else { value };
+        let defaults = NodeConfig::default();
+        Ok(Some(Shares {
+            limit,
+            client_queues: part(limit, 8).max(changed(config.client_queue_bytes, defaults.client_queue_bytes)),
+            link_queues: part(limit, 8).max(changed(config.link_queue_bytes, defaults.link_queue_bytes)),
+            passing: part(limit, 16),
+            stored: part(limit, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),
+        }))
+    }
+
+    /// Lowers the core's limits on events that wait for the disk, for readers and for other brokers.
+    pub(crate) fn lower(&self, core: &mut Config) {
+        core.stream_bytes = core.stream_bytes.min(part(self.limit, 8));
+        core.waiting_bytes = core.waiting_bytes.min(part(self.limit, 8));
+    }
+}
+
+fn part(limit: u64, divisor: u64) -> usize {
+    usize::try_from(limit / divisor).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shares(text: &str) -> Result<Option<Shares>, NodeError> {
+        Settings::from_toml(text).and_then(|(config, settings)| Shares::of(&config, &settings))
+    }
+
+    #[test]
+    fn shares_follow_the_limit_unless_a_setting_needs_more() {
+        assert_eq!(shares("").unwrap(), None);
+        let derived = shares("memory_limit = '160 MiB'").unwrap().unwrap();
+        assert_eq!((derived.client_queues, derived.stored), (20 << 20, 32 << 20));
+        let raised = shares("memory_limit = '160 MiB'\nclient_queue_bytes = '50 MiB'\nmax_retained_size = '60 MiB'");
+        assert_eq!(raised.unwrap(), Some(Shares { client_queues: 50 << 20, stored: 60 << 20, ..derived }));
+    }
+
+    #[test]
+    fn a_limit_that_cannot_work_is_refused() {
+        assert!(shares("memory_limit = '63 MiB'").unwrap_err().to_string().contains("at least 64 MiB"));
+        assert!(shares("memory_limit = 'all'").unwrap_err().to_string().contains("\"auto\""));
+        let auto = Settings::from_toml("memory_limit = 'auto'").unwrap().1.memory_limit.unwrap();
+        assert_eq!(auto.bytes(|| Some(1 << 30)).unwrap(), 1 << 30);
+        assert!(auto.bytes(|| None).unwrap_err().to_string().contains("no control group"));
+    }
+}

@@ -1,0 +1,154 @@
+//! Watches the node's memory: it measures the process, reports the use by owner, and ends stalled clients in a shortage.
+
+use crate::cgroup;
+use crate::channels::event_loop::{ControlInput, CoreHandle, CoreMemory};
+use crate::config::memory_limit::Shares;
+use crate::log_throttle::LogThrottle;
+use crate::queues::outbox::Outbox;
+use enroute_broker::{ClientId, Problem};
+use enroute_session::MemoryUsage;
+use enroute_session::memory::Account;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+/// The interval at which a broker with a limit measures its resident memory.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which it looks for stalled clients during a shortage.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The broker is degraded from this percentage of its container's limit, or of the share of stored state.
+const WARNING_PERCENT: u64 = 90;
+/// The number of clients that are visited before other work gets a turn.
+const CLIENTS_PER_PAGE: usize = 256;
+
+/// The node's account, and the shares of its limit.
+#[derive(Default)]
+pub(crate) struct Memory {
+    pub(crate) account: Arc<Account>,
+    pub(crate) shares: Option<Shares>,
+    warnings: LogThrottle,
+}
+
+impl Memory {
+    pub(crate) fn new(shares: Option<Shares>) -> Memory {
+        let account = Account::new(shares.map(|shares| shares.limit));
+        Memory { account: Arc::new(account), shares, warnings: LogThrottle::default() }
+    }
+
+    /// Measures the process until the node stops. Only a node with a limit needs that.
+    pub(crate) async fn watch(self: Arc<Memory>, core: CoreHandle) {
+        let (mut samples, mut next_sweep) = (interval(SAMPLE_INTERVAL), Instant::now());
+        samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while let Some(resident) = resident_memory() {
+            let was_short = self.account.is_short();
+            self.account.set_resident(resident);
+            // The query also makes the event loop begin or end its refusals.
+            if self.account.is_short() != was_short {
+                self.problems(&core).await;
+            }
+            let now = samples.tick().await;
+            if self.account.is_short() && now >= next_sweep {
+                next_sweep = now + SWEEP_INTERVAL;
+                visit_outboxes(&core, |outbox| outbox.disconnect_if_stalled(now)).await;
+            }
+        }
+    }
+
+    /// The limits and the use by owner; `None` once the node has stopped.
+    pub(crate) async fn usage(&self, core: &CoreHandle) -> Option<MemoryUsage> {
+        let CoreMemory { stored, link_queues } = core.query(ControlInput::Memory).await?;
+        let mut client_queues = stored.passing;
+        visit_outboxes(core, |outbox| client_queues += outbox.memory()).await;
+        let mut usage = MemoryUsage::default();
+        (usage.limit_bytes, usage.container_limit_bytes) = (self.account.limit(), cgroup::limit());
+        usage.stored_limit_bytes = self.shares.map(|shares| shares.stored as u64);
+        usage.input_bytes = self.account.input_bytes() as u64;
+        usage.connection_bytes = self.account.buffered_bytes() as u64;
+        (usage.client_queue_bytes, usage.link_queue_bytes) = (client_queues as u64, link_queues as u64);
+        (usage.retained_bytes, usage.session_bytes) = (stored.retained as u64, stored.sessions as u64);
+        (usage.filter_set_bytes, usage.table_bytes) = (stored.filter_sets as u64, stored.tables as u64);
+        Some(usage)
+    }
+
+    /// Returns the current problems, and logs them from time to time.
+    pub(crate) async fn problems(&self, core: &CoreHandle) -> Vec<Problem> {
+        let mut problems = Vec::from_iter(match self.account.limit().filter(|_| self.account.is_short()) {
+            Some(limit) => Some(shortage(self.account.resident(), limit)),
+            None => cgroup::limit().and_then(|limit| container_problem(resident_memory()?, limit)),
+        });
+        if let Some(shares) = self.shares
+            && let Some(CoreMemory { stored, .. }) = core.query(ControlInput::Memory).await
+        {
+            problems.extend(stored_problem(stored.total() as u64, shares.stored as u64));
+        }
+        if let Some(Problem { cause, remedy, .. }) = problems.first().filter(|_| self.warnings.is_due()) {
+            tracing::warn!("{cause}: {remedy}");
+        }
+        problems
+    }
+}
+
+/// The resident memory of the process, in bytes. It is known only on Linux.
+pub(crate) fn resident_memory() -> Option<u64> {
+    resident_bytes(&fs::read("/proc/self/status").ok()?)
+}
+
+/// Parses Linux's `/proc/self/status`, which need not be UTF-8 because it contains the program's name.
+fn resident_bytes(status: &[u8]) -> Option<u64> {
+    let line = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(b"VmRSS:"))?;
+    let kibibytes: u64 = str::from_utf8(line).ok()?.split_whitespace().next()?.parse().ok()?;
+    kibibytes.checked_mul(1024)
+}
+
+async fn visit_outboxes(core: &CoreHandle, mut visit: impl FnMut(&Outbox)) {
+    let mut after = ClientId(0);
+    while let Some(page) = core.query(|answer| ControlInput::Clients { after, limit: CLIENTS_PER_PAGE, answer }).await {
+        for entry in &page {
+            visit(&entry.outbox);
+        }
+        let Some(last) = page.get(CLIENTS_PER_PAGE - 1) else { return };
+        after = last.id;
+        tokio::task::yield_now().await;
+    }
+}
+
+fn shortage(resident: u64, limit: u64) -> Problem {
+    let cause = format!(
+        "the broker uses {} MiB of a memory_limit of {} MiB, so it slows publishers, refuses new stored state and \
+         disconnects stalled clients",
+        resident >> 20,
+        limit >> 20
+    );
+    Problem::new("memory_full", cause, "raise `memory_limit`, or reduce the largest owner in `enroute status`")
+}
+
+fn container_problem(resident: u64, limit: u64) -> Option<Problem> {
+    (resident >= limit / 100 * WARNING_PERCENT).then(|| {
+        let cause = format!("the broker uses {} MiB of its container's {} MiB", resident >> 20, limit >> 20);
+        Problem::new("memory_low", cause, "set `memory_limit = \"auto\"`, or give the container more memory")
+    })
+}
+
+fn stored_problem(stored: u64, share: u64) -> Option<Problem> {
+    let (kind, effect) = match stored {
+        _ if stored >= share => ("memory_full", ", so the broker refuses more"),
+        _ if stored >= share / 100 * WARNING_PERCENT => ("memory_low", ""),
+        _ => return None,
+    };
+    let cause = format!("stored state takes {} MiB of its {} MiB of memory_limit{effect}", stored >> 20, share >> 20);
+    Some(Problem::new(kind, cause, "raise `memory_limit`, or delete retained messages, sessions or filters"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_precedes_each_limit() {
+        let kind = |problem: Option<Problem>| problem.map_or(String::new(), |problem| problem.kind);
+        assert_eq!([899, 900].map(|resident| kind(container_problem(resident, 1_000))), ["", "memory_low"]);
+        let kinds = [899, 900, 1_000].map(|stored| kind(stored_problem(stored, 1_000)));
+        assert_eq!(kinds, ["", "memory_low", "memory_full"]);
+    }
+}

@@ -1,0 +1,128 @@
+//! A broker's account of memory, which its node and its gateway share. It is internal to Enroute's crates.
+//!
+//! Events that wait for a client stay in the node's queues, where the longest give way. Only a small, fixed amount moves
+//! on towards a socket, so no client's window depends on another client. Input takes turns in an [`Inlet`].
+//! docs/design/core-and-node.md#one-account has the reasons.
+
+mod inlet;
+mod leases;
+
+pub use inlet::{Inlet, STEP_BYTES};
+pub use leases::Lease;
+
+use leases::Leases;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+/// The bytes of events that a gateway's session takes from its queue ahead of the socket. One event may exceed it.
+pub const WINDOW_BYTES: usize = 64 << 10;
+/// While memory is short, a client is disconnected if it holds [`WINDOW_BYTES`] and has taken nothing for this long.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The share of input without a limit.
+const DEFAULT_INPUT_BYTES: usize = 32 << 20;
+/// The share of input is the limit divided by this.
+const INPUT_DIVISOR: u64 = 32;
+/// Memory is short from this percentage of the limit.
+const SHORT_PERCENT: u64 = 80;
+/// While memory is short, publishers need this many seconds to send as many bytes as the limit. The remaining memory
+/// then lasts longer than [`STALL_TIMEOUT`].
+const SECONDS_PER_LIMIT: f64 = 64.0;
+
+/// See the [module documentation](self).
+#[derive(Debug)]
+pub struct Account {
+    limit: Option<u64>,
+    resident: AtomicU64,
+    buffered: AtomicUsize,
+    leases: Leases,
+}
+
+impl Default for Account {
+    fn default() -> Account {
+        Account::new(None)
+    }
+}
+
+impl Account {
+    /// Creates the account of a broker with this `memory_limit`, in bytes.
+    pub fn new(limit: Option<u64>) -> Account {
+        let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
+        let leases = Leases::new(share.unwrap_or(DEFAULT_INPUT_BYTES).min(DEFAULT_INPUT_BYTES));
+        Account { limit, resident: AtomicU64::new(0), buffered: AtomicUsize::new(0), leases }
+    }
+
+    /// The broker's `memory_limit`, in bytes.
+    pub fn limit(&self) -> Option<u64> {
+        self.limit
+    }
+
+    /// The resident memory of the process. It is measured only if there is a limit.
+    pub fn resident(&self) -> u64 {
+        self.resident.load(Ordering::Relaxed)
+    }
+
+    /// Records a measurement of the resident memory.
+    pub fn set_resident(&self, bytes: u64) {
+        self.resident.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether the process is near the limit.
+    pub fn is_short(&self) -> bool {
+        self.limit.is_some_and(|limit| self.resident() >= limit / 100 * SHORT_PERCENT)
+    }
+
+    /// The size of the messages that are being read, or that wait for the broker.
+    pub fn input_bytes(&self) -> usize {
+        self.leases.bytes()
+    }
+
+    /// The sum of all [`Charge`]s.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered.load(Ordering::Relaxed)
+    }
+
+    /// The time for which a message of this size delays the next one.
+    fn pause_after(&self, bytes: usize) -> Duration {
+        let limit = self.limit.filter(|_| self.is_short());
+        limit.map_or(Duration::ZERO, |limit| Duration::from_secs_f64(SECONDS_PER_LIMIT * bytes as f64 / limit as f64))
+    }
+}
+
+/// The part of an account that the buffers of one connection take. Dropping it returns that part.
+#[derive(Debug)]
+pub struct Charge {
+    account: Arc<Account>,
+    bytes: usize,
+}
+
+impl Charge {
+    /// Creates a charge of 0 bytes.
+    pub fn new(account: Arc<Account>) -> Charge {
+        Charge { account, bytes: 0 }
+    }
+
+    /// The account that is charged.
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    /// Changes the size. It is rounded down to steps, so that a connection which keeps up touches no shared memory.
+    pub fn set(&mut self, bytes: usize) {
+        let bytes = bytes - bytes % STEP_BYTES;
+        if bytes != self.bytes {
+            self.account.buffered.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+use super::*;
+use std::future::poll_fn;
+use tokio::time::Instant;
+
+const MIB: usize = 1 << 20;
+/// Its share of input is 2 MiB.
+const LIMIT: u64 = 64 << 20;
+
+fn inlets<const N: usize>() -> (Arc<Account>, [Inlet; N]) {
+    let account = Arc::new(Account::new(Some(LIMIT)));
+    (Arc::clone(&account), std::array::from_fn(|_| Inlet::new(Arc::clone(&account))))
+}
+
+/// Passes a whole message, and returns its lease and the time for which it has waited.
+async fn pass(inlet: &mut Inlet, length: usize) -> (Option<Lease>, Duration) {
+    let start = Instant::now();
+    if !inlet.admits(length, length) {
+        poll_fn(|context| inlet.poll_turn(context)).await;
+    }
+    (inlet.finish(length), start.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_message_waits_for_room_and_a_short_one_does_not() {
+    let (account, [mut first, mut second, mut third]) = inlets();
+    let (held, _) = pass(&mut first, 2 * MIB).await;
+    assert!(!second.admits(STEP_BYTES, MIB));
+    assert!((0..1_000).all(|_| third.admits(1_000, 1_000) && third.finish(1_000).is_none()));
+    drop(held);
+    let (lease, waited) = pass(&mut second, MIB).await;
+    assert_eq!((waited, account.input_bytes()), (Duration::ZERO, MIB));
+    drop(lease);
+    assert_eq!(account.input_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_of_medium_size_count_together() {
+    let (account, [mut inlet]) = inlets();
+    let mut leases = Vec::new();
+    for _ in 0..64 {
+        leases.extend(pass(&mut inlet, 4 << 10).await.0);
+    }
+    assert_eq!((leases.len(), account.input_bytes()), (8, 256 << 10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_senders_do_not_starve_a_fast_one() {
+    let (account, [mut fast, mut announcer, mut slow]) = inlets();
+    assert!(announcer.admits(STEP_BYTES - 1, 2 * MIB));
+    assert_eq!(account.input_bytes(), 0);
+    assert!(slow.admits(STEP_BYTES, 2 * MIB));
+    slow.await_sender();
+    let (_lease, waited) = pass(&mut fast, MIB).await;
+    assert_eq!(waited, Duration::from_millis(100));
+    assert!(!slow.admits(2 * STEP_BYTES, 2 * MIB), "it needs a new turn");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_the_broker_cannot_handle_holds_others_up_only_briefly() {
+    let (_, [mut stuck, mut other]) = inlets();
+    let _held = pass(&mut stuck, 2 * MIB).await;
+    assert_eq!(pass(&mut other, MIB).await.1, Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortage_slows_large_messages_only() {
+    let (account, [mut inlet]) = inlets();
+    for (resident, expected) in [(LIMIT / 2, Duration::ZERO), (LIMIT, Duration::from_secs(1))] {
+        account.set_resident(resident);
+        drop(pass(&mut inlet, MIB).await);
+        assert_eq!(pass(&mut inlet, 1_000).await.1, Duration::ZERO);
+        assert_eq!(pass(&mut inlet, MIB).await.1, expected);
+    }
+}
+
+#[test]
+fn a_charge_ends_with_its_connection() {
+    let account = Arc::<Account>::default();
+    let mut charge = Charge::new(Arc::clone(&account));
+    for bytes in [MIB, WINDOW_BYTES] {
+        charge.set(bytes);
+        assert_eq!(account.buffered_bytes(), bytes);
+    }
+    drop(charge);
+    assert_eq!(account.buffered_bytes(), 0);
+}
