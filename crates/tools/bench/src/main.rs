@@ -52,6 +52,8 @@ enum Command {
     Mqtt(mqtt::Options),
     /// Measure the cost of many MQTT and HTTP subscribers beside NATS, Mosquitto and Nchan
     FanOut(fan_out::Options),
+    /// Measure the peak memory of a broker with a memory_limit beside Mosquitto, under loads that would exceed it
+    Memory(enroute_bench::memory::Options),
     /// Measure durable consumers that drain their backlogs together
     CatchUp(catch_up::Options),
     /// Measure filter sets
@@ -206,6 +208,7 @@ fn run(command: Command) -> Result<(), String> {
             ensure(differences.is_empty(), &format!("results differ:\n{}", differences.join("\n")))
         }
         Command::Forward(options) => forward::run(options),
+        Command::Memory(options) => enroute_bench::memory::run(&options),
         Command::Mqtt(options) => mqtt::run(&options),
         Command::FanOut(options) => fan_out::run(&options),
         Command::Alerts(command) => enroute_bench::alerts::run(&command),

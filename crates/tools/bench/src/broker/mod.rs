@@ -7,6 +7,7 @@ pub mod fan_out;
 pub mod filtering;
 pub mod json;
 pub mod live;
+pub mod memory;
 pub mod mqtt;
 pub mod placing;
 pub mod replay;
