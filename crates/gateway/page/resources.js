@@ -111,7 +111,8 @@ function showResources(resources, now) {
   const { cpu_time_us: cpuTime, memory_bytes: memory, disk } = resources;
   resourceCards.cpu.show(cpuTime == null ? null : perSecond("cpu", cpuTime, now) / 10_000, "100 % is one core");
   const limit = resources.memory?.limit_bytes ?? resources.memory?.container_limit_bytes;
-  const note = [limit ? `resident, of ${byteSize(limit).join(" ")}` : "resident", ...memoryOwners(resources)].join("; ");
+  const resident = limit ? `resident, of ${byteSize(limit).join(" ")}` : "resident";
+  const note = [resident, ...memoryOwners(resources)].join("; ");
   resourceCards.memory.show(memory, note, limit != null && (memory ?? 0) >= HIGH_MEMORY_SHARE * limit);
   resourceCards.log.show(disk?.log_bytes, "including reserved space");
   const isLow = disk != null && disk.available_bytes < LOW_DISK_SHARE * disk.size_bytes;
