@@ -181,6 +181,7 @@ impl Broker {
             | Timer::AnnounceRetainedWithheld
             | Timer::RetainedLookup
             | Timer::SendWithheld
+            | Timer::SweepRetained
             | Timer::RetryRetainedAnnouncement(_)
             | Timer::RetryRetainedPull(_)
             | Timer::StoreRetainedSources

@@ -13,6 +13,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
 /// An encoded ledger starts with 0 or 1.
 const HAS_BLOCKS: u8 = 2;
@@ -22,11 +25,47 @@ const MAX_BYTES: usize = 1 << 30;
 /// Fewer bytes of blocks take no longer to write than a commit.
 const MIN_ADVANCE_BYTES: usize = 1 << 20;
 
+/// An immutable part of the ledger that is much smaller than its encoding, and is encoded only when it is written.
+pub(crate) trait Deferred: Debug + Send + Sync + RefUnwindSafe {
+    /// The length of the encoding.
+    fn size(&self) -> usize;
+    fn encode(&self) -> Bytes;
+}
+
+/// A piece of the encoded ledger.
+#[derive(Clone, Debug)]
+pub(crate) enum Piece {
+    Encoded(Bytes),
+    Deferred(Arc<dyn Deferred>),
+}
+
+impl Piece {
+    fn size(&self) -> usize {
+        match self {
+            Piece::Encoded(bytes) => bytes.len(),
+            Piece::Deferred(part) => part.size(),
+        }
+    }
+
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        match self {
+            Piece::Encoded(bytes) => bytes.clone(),
+            Piece::Deferred(part) => part.encode(),
+        }
+    }
+}
+
+impl<T: Into<Bytes>> From<T> for Piece {
+    fn from(bytes: T) -> Piece {
+        Piece::Encoded(bytes.into())
+    }
+}
+
 /// The state of a broker at one position of its log.
 #[derive(Clone, Debug)]
 pub struct Checkpoint {
     /// The encoded ledger, in pieces.
-    pub(crate) ledger: Vec<Bytes>,
+    pub(crate) ledger: Vec<Piece>,
     pub(crate) blocks: Vec<Bytes>,
 }
 
@@ -36,7 +75,7 @@ fn size_of_all(pieces: &[Bytes]) -> usize {
 
 impl<T: Into<Bytes>> From<T> for Checkpoint {
     fn from(ledger: T) -> Checkpoint {
-        Checkpoint { ledger: vec![ledger.into()], blocks: Vec::new() }
+        Checkpoint { ledger: vec![Piece::from(ledger)], blocks: Vec::new() }
     }
 }
 
@@ -49,19 +88,28 @@ impl Checkpoint {
         }
     }
 
-    /// The bytes to store, without a copy.
+    /// The bytes to store. Only the tombstones of retained messages are copied.
     pub fn pieces(&self) -> Vec<Bytes> {
-        if self.blocks.is_empty() {
-            return self.ledger.clone();
-        }
-        [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.pieces_after(&[])).collect()
+        self.stream().collect()
+    }
+
+    /// The same pieces, each encoded when it is needed. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn stream(&self) -> impl Iterator<Item = Bytes> {
+        let (mark, (blocks, places)) = (Bytes::from_static(&[HAS_BLOCKS]), self.blocks_after(&[]));
+        let (mark, places) = (!self.blocks.is_empty()).then_some((mark, places)).unzip();
+        mark.into_iter().chain(blocks).chain(self.ledger.iter().map(Piece::to_bytes)).chain(places)
+    }
+
+    fn ledger_size(&self) -> usize {
+        self.ledger.iter().map(Piece::size).sum()
     }
 
     /// The first pieces, if it pays to write them while the log continues. A later checkpoint then
     /// [completes](Checkpoint::complete) them. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn prefix(&self) -> Option<Vec<Bytes>> {
-        let is_large = size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(size_of_all(&self.ledger));
+        let is_large = size_of_all(&self.blocks) >= MIN_ADVANCE_BYTES.max(self.ledger_size());
         is_large.then(|| [Bytes::from_static(&[HAS_BLOCKS])].into_iter().chain(self.blocks.iter().cloned()).collect())
     }
 
@@ -69,12 +117,17 @@ impl Checkpoint {
     /// blocks would enlarge it by more than a quarter.
     #[doc(hidden)]
     pub fn complete(&self, prefix: &[Bytes]) -> Option<Vec<Bytes>> {
-        let (rest, needed) =
-            (self.pieces_after(prefix.get(1..)?), size_of_all(&self.blocks) + size_of_all(&self.ledger));
-        (size_of_all(prefix) + size_of_all(&rest) <= (needed + needed / 4).min(MAX_BYTES)).then_some(rest)
+        let (mut rest, places) = self.blocks_after(prefix.get(1..)?);
+        let needed = size_of_all(&self.blocks) + self.ledger_size();
+        let total = size_of_all(prefix) + size_of_all(&rest) + self.ledger_size() + places.len();
+        (total <= (needed + needed / 4).min(MAX_BYTES)).then(|| {
+            rest.extend(self.ledger.iter().map(Piece::to_bytes).chain([places]));
+            rest
+        })
     }
 
-    fn pieces_after(&self, written: &[Bytes]) -> Vec<Bytes> {
+    /// The blocks that have yet to be written, and the table that ends the checkpoint.
+    fn blocks_after(&self, written: &[Bytes]) -> (Vec<Bytes>, Bytes) {
         let mut end = size_of_val(&HAS_BLOCKS);
         let mut allocate = |piece: &Bytes| {
             end += piece.len();
@@ -92,12 +145,10 @@ impl Checkpoint {
             places.put_u32_le(offset as u32);
             places.put_u32_le(piece.len() as u32);
         }
-        pieces.extend_from_slice(&self.ledger);
         places.put_u32_le(end as u32);
-        places.put_u32_le(size_of_all(&self.ledger) as u32);
+        places.put_u32_le(self.ledger_size() as u32);
         places.put_u32_le(self.blocks.len() as u32 + 1);
-        pieces.push(places.into());
-        pieces
+        (pieces, places.into())
     }
 
     /// The ledger and the blocks of a stored checkpoint.

@@ -16,6 +16,7 @@ pub(crate) use backoff::{Backoff, INITIAL_RETRY_DELAY};
 pub(crate) use batch_match::{MatchCache, PREFETCH_BATCH};
 pub use bound::{Bound, is_revocation};
 pub use checkpoint::Checkpoint;
+pub(crate) use checkpoint::{Deferred, Piece};
 pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
 pub(crate) use cover::{MAX_COVER_BYTES, cover};

@@ -129,6 +129,8 @@ pub(crate) enum Timer {
     StoreRetainedSources,
     /// They are stored because it has received an event.
     StoreRetainedSourcesSoon,
+    /// The sweep of the retained messages continues with its next page.
+    SweepRetained,
     /// This leaf has waited long enough for a path to the core.
     PathDeadline,
 }

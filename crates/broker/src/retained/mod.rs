@@ -9,9 +9,11 @@
 //!   whatever the events have not brought, regardless of log retention. It sends nothing while nothing changes.
 //!
 //! A leaf can instead copy only what it wants, on [`demand`], and send its [`withheld`] messages when they are wanted.
+//! The [`sweep`] frees what is no longer needed.
 
 mod demand;
 mod intake;
+mod sweep;
 mod sync;
 mod waste;
 mod withheld;
@@ -30,6 +32,7 @@ use enroute_filter::Filter;
 use intake::{Intake, is_for_intake};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use sweep::Sweep;
 use sync::{Path, Peer, UNASKED, UNASKED_WITH_EVENT, upstream_peers};
 use waste::Waste;
 use withheld::Withheld;
@@ -47,6 +50,7 @@ const WITHHELD_DELAY: Duration = Duration::from_secs(600);
 pub(crate) struct Retained {
     intake: Intake,
     demand: Demand,
+    sweep: Sweep,
     waste: Waste,
     withheld: Withheld,
     /// The time of a client's last lookup.
@@ -164,8 +168,10 @@ impl Retained {
     pub(crate) fn on_timer(&mut self, timer: Timer, streams: &mut Streams, net: &mut Network) {
         match timer {
             Timer::StoreRetainedSources | Timer::StoreRetainedSourcesSoon => {
-                self.intake.store_positions(streams, &mut net.cx)
+                self.intake.store_positions(streams, &mut net.cx);
+                self.sweep.start_if_due(streams, net);
             }
+            Timer::SweepRetained => self.sweep.step(streams, net),
             Timer::RetryRetainedAnnouncement(broker) => {
                 if let Some(peer) = self.peers.get_mut(&broker) {
                     peer.retry_announcement(streams.journal.retained(), net);

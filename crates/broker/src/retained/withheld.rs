@@ -55,7 +55,8 @@ impl Withheld {
 
     /// Skips the changes after a position, which the parent has sent.
     pub(super) fn skip_changes(&mut self, after: Position, map: &RetainedMap) {
-        for topic in map.changes_after(after).filter_map(|entry| retained_topic(&entry.event)) {
+        for entry in map.changes_after(after) {
+            let Some(topic) = retained_topic(&entry.event) else { continue };
             self.topics.remove(topic);
             self.examined = map.head();
         }

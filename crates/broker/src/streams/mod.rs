@@ -78,7 +78,7 @@ pub(crate) use dispatch::Streams;
 pub(crate) use durable::Urgency;
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{
-    Journal, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps,
+    ExpiryKey, Journal, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps,
     retained_filter, retained_topic,
 };
 pub(crate) use replay::Selection;

@@ -9,6 +9,21 @@ use enroute_log::{Draft, Error, Log};
 
 /// The least size of a step.
 const STEP_BYTES: u64 = 1 << 20;
+/// A checkpoint that is written at once is encoded in batches of this size.
+const BATCH_BYTES: usize = 16 << 20;
+
+/// Begins a segment with a checkpoint, without holding all of its encoding in memory.
+pub(super) fn write_whole(checkpoint: &Checkpoint, log: &mut Log) -> Result<(), Error> {
+    let (mut draft, mut batch, mut bytes) = (log.draft_segment()?, Vec::new(), 0);
+    for piece in checkpoint.stream() {
+        if bytes >= BATCH_BYTES {
+            (draft, bytes) = (log.extend_draft(draft, &std::mem::take(&mut batch))?, 0);
+        }
+        bytes += piece.len();
+        batch.push(piece);
+    }
+    log.finish_draft(draft, &batch)
+}
 
 pub(super) struct NextSegment {
     /// `None` after an error. The second checkpoint is then written whole, which reports an error that persists.

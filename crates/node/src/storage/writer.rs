@@ -1,7 +1,7 @@
 //! The log's thread. Everything that the core appends while the disk is busy goes into the next commit.
 
 use super::fetch::Fetch;
-use super::next_segment::NextSegment;
+use super::next_segment::{NextSegment, write_whole};
 use super::reads::Reads;
 use super::retention::{Due, Limits};
 use super::space::{AMPLE_BYTES, Space};
@@ -289,8 +289,8 @@ impl Writer {
         self.report_prefix();
         if let Some(log) = self.log.as_mut().filter(|_| is_wanted && !self.awaits_checkpoint) {
             let finished = prepared.and_then(|next| next.finish(checkpoint, log));
-            let write_whole = || log.finish_draft(log.draft_segment()?, &checkpoint.pieces());
-            let begun = match finished.or_else(|| fits.then(write_whole)) {
+            let write = || write_whole(checkpoint, log);
+            let begun = match finished.or_else(|| fits.then(write)) {
                 None | Some(Err(Error::Full { .. })) => log.begin_small_segment(&checkpoint.to_bytes()),
                 Some(begun) => begun,
             };

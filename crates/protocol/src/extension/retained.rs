@@ -48,8 +48,10 @@ pub struct RetainedStatus {
     pub messages: u64,
     /// The topics whose message is known to be deleted or expired.
     pub tombstones: u64,
-    /// The size of the messages and the tombstones.
+    /// The size of the messages and the tombstones, which counts towards the limit.
     pub bytes: u64,
+    /// An estimate of the memory that they take with their indexes. It is 0 before release 0.1.4.
+    pub memory_bytes: u64,
     /// Publications that were refused because the map was full.
     pub refused: u64,
     /// Messages that were accepted, usually by another broker, and could not be stored here.

@@ -10,15 +10,16 @@
 //! 3. A copy from another broker's map keeps its version. Brokers that gave one event different versions thus agree on
 //!    the highest.
 //!
-//! A deletion leaves a tombstone, which has no age limit. At a limit, tombstones are evicted first. After that a local
-//! publication is refused, and a message of another broker is dropped. All three are counted and logged. Without a log
-//! the map works in the same way, in memory.
+//! A deletion leaves a tombstone, which stays while any other broker may have an older message. At a limit, tombstones
+//! are evicted first. After that a local publication is refused, and a message of another broker is dropped. All three
+//! are counted and logged. Without a log the map works in the same way, in memory.
 
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::output::Output;
 use crate::streams::journal::{
-    Journal, LogRecord, OnCommit, RetainedRecord, fingerprint, is_deletion, retained_topic, stated_time,
+    Journal, LogRecord, OnCommit, RetainedRecord, expiry, fingerprint, is_deletion, retained_topic, stated_time,
+    without_payload,
 };
 use crate::{BrokerId, EventId, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
 use enroute_filter::Event;
@@ -174,8 +175,13 @@ impl RetainedStore {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
-        let current = journal.retained().get(topic).map(|current| (current.version, current.fingerprint));
-        if current < Some((version, fingerprint(version, event))) {
+        let is_newer = journal.retained().get(topic).is_none_or(|current| {
+            let is_expired_copy = current.version == version
+                && expiry(event, version).is_some_and(|expiry| expiry < cx.unix_micros())
+                && current.event == without_payload(event);
+            (current.version, current.fingerprint) < (version, fingerprint(version, event)) && !is_expired_copy
+        });
+        if is_newer {
             self.put_retained(topic, version, event, urgency, journal, cx);
         }
     }
@@ -207,6 +213,7 @@ impl RetainedStore {
         let head = journal.retained().head();
         let changed = cx.own_position(1).max(Position { number: head.number + 1, ..head });
         self.record_retained(RetainedRecord::Put { version, changed }, Some(event), journal, cx);
+        journal.retained_mut().note_arrival(topic, cx.now);
         self.change = self.change.max(Some(urgency));
     }
 
@@ -227,7 +234,7 @@ impl RetainedStore {
         }
         let is_disk_behind = event.is_some() && self.unstored_bytes > 2 * cx.config.stream_bytes;
         if journal.check_log().is_err() || is_disk_behind {
-            journal.retain_in_memory(&record, event);
+            journal.retained_mut().apply(&record, event);
         } else {
             journal.append(&LogRecord::Retained(record), event, OnCommit::Nothing, cx);
             if let Some(event) = event {
@@ -274,6 +281,7 @@ impl RetainedStore {
         status.retained = self.counts;
         status.retained.messages = (map.len() - tombstones) as u64;
         (status.retained.tombstones, status.retained.bytes) = (tombstones as u64, map.bytes() as u64);
+        status.retained.memory_bytes = map.memory() as u64;
         let refused_at = self.warned_at[Overflow::Refused as usize];
         if self.counts.dropped > 0 || refused_at.is_some_and(|at| cx.now.since(at) < REFUSAL_ALERT_TIME) {
             let RetainedStatus { refused, dropped, .. } = self.counts;

@@ -227,6 +227,12 @@ pub(super) fn encode<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
     bincode::serde::encode_into_std_write(value, bytes, CONFIGURATION).expect("writing to memory cannot fail");
 }
 
+pub(super) fn encoded_len<T: Serialize>(value: &T) -> usize {
+    let mut size = bincode::enc::write::SizeWriter::default();
+    bincode::serde::encode_into_writer(value, &mut size, CONFIGURATION).expect("counting cannot fail");
+    size.bytes_written
+}
+
 /// Decodes the value at the start of `bytes`, and returns the rest with it.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<(T, &[u8])> {
     let (value, used) = bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()?;

@@ -387,7 +387,8 @@ impl Ledger {
         pieces.encode(&(&self.history, &self.digests, self.last_missing, self.evicted_upto, &self.remote_homes));
         pieces.encode(&(&self.sources, details));
         if !self.retained.is_unused() {
-            pieces.encode_sharing(&(RETAINED_SECTION, &self.retained), self.retained.encoded_events());
+            pieces.encode(&RETAINED_SECTION);
+            self.retained.encode(&mut pieces);
         }
         if !self.sessions.is_empty() {
             pieces.encode_sharing(&(SESSIONS_SECTION, &self.sessions), self.sessions.values());

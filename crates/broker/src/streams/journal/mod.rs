@@ -55,8 +55,8 @@ pub(crate) use lineage::{Branch, Loss, OPEN_END};
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use retained::{
-    RetainedMap, RetainedRecord, SourcePositions, fingerprint, hidden_from_maps, is_deletion, old_retained_filter,
-    retained_filter, retained_topic, stated_time,
+    ExpiryKey, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint, hidden_from_maps, is_deletion,
+    old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
 };
 pub(crate) use running_time::{IDLE_RECORD_INTERVAL, certain_absence};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
@@ -390,6 +390,18 @@ impl Journal {
 
     pub(crate) fn retained(&self) -> &RetainedMap {
         &self.ledger.retained
+    }
+
+    /// The position up to which retention has deleted the log.
+    pub(crate) fn evicted_upto(&self) -> Position {
+        self.ledger.evicted_upto
+    }
+
+    /// Whether the log has a trace of any other broker, even of a retired one, or is of a format without a roster.
+    pub(crate) fn may_know_other_brokers(&self, cx: &Context) -> bool {
+        let Ledger { roster, sources, offsets, retained, .. } = &self.ledger;
+        let mut known = roster.keys().chain(sources.keys()).chain(offsets.keys().map(|(source, _)| source));
+        !self.has_newest_format() || retained.progress.has_had_peers() || known.any(|broker| *broker != cx.identity.id)
     }
 
     /// The subscription of this name, if the log works.

@@ -1,11 +1,13 @@
 //! Encodes a ledger in pieces, which share its large values instead of copying them.
 
 use super::entry::CONFIGURATION;
+use crate::common::{Deferred, Piece};
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// A shorter value takes less memory as a copy than as a piece.
 const MIN_SHARED_BYTES: usize = 256;
@@ -15,7 +17,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// The concatenation of the pieces is the ordinary encoding.
 #[derive(Default)]
 pub(super) struct Pieces<'a> {
-    finished: Vec<Bytes>,
+    finished: Vec<Piece>,
     buffer: BytesMut,
     expected: VecDeque<&'a Bytes>,
 }
@@ -27,19 +29,24 @@ impl<'a> Pieces<'a> {
 
     /// Encodes a value that contains these parts, in this order.
     pub(super) fn encode_sharing(&mut self, value: &impl Serialize, parts: impl Iterator<Item = &'a Bytes>) {
-        self.expected = parts.filter(|part| part.len() >= MIN_SHARED_BYTES).collect();
+        self.expected.extend(parts.filter(|part| part.len() >= MIN_SHARED_BYTES));
         self.encode(value);
         debug_assert!(self.expected.is_empty(), "a part was copied");
     }
 
-    pub(super) fn finish(mut self) -> Vec<Bytes> {
+    pub(super) fn defer(&mut self, part: Arc<dyn Deferred>) {
+        self.end_piece();
+        self.finished.push(Piece::Deferred(part));
+    }
+
+    pub(super) fn finish(mut self) -> Vec<Piece> {
         self.end_piece();
         self.finished
     }
 
     fn end_piece(&mut self) {
         if !self.buffer.is_empty() {
-            self.finished.push(self.buffer.split().freeze());
+            self.finished.push(self.buffer.split().freeze().into());
         }
     }
 }
@@ -48,7 +55,7 @@ impl Writer for Pieces<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         if let Some(part) = self.expected.pop_front_if(|part| std::ptr::eq(&part[..], bytes)) {
             self.end_piece();
-            self.finished.push(part.clone());
+            self.finished.push(part.clone().into());
             return Ok(());
         }
         if self.buffer.len() + bytes.len() > self.buffer.capacity() {
@@ -70,7 +77,7 @@ mod tests {
         let (mut pieces, mut whole) = (Pieces::default(), Vec::new());
         pieces.encode_sharing(&values, values.iter());
         super::super::entry::encode(&values, &mut whole);
-        let pieces = pieces.finish();
+        let pieces: Vec<Bytes> = pieces.finish().iter().map(Piece::to_bytes).collect();
         assert_eq!(pieces.concat(), whole);
         for value in &values {
             assert_eq!(pieces.iter().any(|it| it.as_ptr() == value.as_ptr()), value.len() >= MIN_SHARED_BYTES);

@@ -142,7 +142,12 @@ impl Journal {
         self.unrecorded_roster.remove(&broker);
         self.ledger.roster.remove(&broker);
         self.ledger.offsets.remove(&(broker, Stream::Reliable));
-        self.ledger.retained.progress.cursors.remove(&broker);
+        let map = &mut self.ledger.retained;
+        map.progress.cursors.remove(&broker);
+        // It may still be running somewhere, with copies of messages that have been deleted since.
+        if map.head() != Position::default() {
+            map.progress.note_former_peer();
+        }
     }
 
     /// Records the contact with the brokers that are online.

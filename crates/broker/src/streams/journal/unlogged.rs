@@ -3,12 +3,11 @@
 
 use super::Journal;
 use super::ledger::Subscription;
-use super::retained::RetainedRecord;
+use super::retained::RetainedMap;
 use super::sessions::SessionTable;
 use super::span::Span;
 use crate::context::Context;
 use crate::{BrokerId, Position, Time};
-use enroute_filter::Event;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -68,7 +67,7 @@ impl Journal {
         self.ledger.evicted_upto = upto;
     }
 
-    pub(crate) fn retain_in_memory(&mut self, record: &RetainedRecord, event: Option<&Event>) {
-        self.ledger.retained.apply(record, event);
+    pub(crate) fn retained_mut(&mut self) -> &mut RetainedMap {
+        &mut self.ledger.retained
     }
 }

@@ -33,7 +33,33 @@ pub(super) fn terms(pattern: &str) -> Vec<u64> {
     terms
 }
 
+pub(super) fn has_wildcard(pattern: &str) -> bool {
+    pattern.split('/').any(|level| matches!(level, "+" | "#"))
+}
+
+/// Whether a topic has all terms of a topic filter.
+pub(super) fn is_candidate(pattern: &str, topic: &str) -> bool {
+    let mut levels = topic.split('/');
+    let agrees = pattern.split('/').all(|text| levels.next() == Some(text) || matches!(text, "+" | "#"));
+    agrees && (pattern.rsplit('/').next() == Some("#") || pattern.split('/').count() == topic.split('/').count())
+}
+
+impl Step {
+    /// The slot, unless the search has ended.
+    pub(super) fn slot(self) -> Option<u64> {
+        match self {
+            Step::Found(slot) | Step::SkipTo(slot) => Some(slot),
+            Step::End => None,
+        }
+    }
+}
+
 impl LevelIndex {
+    /// The number of pairs.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn insert(&mut self, topic: &str, slot: u64) {
         self.0.extend(terms(topic).into_iter().chain([ANY_TOPIC]).map(|term| (term, slot)));
     }

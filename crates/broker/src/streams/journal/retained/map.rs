@@ -1,15 +1,20 @@
 //! The map from topics to retained messages, as the log records it. It applies records and makes no decisions.
 
+use super::super::pieces::Pieces;
 use super::index::{LevelIndex, Step, terms};
-use super::message::{expiry, is_deletion, retained_topic};
+use super::message::{expiry, is_deletion, retained_topic, without_payload};
+use super::tombstones::Tombstones;
+use crate::common::time_to_live;
 use crate::envelope::ChangeCursor;
-use crate::{BrokerId, Position, RetainedPage};
+use crate::{BrokerId, Position, RetainedPage, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
-use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::collections::{BTreeMap, BTreeSet};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::{fmt, iter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A lookup returns a page after this many bytes of events or steps in the index, so that it never blocks the core.
@@ -17,6 +22,11 @@ const PAGE_BYTES: usize = 256 << 10;
 const PAGE_STEPS: usize = 2_048;
 /// The most brokers whose cursors are kept. A broker without one is offered all entries again.
 const MAX_CURSORS: usize = 65_536;
+/// The key of the cursor that stands for all discarded ones. Earlier releases keep it like that of an absent broker.
+const FORMER_PEERS: BrokerId = BrokerId(0);
+/// The approximate memory of a message beyond its event, its topic and its terms, and that of a term or an expiry.
+const MESSAGE_OVERHEAD: usize = 300;
+const TERM_BYTES: usize = 34;
 
 /// A change of the map. Released variants never change, and new ones are added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +61,20 @@ pub(crate) struct Progress {
     pub(crate) is_incomplete: bool,
 }
 
+impl Progress {
+    /// Whether another broker may have copied from this map, or this map from another.
+    pub(crate) fn has_had_peers(&self) -> bool {
+        !self.cursors.is_empty()
+    }
+
+    pub(crate) fn note_former_peer(&mut self) {
+        self.cursors.insert(FORMER_PEERS, ChangeCursor::default());
+    }
+}
+
+/// The expiry of a message, and its slot.
+pub(crate) type ExpiryKey = (u64, u64);
+
 /// The message or the tombstone of one topic. A tombstone keeps its event, because rights test its attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MapEntry {
@@ -62,6 +86,13 @@ pub(crate) struct MapEntry {
     pub(crate) event: Event,
 }
 
+impl MapEntry {
+    /// The fields that a checkpoint has.
+    pub(super) fn stored(&self) -> (u64, Position, &Bytes) {
+        (self.version, self.changed, self.event.as_bytes())
+    }
+}
+
 pub(crate) fn fingerprint(version: u64, event: &Event) -> u64 {
     xxh3_64_with_seed(event.as_bytes(), version)
 }
@@ -71,20 +102,19 @@ pub(crate) fn fingerprint(version: u64, event: &Event) -> u64 {
 pub(crate) struct RetainedMap {
     pub(crate) progress: Progress,
     head: Position,
-    /// The entries by slot. A topic keeps its slot, so a lookup that is read in pages finds it exactly once.
+    /// The messages by slot. A topic keeps its slot, also as a tombstone, so a lookup that is read in pages finds it exactly once.
     entries: BTreeMap<u64, MapEntry>,
     last_slot: u64,
     by_topic: BTreeMap<Box<str>, u64>,
     by_change: BTreeMap<Position, u64>,
     by_fingerprint: BTreeMap<u64, u64>,
-    /// Has no tombstones.
     levels: LevelIndex,
-    /// Has only the tombstones.
-    deleted_levels: LevelIndex,
-    /// The slots of tombstones, each after its version.
-    tombstones: BTreeSet<(u64, u64)>,
-    /// The slots of messages that expire, each after that time.
-    expiring: BTreeSet<(u64, u64)>,
+    /// The messages that expire, each with the time since which this run has had it.
+    expiring: BTreeMap<ExpiryKey, Time>,
+    /// The other fields have no tombstones, except for `bytes` and `digest`.
+    tombstones: Tombstones,
+    /// The size of the messages' events and topics.
+    message_bytes: usize,
     bytes: usize,
     digest: u64,
 }
@@ -94,16 +124,10 @@ impl RetainedMap {
         match record {
             RetainedRecord::Put { version, changed } => {
                 if let Some(event) = event {
-                    self.put(*version, *changed, event.unshared());
+                    self.put(*version, *changed, event);
                 }
             }
-            RetainedRecord::Removed { topic } => {
-                if let Some(slot) = self.by_topic.remove(topic.as_str()) {
-                    self.clear_slot(slot);
-                    self.levels.remove(topic, slot);
-                    self.deleted_levels.remove(topic, slot);
-                }
-            }
+            RetainedRecord::Removed { topic } => self.remove(topic),
             RetainedRecord::Synced { peer, cursor } => {
                 self.progress.cursors.insert(*peer, *cursor);
                 if self.progress.cursors.len() > MAX_CURSORS {
@@ -114,64 +138,133 @@ impl RetainedMap {
             }
             RetainedRecord::Read(sources) => self.progress.sources = sources.clone(),
             RetainedRecord::Incomplete => self.progress.is_incomplete = true,
-            RetainedRecord::Restarted => self.progress = Progress::default(),
+            RetainedRecord::Restarted => {
+                if std::mem::take(&mut self.progress).has_had_peers() {
+                    self.progress.note_former_peer();
+                }
+            }
         }
     }
 
-    fn put(&mut self, version: u64, changed: Position, event: Event) {
-        let Some(topic) = retained_topic(&event) else { return };
-        let slot = self.by_topic.get(topic).copied().unwrap_or_else(|| {
+    fn put(&mut self, version: u64, changed: Position, event: &Event) {
+        let Some(topic) = retained_topic(event) else { return };
+        let was_indexed = self.by_topic.contains_key(topic);
+        let slot = self.clear_slot(topic).unwrap_or_else(|| {
             self.last_slot += 1;
-            self.by_topic.insert(topic.into(), self.last_slot);
             self.last_slot
         });
-        let was_indexed = self.clear_slot(slot).is_some_and(|previous| !is_deletion(&previous.event));
-        if is_deletion(&event) {
-            self.levels.remove(topic, slot);
-            self.deleted_levels.insert(topic, slot);
-            self.tombstones.insert((version, slot));
-        } else {
-            if !was_indexed {
-                self.deleted_levels.remove(topic, slot);
-                self.levels.insert(topic, slot);
-            }
-            self.expiring.extend(expiry(&event, version).map(|expiry| (expiry, slot)));
-        }
-        let fingerprint = fingerprint(version, &event);
-        self.by_change.insert(changed, slot);
-        self.by_fingerprint.insert(fingerprint, slot);
+        let fingerprint = fingerprint(version, event);
         self.head = self.head.max(changed);
         self.bytes += event.as_bytes().len();
         self.digest = self.digest.wrapping_add(fingerprint);
-        self.entries.insert(slot, MapEntry { version, fingerprint, changed, event });
+        if is_deletion(event) {
+            self.unindex(topic);
+            return self.tombstones.insert(
+                slot,
+                topic,
+                &MapEntry { version, fingerprint, changed, event: event.clone() },
+            );
+        }
+        if !was_indexed {
+            self.by_topic.insert(topic.into(), slot);
+            self.levels.insert(topic, slot);
+        }
+        self.expiring.extend(expiry(event, version).map(|expiry| ((expiry, slot), Time(0))));
+        self.by_change.insert(changed, slot);
+        self.by_fingerprint.insert(fingerprint, slot);
+        self.message_bytes += event.as_bytes().len() + topic.len();
+        self.entries.insert(slot, MapEntry { version, fingerprint, changed, event: event.unshared() });
     }
 
-    /// Removes a slot's entry from everything but the indexes of topics.
-    fn clear_slot(&mut self, slot: u64) -> Option<MapEntry> {
+    fn remove(&mut self, topic: &str) {
+        self.clear_slot(topic);
+        self.unindex(topic);
+    }
+
+    /// Removes a topic's entry from everything but the indexes of the messages' topics, and returns its slot.
+    fn clear_slot(&mut self, topic: &str) -> Option<u64> {
+        let (slot, entry) = self.take_message(topic).or_else(|| self.tombstones.remove(topic))?;
+        self.bytes -= entry.event.as_bytes().len();
+        self.digest = self.digest.wrapping_sub(entry.fingerprint);
+        Some(slot)
+    }
+
+    fn take_message(&mut self, topic: &str) -> Option<(u64, MapEntry)> {
+        let slot = *self.by_topic.get(topic)?;
         let entry = self.entries.remove(&slot)?;
         self.by_change.remove(&entry.changed);
         self.by_fingerprint.remove(&entry.fingerprint);
-        self.tombstones.remove(&(entry.version, slot));
         if let Some(expiry) = expiry(&entry.event, entry.version) {
             self.expiring.remove(&(expiry, slot));
         }
-        self.bytes -= entry.event.as_bytes().len();
-        self.digest = self.digest.wrapping_sub(entry.fingerprint);
-        Some(entry)
+        self.message_bytes -= entry.event.as_bytes().len() + topic.len();
+        Some((slot, entry))
     }
 
-    pub(crate) fn get(&self, topic: &str) -> Option<&MapEntry> {
-        self.entries.get(self.by_topic.get(topic)?)
+    fn unindex(&mut self, topic: &str) {
+        if let Some(slot) = self.by_topic.remove(topic) {
+            self.levels.remove(topic, slot);
+        }
     }
 
-    pub(crate) fn with_fingerprint(&self, fingerprint: u64) -> Option<&MapEntry> {
-        self.entries.get(self.by_fingerprint.get(&fingerprint)?)
+    /// Records when a topic's message has arrived, if it expires.
+    pub(crate) fn note_arrival(&mut self, topic: &str, now: Time) {
+        if !self.expiring.is_empty()
+            && let Some(&slot) = self.by_topic.get(topic)
+            && let Some(expiry) = expiry(&self.entries[&slot].event, self.entries[&slot].version)
+        {
+            self.expiring.insert((expiry, slot), now);
+        }
+    }
+
+    /// Turns expired messages into tombstones, if `is_due` accepts the time of their arrival and their seconds to live.
+    /// Their versions and their places among the changes stay. Returns the key at which the next page starts.
+    pub(crate) fn drop_payloads(
+        &mut self,
+        from: ExpiryKey,
+        now: u64,
+        is_due: impl Fn(Time, f64) -> bool,
+    ) -> Option<ExpiryKey> {
+        let expired = self.expiring.range(from..).take_while(|((expiry, _), _)| *expiry < now);
+        let mut expired = expired.map(|(key, arrived)| (*key, *arrived));
+        let (page, next): (Vec<_>, _) = (expired.by_ref().take(PAGE_STEPS).collect(), expired.next());
+        for ((_, slot), arrived) in page {
+            let MapEntry { version, changed, ref event, .. } = self.entries[&slot];
+            // Rights may test the fields that only the payload of a large document has.
+            if time_to_live(event).is_some_and(|seconds| is_due(arrived, seconds)) && !event.is_expandable() {
+                self.put(version, changed, &without_payload(event));
+            }
+        }
+        next.map(|(key, _)| key)
+    }
+
+    /// Removes one page of the tombstones that have changed up to a position. Returns whether there may be more.
+    pub(crate) fn drop_tombstones(&mut self, upto: Position) -> bool {
+        let oldest = self.tombstones.changes_after(Position::default()).take_while(|entry| entry.changed <= upto);
+        let page: Vec<MapEntry> = oldest.take(PAGE_STEPS).collect();
+        page.iter().filter_map(|entry| retained_topic(&entry.event)).for_each(|topic| self.remove(topic));
+        page.len() == PAGE_STEPS
+    }
+
+    pub(crate) fn get(&self, topic: &str) -> Option<Cow<'_, MapEntry>> {
+        let message = self.by_topic.get(topic).and_then(|slot| self.entries.get(slot));
+        message.map(Cow::Borrowed).or_else(|| self.tombstones.get(topic).map(Cow::Owned))
+    }
+
+    pub(crate) fn with_fingerprint(&self, fingerprint: u64) -> Option<Cow<'_, MapEntry>> {
+        let message = self.by_fingerprint.get(&fingerprint).and_then(|slot| self.entries.get(slot));
+        message.map(Cow::Borrowed).or_else(|| self.tombstones.with_fingerprint(fingerprint).map(Cow::Owned))
     }
 
     /// The entries that have changed after a position, in the order of their last changes.
-    pub(crate) fn changes_after(&self, after: Position) -> impl Iterator<Item = &MapEntry> {
+    pub(crate) fn changes_after(&self, after: Position) -> impl Iterator<Item = Cow<'_, MapEntry>> {
         let slots = self.by_change.range((Bound::Excluded(after), Bound::Unbounded));
-        slots.filter_map(|(_, slot)| self.entries.get(slot))
+        let mut messages = slots.filter_map(|(_, slot)| self.entries.get(slot)).peekable();
+        let mut tombstones = self.tombstones.changes_after(after).peekable();
+        iter::from_fn(move || {
+            let tombstone = tombstones.next_if(|it| messages.peek().is_none_or(|message| it.changed < message.changed));
+            tombstone.map(Cow::Owned).or_else(|| messages.next().map(Cow::Borrowed))
+        })
     }
 
     /// Whether an entry that has not expired has changed after a position.
@@ -191,16 +284,19 @@ impl RetainedMap {
 
     /// The number of entries, including tombstones.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() + self.tombstones.len()
     }
 
+    /// The size of the events of all entries.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The events of all entries, in the order of a checkpoint.
-    pub(crate) fn encoded_events(&self) -> impl Iterator<Item = &Bytes> {
-        self.entries.values().map(|entry| entry.event.as_bytes())
+    /// An estimate of the memory of the entries and their indexes.
+    pub(crate) fn memory(&self) -> usize {
+        let indexes =
+            MESSAGE_OVERHEAD * self.entries.len() + TERM_BYTES * (self.levels.len() + 2 * self.expiring.len());
+        self.message_bytes + indexes + self.tombstones.memory()
     }
 
     /// Whether a checkpoint has nothing to record.
@@ -213,24 +309,30 @@ impl RetainedMap {
         self.tombstones.len() + self.expiring.range(..(now, 0)).count()
     }
 
-    /// The expired messages and then the tombstones, each oldest first.
-    pub(crate) fn evictable(&self, now: u64) -> impl Iterator<Item = &MapEntry> {
-        self.expiring.range(..(now, 0)).chain(&self.tombstones).filter_map(|(_, slot)| self.entries.get(slot))
+    /// The expired messages in the order of their expiry, and then the tombstones in the order of their arrival.
+    pub(crate) fn evictable(&self, now: u64) -> impl Iterator<Item = Cow<'_, MapEntry>> {
+        let expired = self.expiring.range(..(now, 0)).filter_map(|((_, slot), _)| self.entries.get(slot));
+        expired.map(Cow::Borrowed).chain(self.tombstones.changes_after(Position::default()).map(Cow::Owned))
     }
 
     /// Visits the entries for a topic filter from a slot on, including tombstones, until `visit` returns false or a page
     /// of steps is over. Returns the slot at which to continue.
     pub(crate) fn visit(&self, pattern: &str, mut from: u64, mut visit: impl FnMut(&MapEntry) -> bool) -> Option<u64> {
         let terms = terms(pattern);
+        let mut deleted = Step::SkipTo(from);
         for _ in 0..PAGE_STEPS {
-            let steps = [&self.levels, &self.deleted_levels].map(|index| match index.step(&terms, from) {
-                Step::Found(slot) => Some((slot, true)),
-                Step::SkipTo(slot) => Some((slot, false)),
-                Step::End => None,
-            });
-            let (slot, is_found) = steps.into_iter().flatten().min()?;
-            from = slot + u64::from(is_found);
-            if is_found && !visit(&self.entries[&slot]) {
+            if deleted == Step::SkipTo(from) || deleted.slot().is_some_and(|slot| slot < from) {
+                deleted = self.tombstones.step(pattern, &terms, from);
+            }
+            let live = self.levels.step(&terms, from);
+            from = live.slot().into_iter().chain(deleted.slot()).min()?;
+            let entry = match Step::Found(from) {
+                found if found == live => Cow::Borrowed(&self.entries[&from]),
+                found if found == deleted => Cow::Owned(self.tombstones.at_slot(from)),
+                _ => continue,
+            };
+            from += 1;
+            if !visit(&entry) {
                 break;
             }
         }
@@ -263,21 +365,44 @@ impl RetainedMap {
     }
 }
 
-/// A checkpoint has the progress, the head and the entries. The indexes are rebuilt.
-impl Serialize for RetainedMap {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let entries: Vec<_> = self.entries.values().map(|it| (it.version, it.changed, it.event.as_bytes())).collect();
-        (&self.progress, self.head, entries).serialize(to)
+/// A checkpoint has the progress, the head and a list of the entries. The indexes are rebuilt.
+impl RetainedMap {
+    pub(in super::super) fn encode<'a>(&'a self, pieces: &mut Pieces<'a>) {
+        pieces.encode(&(&self.progress, self.head, self.len()));
+        for entry in self.entries.values() {
+            pieces.encode_sharing(&entry.stored(), iter::once(entry.event.as_bytes()));
+        }
+        self.tombstones.blocks().for_each(|block| pieces.defer(block));
     }
 }
 
 impl<'de> Deserialize<'de> for RetainedMap {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<RetainedMap, D::Error> {
-        let (progress, head, entries): (_, _, Vec<(u64, Position, Bytes)>) = Deserialize::deserialize(from)?;
-        let mut map = RetainedMap { progress, head, ..RetainedMap::default() };
-        for (version, changed, event) in entries {
-            map.put(version, changed, Event::from_bytes(event, &Limits::default()).map_err(D::Error::custom)?);
+        let (progress, head, Entries(map)) = Deserialize::deserialize(from)?;
+        Ok(RetainedMap { progress, head, ..map })
+    }
+}
+
+/// Puts the entries of a checkpoint into a map one by one, so that the tombstones are never all unpacked.
+struct Entries(RetainedMap);
+
+impl<'de> Deserialize<'de> for Entries {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Entries, D::Error> {
+        from.deserialize_seq(Entries(RetainedMap::default()))
+    }
+}
+
+impl<'de> Visitor<'de> for Entries {
+    type Value = Entries;
+
+    fn expecting(&self, to: &mut fmt::Formatter) -> fmt::Result {
+        to.write_str("a list of retained messages")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<Entries, A::Error> {
+        while let Some((version, changed, event)) = entries.next_element()? {
+            self.0.put(version, changed, &Event::from_bytes(event, &Limits::default()).map_err(A::Error::custom)?);
         }
-        Ok(map)
+        Ok(self)
     }
 }

@@ -3,8 +3,13 @@
 mod index;
 mod map;
 mod message;
+mod packed;
+#[cfg(test)]
+mod tests;
+mod tombstones;
 
-pub(crate) use map::{RetainedMap, RetainedRecord, SourcePositions, fingerprint};
+pub(crate) use map::{ExpiryKey, RetainedMap, RetainedRecord, SourcePositions, fingerprint};
 pub(crate) use message::{
-    hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time,
+    expiry, hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time,
+    without_payload,
 };
