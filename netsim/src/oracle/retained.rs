@@ -39,6 +39,13 @@ impl RetainedOracle {
         self.writes.insert(number, write);
     }
 
+    /// Notes that a message has expired, which makes it a deletion.
+    pub(crate) fn expire(&mut self, number: usize) {
+        if let Some(write) = self.writes.get_mut(&number) {
+            write.is_deletion = true;
+        }
+    }
+
     pub(crate) fn refused(&mut self, number: usize) {
         self.writes.remove(&number);
     }

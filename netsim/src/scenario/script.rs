@@ -253,9 +253,9 @@ impl Script {
                 let event = read_event(&event)?;
                 simulator_only(move |world| world.publish_once(client, &key, &event))
             }
-            StepExt::Retain { topic, delete, .. } => {
+            StepExt::Retain { topic, delete, expiry_s, .. } => {
                 check_topic(&topic)?;
-                simulator_only(move |world| world.retain(client, &topic, delete))
+                simulator_only(move |world| world.retain(client, &topic, delete, expiry_s))
             }
             StepExt::StartGateway { wanted_retained, site_client_ids, .. } => simulator_only(move |world| {
                 world.start_gateway_with(broker, SiteSettings { wanted_retained, site_client_ids })

@@ -261,6 +261,9 @@ pub enum StepExt {
         /// Whether the message is empty, which deletes that of the topic.
         #[serde(default)]
         delete: bool,
+        /// The seconds after which the message expires.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        expiry_s: Option<u32>,
     },
     /// Gives a broker an MQTT gateway for the rest of the scenario, so that it keeps sessions and retained messages.
     #[non_exhaustive]

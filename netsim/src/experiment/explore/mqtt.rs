@@ -138,7 +138,7 @@ impl MqttSteps {
     fn retain(&mut self, draft: &mut ScheduleBuilder) {
         let Some(client) = pick(&mut self.random, &draft.clients) else { return };
         let (topic, delete) = (format!("t/{}", self.random.random_range(0..8)), self.random.random_ratio(1, 4));
-        draft.steps.push(StepExt::Retain { client: client.clone(), topic, delete }.into());
+        draft.steps.push(StepExt::Retain { client: client.clone(), topic, delete, expiry_s: None }.into());
         self.interrupt(broker_of(&client), draft);
     }
 

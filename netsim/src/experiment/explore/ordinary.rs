@@ -272,7 +272,7 @@ impl Draft {
         }
         if self.sometimes(Feature::Retained, 0.5) {
             let delete = self.random.random_bool(0.2);
-            self.push(StepExt::Retain { client, topic: RETAINED_TOPIC.into(), delete });
+            self.push(StepExt::Retain { client, topic: RETAINED_TOPIC.into(), delete, expiry_s: None });
         }
         if self.sometimes(Feature::Sessions, 0.6) {
             // One device moves between the brokers, and the others have a client id that may belong to their site.

@@ -120,7 +120,7 @@ impl World {
 /// Retained messages.
 impl World {
     /// Publishes a retained message with QoS 1, or deletes that of a topic.
-    pub(crate) fn retain(&mut self, client: usize, topic: &str, is_deletion: bool) {
+    pub(crate) fn retain(&mut self, client: usize, topic: &str, is_deletion: bool, expiry_s: Option<u32>) {
         if self.clients[client].session.is_none() {
             return;
         }
@@ -129,7 +129,12 @@ impl World {
         let time = self.wall_clock(host) + Time(self.mqtt.last_retained_us).since(self.now);
         let content = Event::builder().attribute("mqtt.retain", true).attribute("mqtt.at", time.as_micros() as i64);
         let content = content.attribute("mqtt.qos", 1_i64);
-        let content = if is_deletion { content.attribute(DELETION, number as i64) } else { content };
+        let mut content = if is_deletion { content.attribute(DELETION, number as i64) } else { content };
+        if let Some(seconds) = expiry_s {
+            content = content.attribute("enroute.ttl", i64::from(seconds));
+            let expire = move |world: &mut World| world.oracle.retained.expire(number);
+            self.later(Duration::from_secs(seconds.into()), Box::new(expire));
+        }
         self.oracle.retained.publish(number, topic, is_deletion, self.mqtt.has_gateway(host));
         self.publish_as(client, &message(content, topic).expect("the script has checked the topic"), Mode::Durable);
     }
