@@ -44,6 +44,8 @@ fn a_single_broker_drops_a_tombstone_after_its_first_week_once_retention_has_pas
     world.advance(WEEK);
     assert_eq!(world.map_status(a).tombstones, 1, "the log still has the message of the later one");
 
+    // This entry records the running time.
+    world.retain(a, "kept", "3");
     // A new run cannot tell where the log has the changes of the previous one.
     world.kill(a);
     world.start_gateway("a");
