@@ -2,6 +2,7 @@
 
 mod demand;
 mod memory;
+mod sweep;
 
 use crate::support::{HOUR, Release, SECOND, World, decode, parse};
 use enroute_broker::*;

@@ -11,7 +11,6 @@ use crate::{Refusal, StoredMemory};
 use enroute_filter::Event;
 
 /// The estimated memory of one item with its indexes, besides its encoded bytes.
-const TOPIC_OVERHEAD: usize = 650;
 const SESSION_OVERHEAD: usize = 1_100;
 const FILTER_OVERHEAD: usize = 600;
 const QUEUED_OVERHEAD: usize = 64;
@@ -64,7 +63,7 @@ impl Durables {
             + self.sessions.filter_count() * FILTER_OVERHEAD
             + self.sessions.queued() * QUEUED_OVERHEAD;
         StoredMemory {
-            retained: retained.bytes() + retained.len() * TOPIC_OVERHEAD,
+            retained: retained.memory(),
             sessions: sessions + self.sessions.only_copies(journal),
             filter_sets: ledger.set_bytes + self.sets.clauses() * FILTER_OVERHEAD,
             tables: ledger.states.bytes(),
