@@ -4,7 +4,8 @@ use crate::failure::{Context, Failure};
 use crate::input::Lines;
 use enroute_filter::{Event, Filter, JsonReader, Timestamp, ValueRef};
 
-/// Flights and weather of January 2013 at New York's three airports; see `examples/data/README.md`.
+/// Flights and weather of January 2013 at New York's three airports; see `examples/data/README.md`. The file is
+/// a copy, because a published crate has only its own folder, and Git for Windows does not create symbolic links.
 const STREAM: &[u8] = include_bytes!("nyc-2013-01.jsonl.gz");
 
 /// The broker names, leaves last. The rest of the demo identifies a broker by its index here.

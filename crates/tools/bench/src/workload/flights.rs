@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::{Arc, LazyLock};
 
-static STREAM: &[u8] = include_bytes!("nyc-2013-01.jsonl.gz");
+static STREAM: &[u8] = include_bytes!("../../../../../examples/data/nyc-2013-01.jsonl.gz");
 
 /// A prime that does not divide the number of events.
 const STRIDE: usize = 10_007;
