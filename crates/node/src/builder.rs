@@ -26,7 +26,7 @@ use crate::tasks::Tasks;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, revocation_client};
 use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
-use enroute_transport::{Handover, check_port_is_free, lacks_interface};
+use enroute_transport::{Handover, check_port_is_free, describe_listen_error, lacks_interface};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
@@ -456,7 +456,8 @@ async fn listen(
         if !is_proxied {
             check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
         }
-        let listener = swarm.listen_on(address.clone()).map_err(|error| failed(address, error.to_string()))?;
+        let listener = swarm.listen_on(address.clone());
+        let listener = listener.map_err(|error| failed(address, describe_listen_error(address, &error)))?;
         if !is_proxied && address.iter().any(|part| matches!(part, Protocol::Tcp(_))) {
             closable.push(listener);
         }

@@ -134,6 +134,6 @@ pub(crate) async fn resolve(address: &Multiaddr) -> io::Result<Vec<Multiaddr>> {
 }
 
 /// The text of the innermost cause.
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }

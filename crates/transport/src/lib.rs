@@ -38,6 +38,8 @@ pub use handover::Handover;
 /// A failure to set up encryption.
 #[cfg(not(feature = "tls"))]
 pub use libp2p::noise::Error as SecurityError;
+#[doc(hidden)]
+pub use listen::describe_listen_error;
 pub use listen::{bind_tcp, check_port_is_free, lacks_interface};
 pub use meter::ConnectionMeter;
 pub use multiplexer::{Multiplexer, Stream, Streams};

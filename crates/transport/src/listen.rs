@@ -52,6 +52,21 @@ pub fn lacks_interface(address: &Multiaddr) -> bool {
     ip_of(address).is_some_and(|ip| ip.is_unspecified() && local_ips(ip).is_ok_and(|ips| ips.is_empty()))
 }
 
+/// Describes the failure to listen on an address. libp2p's own text omits the cause.
+pub fn describe_listen_error(address: &Multiaddr, error: &TransportError<io::Error>) -> String {
+    let cause = match error {
+        TransportError::Other(cause) => crate::dns::root_cause(cause),
+        TransportError::MultiaddrNotSupported(_) => return error.to_string(),
+    };
+    if ip_of(address).is_some_and(|ip| ip.is_unspecified() && local_ips(ip).is_err()) {
+        return format!(
+            "a wildcard address needs the list of network interfaces, which is unavailable: {cause}. Allow netlink \
+             sockets (AF_NETLINK), or listen on the address of one interface"
+        );
+    }
+    cause
+}
+
 pub(crate) fn ip_of(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next()? {
         Protocol::Ip4(ip) => Some(ip.into()),
@@ -169,6 +184,12 @@ mod tests {
         assert_eq!(update(&mut reported, &[first, second, first]), [(first, true), (second, true)]);
         assert_eq!(update(&mut reported, &[second, first]), []);
         assert_eq!(update(&mut reported, &[second, third]), [(first, false), (third, true)]);
+    }
+
+    #[test]
+    fn a_listen_error_names_its_cause() {
+        let error = TransportError::Other(io::Error::other("the cause"));
+        assert_eq!(describe_listen_error(&"/ip4/127.0.0.1/tcp/0".parse().unwrap(), &error), "the cause");
     }
 
     #[test]

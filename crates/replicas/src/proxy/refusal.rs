@@ -57,11 +57,10 @@ impl StandIn {
         let config = Config::with_tokio_executor().with_idle_connection_timeout(REFUSAL_TIMEOUT / 2);
         let mut swarm = Swarm::new(transport, behaviour, keypair.public().to_peer_id(), config);
         for address in listen {
-            let refused = |error: &dyn std::error::Error| NodeError::Listen {
+            swarm.listen_on(address.clone()).map_err(|error| NodeError::Listen {
                 address: address.clone(),
-                reason: error.to_string(),
-            };
-            swarm.listen_on(address.clone()).map_err(|error| refused(&error))?;
+                reason: enroute_transport::describe_listen_error(address, &error),
+            })?;
         }
         let reason = Arc::clone(&stand_in.reason);
         let task = async move {
