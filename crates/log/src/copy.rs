@@ -4,14 +4,14 @@
 //! that still has its name after it was read was therefore read intact.
 
 use crate::check::{Report, heads, read_run};
-use crate::disk::{RealDisk, sync_directory};
+use crate::disk::RealDisk;
 use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader};
-use crate::recovery::create_directory;
+use crate::platform::{create_directory, private_file, sync_directory};
 use crate::segment::{self, looks_truncated};
 use crate::state::{State, StateFile};
 use crate::write_buffer::PAGE_BYTES;
 use crate::{Error, LogFiles};
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -98,10 +98,7 @@ fn read_active(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut options = File::options();
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.write(true).create_new(true).open(path)?;
+    let mut file = private_file().write(true).create_new(true).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }

@@ -1,7 +1,8 @@
 //! Whole segments: verifying them while the log is open, and building a log from the segments of another.
 
-use crate::disk::{Disk, evict};
+use crate::disk::Disk;
 use crate::format::Stamp;
+use crate::platform::evict;
 use crate::recovery::read_checkpoint;
 use crate::segment::{self, MISSING, Segment, WriteScanner, read_header};
 use crate::state::{State, StateFile};

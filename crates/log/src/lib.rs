@@ -106,6 +106,8 @@ mod files;
 mod format;
 mod lock;
 mod log;
+#[doc(hidden)]
+pub mod platform;
 mod reader;
 mod recovery;
 mod repair;

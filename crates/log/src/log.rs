@@ -1,8 +1,9 @@
 //! The writer of a log: it appends, commits, and creates and deletes segments.
 
-use crate::disk::{Directory, Disk, RealDisk, is_full};
+use crate::disk::{Disk, RealDisk, is_full};
 use crate::format::{MAX_ENTRY_BYTES, Stamp, VERSION};
 use crate::lock::Lock;
+use crate::platform::Directory;
 use crate::reader::{After, ReadResult, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, IndexEntry, SPARE_FILE, add_to_index};

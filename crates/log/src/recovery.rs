@@ -1,9 +1,10 @@
 //! Opens a log: finds its segments, removes a write that a crash has torn, and detects the loss of committed data.
 
-use crate::disk::{Disk, is_full, sync_directory};
+use crate::disk::{Disk, is_full};
 use crate::format::{FIRST_VERSION, SEGMENT_HEADER_BYTES, Stamp};
 use crate::lock::Lock;
 use crate::log::{Log, Settings};
+use crate::platform::{create_directory, sync_directory};
 use crate::reader::{After, Entries, Reader, SegmentTable};
 use crate::segment::{self, MISSING, NEW_FILE, Segment, TRUNCATED, WriteScanner};
 use crate::segment::{add_to_index, ends_at, looks_truncated, path, read_header, scan_trailer};
@@ -157,14 +158,6 @@ fn verify_segments(dir: &Path, segments: &VecDeque<Segment>, state: Option<State
         }
     }
     Ok(())
-}
-
-/// Creates a directory that only its owner can access.
-pub(crate) fn create_directory(dir: &Path) -> io::Result<()> {
-    let mut builder = fs::DirBuilder::new();
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(dir)
 }
 
 /// Reads the headers of all segments, oldest first.

@@ -3,10 +3,10 @@
 //! Each file is replaced atomically and the state file last, so an interrupted repair can be run again.
 
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
-use crate::disk::{RealDisk, sync_directory};
+use crate::disk::RealDisk;
 use crate::format::{SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader};
 use crate::lock::Lock;
-use crate::recovery::create_directory;
+use crate::platform::{create_directory, sync_directory};
 use crate::segment::{self, NEW_FILE};
 use crate::state::{State, StateFile};
 use crate::write_buffer::PAGE_BYTES;
@@ -99,7 +99,8 @@ fn keep_original(path: &Path, originals: &Path, number: u64) -> io::Result<()> {
     let kept = segment::path(originals, number);
     if !kept.exists() && fs::hard_link(path, &kept).is_err() {
         fs::copy(path, &kept)?;
-        File::open(&kept)?.sync_all()?;
+        // Windows syncs only a file that is open for writing.
+        File::options().write(true).open(&kept)?.sync_all()?;
     }
     sync_directory(originals)
 }

@@ -4,8 +4,9 @@
 //! is written only after the data that it describes is synced, so it is always a lower bound.
 
 use crate::Position;
-use crate::disk::{Disk, sync_directory};
+use crate::disk::Disk;
 use crate::format::{Stamp, put_position, put_stamp, take_position, take_stamp};
+use crate::platform::{private_file, sync_directory};
 use bytes::{Buf, BufMut};
 use crc32c::crc32c;
 use std::fs::File;
@@ -117,10 +118,8 @@ impl StateFile {
 
     /// Fills both slots, so that no record of an earlier run remains.
     fn create(&mut self, disk: &mut dyn Disk, state: &State) -> io::Result<()> {
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.write(true).create(true).truncate(false).open(&self.path)?;
+        // A simulated disk reads the bytes that it overwrites.
+        let file = private_file().read(true).write(true).create(true).truncate(false).open(&self.path)?;
         // If this write is torn, the older of the earlier records may remain, and must not count as the newest.
         self.sequence = State::read_numbered(&self.path).ok().flatten().map_or(0, |(sequence, _)| sequence + 1);
         disk.write(&file, 0, &state.encode(self.sequence).repeat(2))?;

@@ -17,23 +17,6 @@ pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The id of this boot of the machine, and the time from that boot until `started`.
-#[cfg(target_os = "linux")]
-pub(crate) fn boot_clock(started: tokio::time::Instant) -> Option<(u64, Duration)> {
-    use rustix::time::{ClockId, clock_gettime};
-    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let id = u128::from_str_radix(&id.trim().replace('-', ""), 16).ok()?;
-    // A time namespace shifts the clock, which makes it another one.
-    let offsets = std::fs::read("/proc/self/timens_offsets").unwrap_or_default();
-    let id = offsets.iter().fold(id as u64, |id, byte| id.wrapping_mul(31).wrapping_add((*byte).into()));
-    Some((id, Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?.checked_sub(started.elapsed())?))
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn boot_clock(_: tokio::time::Instant) -> Option<(u64, Duration)> {
-    None
-}
-
 pub(crate) fn unix_seconds() -> u64 {
     unix_milliseconds() / 1_000
 }
@@ -80,13 +63,6 @@ fn milliseconds(time: SystemTime) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn all_runs_on_one_boot_share_a_clock() {
-        let [first, second] = [(); 2].map(|()| boot_clock(tokio::time::Instant::now()).unwrap().0);
-        assert!(first == second && first != 0);
-    }
 
     #[test]
     fn a_wrong_clock_does_not_inflate_downtime() {

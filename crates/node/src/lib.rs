@@ -69,6 +69,7 @@ mod membership;
 mod neighbours;
 mod node;
 mod open_files;
+mod platform;
 mod problems;
 mod queues;
 mod revocation_client;

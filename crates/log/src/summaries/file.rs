@@ -6,7 +6,7 @@
 use super::blocks::Block;
 use crate::Position;
 use crate::format::{put_position, put_stamp, take_stamp};
-use crate::recovery::create_directory;
+use crate::platform::create_directory;
 use crate::segment::IndexEntry;
 use bytes::{Buf, BufMut, Bytes};
 use crc32c::crc32c;

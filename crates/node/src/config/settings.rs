@@ -297,7 +297,7 @@ impl Settings {
 
     /// The name that other brokers and clients receive: trimmed, printable and of limited length.
     pub(crate) fn display_name(&self) -> String {
-        let name = self.name.clone().filter(|name| !name.trim().is_empty()).unwrap_or_else(host_name);
+        let name = self.name.clone().filter(|name| !name.trim().is_empty()).unwrap_or_else(crate::platform::host_name);
         name.trim().chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).take(MAX_NAME_CHARS).collect()
     }
 }
@@ -318,16 +318,6 @@ fn blank(text: &str, is_unwanted: impl Fn(usize) -> bool) -> String {
     let kept =
         |(at, c): (usize, char)| if c != '\n' && is_unwanted(at) { " ".repeat(c.len_utf8()) } else { c.to_string() };
     text.char_indices().map(kept).collect()
-}
-
-#[cfg(unix)]
-fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-#[cfg(not(unix))]
-fn host_name() -> String {
-    std::env::var("COMPUTERNAME").unwrap_or_default()
 }
 
 #[cfg(test)]

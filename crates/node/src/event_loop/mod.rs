@@ -9,7 +9,7 @@ mod traffic;
 
 use crate::AccessRules;
 use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, KnownBroker, Traffic};
-use crate::clock::{boot_clock, latest_incarnation, unix_time};
+use crate::clock::{latest_incarnation, unix_time};
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::{Link, PastNeighbours};
 use crate::local::LocalBroker;
@@ -155,7 +155,7 @@ impl EventLoop {
         config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
         config.retained.is_wanted_only = context.local.settings.retained == crate::RetainedMessages::Wanted;
         config.run = Some(run);
-        config.boot_clock = boot_clock(started);
+        config.boot_clock = crate::platform::boot_clock(started);
         config.name = context.local.settings.display_name();
         broker.configure(config);
         broker.use_fan_out();

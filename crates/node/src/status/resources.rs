@@ -35,7 +35,7 @@ impl ResourceMeter {
         resources.start_time_seconds = self.start_time_seconds;
         resources.uptime_seconds = self.started.elapsed().as_secs();
         resources.connections_turned_away = enroute_session::descriptors::BUDGET.turned_away();
-        resources.cpu_time_us = cpu_time().and_then(|time| time.as_micros().try_into().ok());
+        resources.cpu_time_us = crate::platform::cpu_time().and_then(|time| time.as_micros().try_into().ok());
         resources.memory_bytes = fs::read("/proc/self/status").ok().and_then(|status| resident_bytes(&status));
         resources
     }
@@ -48,13 +48,6 @@ impl ResourceMeter {
         };
         spawn_blocking(measure).await.ok()?
     }
-}
-
-fn cpu_time() -> Option<Duration> {
-    #[cfg(any(target_os = "linux", target_os = "macos"))]
-    return rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok();
-    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
-    None
 }
 
 /// Parses Linux's `/proc/self/status`, which need not be UTF-8 because it contains the program's name.

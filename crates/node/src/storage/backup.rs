@@ -1,10 +1,12 @@
 //! Copies a data directory, whether or not a broker runs in it.
 
 use super::gaps::{self, Cause, PendingGap};
-use super::{LOG_DIRECTORY, STATE_FILE, copy_owner, copy_owner_to_all, from_log, log_files, start_error, summaries};
+use super::{LOG_DIRECTORY, STATE_FILE, copy_owner_to_all, from_log, log_files, start_error, summaries};
 use crate::NodeError;
+use crate::platform::{copy_owner, is_replaceable, make_private};
 use crate::storage::data_dir::{LOCK, create, failed, require_data_dir};
 use enroute_broker::Position;
+use enroute_log::platform::sync_directory;
 use serde::Serialize;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -12,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// Marks a copy that is not complete. The process that writes the copy holds a lock on this file.
 const INCOMPLETE: &str = "backup.incomplete";
+/// The root of an empty file system has this directory, which only root can read.
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// The result of [`backup`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -26,32 +30,29 @@ pub struct BackupReport {
 /// Copies a data directory to `target`, which must not exist or be empty. The broker may be running. It blocks.
 ///
 /// The backup has every durable event that was acknowledged before the call and that retention has not deleted. It is
-/// written to `TARGET.partial`, verified, and only then renamed. It includes the broker's private key.
+/// written to `TARGET.partial`, verified, and only then renamed. A mount point cannot be replaced, so it is written in
+/// place, and has the file `backup.incomplete` until the end. The backup includes the broker's private key.
 ///
 /// To restore it, start a broker with a copy of the backup as its data directory. That broker reports a gap for
 /// whatever the original stored after the backup.
 ///
 /// # Errors
-/// [`NodeError::DataDir`], or [`NodeError::Damaged`] if the log is damaged. `target` is then unchanged.
+/// [`NodeError::DataDir`], or [`NodeError::Damaged`] if the log is damaged. `target` then has no new files.
 pub fn backup(data_dir: impl AsRef<Path>, target: impl AsRef<Path>) -> Result<BackupReport, NodeError> {
     let source = data_dir.as_ref();
     refuse_incomplete(source)?;
     require_data_dir(source)?;
-    let target =
-        resolve_target(source, target.as_ref()).map_err(|error| failed("back up to", target.as_ref(), error))?;
-    let mut partial = target.clone().into_os_string();
-    partial.push(".partial");
-    let partial = PathBuf::from(partial);
-    let _lock = begin(&partial).map_err(|error| failed("create", &partial, error))?;
-    let result = copy(source, &partial).and_then(|report| {
-        finish(&partial, &target).map_err(|error| failed("create", &target, error))?;
-        Ok(report)
-    });
-    if result.is_err() {
-        // Whatever cannot be removed is still marked as incomplete.
-        let _ = remove_partial(&partial);
+    let target = target.as_ref();
+    let target = Target::resolve(source, target).map_err(|error| failed("back up to", target, error))?;
+    let marker = begin(&target.work).map_err(|error| failed("create", &target.work, error))?;
+    match copy(source, &target.work) {
+        Ok(report) => target.finish(marker).map(|()| report).map_err(|error| failed("create", &target.path, error)),
+        Err(error) => {
+            // Whatever cannot be removed is still marked as incomplete.
+            let _ = target.discard(marker);
+            Err(error)
+        }
     }
-    result
 }
 
 pub(super) fn refuse_incomplete(data_dir: &Path) -> Result<(), NodeError> {
@@ -62,60 +63,98 @@ pub(super) fn refuse_incomplete(data_dir: &Path) -> Result<(), NodeError> {
     Err(NodeError::Damaged { path: data_dir.to_owned(), reason })
 }
 
-/// The absolute path of an acceptable target.
-fn resolve_target(source: &Path, target: &Path) -> io::Result<PathBuf> {
-    let target = std::path::absolute(target)?;
-    let existing = target.ancestors().find(|path| path.exists()).unwrap_or(&target);
-    if existing.canonicalize()?.starts_with(source.canonicalize()?) {
-        return Err(io::Error::other("it is inside the data directory"));
-    }
-    if !target.exists() {
-        return Ok(target.components().collect());
-    }
-    if target.read_dir()?.next().is_some() {
-        return Err(io::Error::new(ErrorKind::AlreadyExists, "it is not empty; choose a new directory"));
-    }
-    target.canonicalize()
+/// The place of a backup.
+struct Target {
+    path: PathBuf,
+    /// The directory that is written. It equals `path` if that cannot be replaced.
+    work: PathBuf,
 }
 
-/// Creates the directory with its marker, in place of one that an interrupted backup has left.
-fn begin(partial: &Path) -> io::Result<File> {
+impl Target {
+    fn resolve(source: &Path, target: &Path) -> io::Result<Target> {
+        let mut path: PathBuf = std::path::absolute(target)?.components().collect();
+        let existing = path.ancestors().find(|path| path.exists()).unwrap_or(&path);
+        if existing.canonicalize()?.starts_with(source.canonicalize()?) {
+            return Err(io::Error::other("it is inside the data directory"));
+        }
+        if path.exists() {
+            let not_empty = || io::Error::new(ErrorKind::AlreadyExists, "it is not empty; choose a new directory");
+            if !is_replaceable(&path) {
+                let is_usable = path.join(INCOMPLETE).exists() || contents(&path)?.is_empty();
+                return if is_usable { Ok(Target { work: path.clone(), path }) } else { Err(not_empty()) };
+            }
+            if path.read_dir()?.next().is_some() {
+                return Err(not_empty());
+            }
+            path = path.canonicalize()?;
+        }
+        Ok(Target { work: path.with_added_extension("partial"), path })
+    }
+
+    fn finish(&self, marker: File) -> io::Result<()> {
+        let finished = remove_marker(&self.work, marker).and_then(|()| sync_directory(&self.work)).and_then(|()| {
+            if self.work == self.path {
+                return Ok(());
+            }
+            fs::rename(&self.work, &self.path)?;
+            self.path.parent().map_or(Ok(()), sync_directory)
+        });
+        if finished.is_err() {
+            let marker = File::create(self.work.join(INCOMPLETE));
+            let _ = marker.and_then(|marker| self.discard(marker));
+        }
+        finished
+    }
+
+    /// Removes the marker last, so that an interruption leaves nothing that looks complete.
+    fn discard(&self, marker: File) -> io::Result<()> {
+        clear(&self.work)?;
+        remove_marker(&self.work, marker)?;
+        if self.work == self.path { Ok(()) } else { fs::remove_dir(&self.work) }
+    }
+}
+
+/// Creates the directory with its marker, or empties one that an interrupted backup has left. Returns the locked marker.
+fn begin(work: &Path) -> io::Result<File> {
+    let path = work.join(INCOMPLETE);
     let lock = |file: File| match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another backup is writing to it")),
+        // A backup that has just finished has removed its marker.
+        Ok(()) if path.exists() => Ok(file),
+        Ok(()) | Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another backup is writing to it")),
         Err(fs::TryLockError::Error(error)) => Err(error),
     };
-    if let Ok(marker) = File::open(partial.join(INCOMPLETE)) {
-        let _marker = lock(marker)?;
-        remove_partial(partial)?;
+    if let Ok(marker) = File::open(&path) {
+        let marker = lock(marker)?;
+        make_private(work);
+        return clear(work).map(|()| marker);
     }
-    create(partial)?;
-    if partial.read_dir()?.next().is_some() {
+    create(work)?;
+    if !contents(work)?.is_empty() {
         return Err(io::Error::new(ErrorKind::AlreadyExists, "it exists and is not empty"));
     }
-    let marker = lock(File::create_new(partial.join(INCOMPLETE))?)?;
-    sync_directory(partial)?;
+    let marker = lock(File::create_new(&path)?)?;
+    make_private(work);
+    sync_directory(work)?;
     Ok(marker)
 }
 
-/// Removes the marker last, so that an interruption leaves nothing that looks complete.
-fn remove_partial(partial: &Path) -> io::Result<()> {
-    for entry in partial.read_dir()? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
-        } else if entry.file_name() != INCOMPLETE {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    fs::remove_dir_all(partial)
+/// The entries of a directory, except for the marker and what belongs to the file system.
+fn contents(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    let mut entries = dir.read_dir()?.collect::<io::Result<Vec<_>>>()?;
+    entries.retain(|entry| entry.file_name() != INCOMPLETE && entry.file_name() != LOST_AND_FOUND);
+    Ok(entries)
 }
 
-fn finish(partial: &Path, target: &Path) -> io::Result<()> {
-    fs::remove_file(partial.join(INCOMPLETE))?;
-    sync_directory(partial)?;
-    fs::rename(partial, target)?;
-    target.parent().map_or(Ok(()), sync_directory)
+fn clear(dir: &Path) -> io::Result<()> {
+    contents(dir)?.iter().try_for_each(|entry| match entry.file_type()?.is_dir() {
+        true => fs::remove_dir_all(entry.path()),
+        false => fs::remove_file(entry.path()),
+    })
+}
+
+/// Closes the marker too, because Windows may keep a removed file in its directory while it is open.
+fn remove_marker(work: &Path, _marker: File) -> io::Result<()> {
+    fs::remove_file(work.join(INCOMPLETE))
 }
 
 fn copy(source: &Path, target: &Path) -> Result<BackupReport, NodeError> {
@@ -149,8 +188,7 @@ fn copy_log(source: &Path, target: &Path) -> Result<BackupReport, NodeError> {
 fn copy_directory(source: &Path, target: &Path, is_skipped: &dyn Fn(&str) -> bool) -> Result<(), NodeError> {
     let entries = source.read_dir().and_then(Iterator::collect::<io::Result<Vec<_>>>);
     for entry in entries.map_err(|error| failed("read", source, error))? {
-        // A data directory that is a mount point has a `lost+found`, which only root can read.
-        if entry.file_name().to_str().is_some_and(|name| is_skipped(name) || name == "lost+found") {
+        if entry.file_name().to_str().is_some_and(|name| is_skipped(name) || name == LOST_AND_FOUND) {
             continue;
         }
         let (from, to) = (entry.path(), target.join(entry.file_name()));
@@ -179,9 +217,4 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     io::copy(&mut input, &mut output)?;
     copy_owner(from, to);
     output.sync_all()
-}
-
-/// Windows cannot open a directory, and orders such changes by itself.
-fn sync_directory(dir: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(dir)?.sync_all() } else { Ok(()) }
 }

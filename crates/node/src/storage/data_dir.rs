@@ -12,8 +12,10 @@
 
 use crate::NodeError;
 use crate::clock::{latest_incarnation, unix_milliseconds};
+use crate::platform::{is_accessible_to_others, make_private};
+use enroute_log::platform::{create_directory, private_file, sync_directory};
 use libp2p::identity::Keypair;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -157,11 +159,7 @@ fn refuse_replica(path: &Path) -> Result<(), NodeError> {
 
 /// Opens the lock file. Other users may not even read it, because read access is enough to lock it.
 fn open_lock(file: &Path) -> io::Result<Option<File>> {
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(false).write(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let lock = match options.open(file) {
+    let lock = match private_file().create(true).truncate(false).write(true).open(file) {
         // A lock file from an earlier run can still be locked without writing.
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {
             return File::open(file).map(Some).or_else(|error| match error.kind() {
@@ -171,11 +169,8 @@ fn open_lock(file: &Path) -> io::Result<Option<File>> {
         }
         lock => lock?,
     };
-    #[cfg(unix)]
-    {
-        // Earlier releases left the file readable by others. Only its owner can change that, so a failure is ignored.
-        let _ = lock.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600));
-    }
+    // Earlier releases left the file readable by others.
+    make_private(file);
     Ok(Some(lock))
 }
 
@@ -186,15 +181,9 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::create_dir_all(parent)?;
-    let mut builder = DirBuilder::new();
-    // Another process may have created it meanwhile.
-    builder.recursive(true);
-    #[cfg(unix)]
-    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(path)?;
+    create_directory(path)?;
     // Sync the new directory entry. If the parent is unreadable, the directory is still usable.
-    #[cfg(unix)]
-    let _ = File::open(parent).and_then(|parent| parent.sync_all());
+    let _ = sync_directory(parent);
     Ok(())
 }
 
@@ -205,7 +194,9 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 pub fn read_keypair(data_dir: &Path) -> Result<Option<Keypair>, NodeError> {
     let path = Some(data_dir.join(REPLICA).join(KEY)).filter(|it| it.exists()).unwrap_or_else(|| data_dir.join(KEY));
     let Some(bytes) = read(&path, MAX_FILE_BYTES)? else { return Ok(None) };
-    warn_if_accessible_to_others(&path);
+    if is_accessible_to_others(&path) {
+        tracing::warn!(path = %path.display(), "the key file is accessible to other users; run `chmod 600` on it");
+    }
     // For an empty file, the decoder's error misleadingly names another key type.
     match Keypair::from_protobuf_encoding(&bytes) {
         Ok(keypair) => Ok(Some(keypair)),
@@ -224,19 +215,13 @@ pub(crate) fn replace(data_dir: &Path, name: &str, content: &[u8]) -> Result<(),
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
             _ => {}
         }
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut out = options.open(&new)?;
+        let mut out = private_file().write(true).create_new(true).open(&new)?;
         out.write_all(content)?;
         out.sync_all()?;
-        fs::rename(&new, &file)?;
-        #[cfg(unix)]
-        File::open(data_dir)?.sync_all()?;
-        Ok(())
+        fs::rename(&new, &file)
     };
-    write().map_err(|source| failed("write", &file, source))
+    write().map_err(|source| failed("write", &file, source))?;
+    sync_directory(data_dir).map_err(|source| failed("sync", data_dir, source))
 }
 
 /// Reads a whole file. Returns `None` if it does not exist.
@@ -255,19 +240,6 @@ fn read(path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>, NodeError> {
     file.take(max_bytes).read_to_end(&mut bytes).map_err(|source| failed("read", path, source))?;
     Ok(Some(bytes))
 }
-
-#[cfg(unix)]
-fn warn_if_accessible_to_others(path: &Path) {
-    use std::os::unix::fs::PermissionsExt;
-    if let Ok(metadata) = fs::metadata(path)
-        && metadata.permissions().mode() & 0o077 != 0
-    {
-        tracing::warn!(path = %path.display(), "the key file is accessible to other users; run `chmod 600` on it");
-    }
-}
-
-#[cfg(not(unix))]
-fn warn_if_accessible_to_others(_path: &Path) {}
 
 pub(crate) fn failed(action: &'static str, path: &Path, source: io::Error) -> NodeError {
     NodeError::DataDir { action, path: path.to_owned(), source }

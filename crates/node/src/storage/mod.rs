@@ -29,6 +29,7 @@ pub use repair::{LogDamage, LogReport, LostRange, check_log, repair_log};
 
 use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::clock::downtime_since;
+use crate::platform::copy_owner;
 use crate::problems::Problems;
 use crate::tasks::Tasks;
 use crate::{DataDir, NodeError, Settings};
@@ -265,19 +266,6 @@ fn start_error(error: Error, data_dir: &Path) -> NodeError {
     );
     NodeError::Damaged { path, reason }
 }
-
-/// Gives a file the owner of another, so that a tool run by root leaves files that the broker's user can write.
-#[cfg(unix)]
-fn copy_owner(from: &Path, to: &Path) {
-    use std::os::unix::fs::{MetadataExt, lchown};
-    if let Ok(owner) = from.metadata() {
-        // Only root may do this, and other users do not need to.
-        let _ = lchown(to, Some(owner.uid()), Some(owner.gid()));
-    }
-}
-
-#[cfg(not(unix))]
-fn copy_owner(_: &Path, _: &Path) {}
 
 /// Applies [`copy_owner`] to a file, or to a directory and the files directly in it.
 fn copy_owner_to_all(from: &Path, to: &Path) {

@@ -4,6 +4,7 @@
 
 use super::LOG_DIRECTORY;
 use super::retention::Limits;
+use crate::platform::disk_usage;
 use enroute_log::Log;
 use enroute_session::DiskUsage;
 use std::path::Path;
@@ -44,19 +45,7 @@ impl Space {
 }
 
 /// The size and the free space of the log's file system.
-#[cfg(unix)]
 pub fn file_system(data_dir: &Path) -> Option<DiskUsage> {
-    use rustix::fs::statvfs;
     // The log's directory can be on another file system. It does not exist until the broker stores something.
-    let file_system = statvfs(data_dir.join(LOG_DIRECTORY)).or_else(|_| statvfs(data_dir)).ok()?;
-    let mut usage = DiskUsage::default();
-    usage.available_bytes = file_system.f_bavail.saturating_mul(file_system.f_frsize);
-    usage.size_bytes = file_system.f_blocks.saturating_mul(file_system.f_frsize);
-    Some(usage)
-}
-
-/// This system does not tell.
-#[cfg(not(unix))]
-pub fn file_system(_: &Path) -> Option<DiskUsage> {
-    None
+    disk_usage(&data_dir.join(LOG_DIRECTORY)).or_else(|| disk_usage(data_dir))
 }

@@ -1,6 +1,7 @@
 //! The use of a broker's log. Bookkeeping alone reserves no space, and needs no writable disk.
 
 use super::{entry_of, from_log};
+use crate::platform::is_writable;
 use enroute_broker::{LOG_FORMAT, Position, Recovered};
 use enroute_log::{Error, LogFiles};
 use std::io::ErrorKind;
@@ -55,17 +56,4 @@ impl Usage {
 
 fn is_denied(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied)
-}
-
-#[cfg(unix)]
-fn is_writable(dir: &Path) -> bool {
-    use rustix::fs::{Access, AtFlags, CWD, accessat};
-    use rustix::io::Errno;
-    !matches!(accessat(CWD, dir, Access::WRITE_OK, AtFlags::EACCESS), Err(Errno::ROFS | Errno::ACCESS))
-}
-
-/// This system does not tell.
-#[cfg(not(unix))]
-fn is_writable(_: &Path) -> bool {
-    true
 }

@@ -5,6 +5,7 @@ use super::directory::{IDENTITY, Identity, KEY, ROOT};
 use super::state::{MANIFEST, STATE, log_files};
 use super::{Directory, Disk, RaftLog};
 use crate::Error;
+use enroute_log::platform::is_mount_point;
 use enroute_node::BackupReport;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ pub fn backup(data_dir: &Path, target: &Path) -> Result<BackupReport, Error> {
     let disk = Disk::real();
     Identity::read(&data_dir.join(ROOT))?.require_settled(data_dir)?;
     let work = working_directory(data_dir, target)?;
-    let _lock = Directory::lock(disk.clone(), &work)?;
+    let lock = Directory::lock(disk.clone(), &work)?;
     fs::write(work.join(INCOMPLETE), "").map_err(Error::io("write to", &work))?;
     let copy = work.join("copy");
     let mut detached = detached_copy(&disk, data_dir, &copy);
@@ -37,7 +38,10 @@ pub fn backup(data_dir: &Path, target: &Path) -> Result<BackupReport, Error> {
         Ok(enroute_node::backup(&copy, target)?)
     });
     // The marker goes last, so that the next backup recognizes what an interruption leaves.
-    let removed = disk.remove(&copy).and_then(|()| disk.remove(&work));
+    let removed = disk.remove(&copy);
+    // Windows may not remove a directory while a file in it is open.
+    drop(lock);
+    let removed = removed.and_then(|()| disk.remove(&work));
     report.and_then(|report| removed.map(|()| report)).map_err(|mut error| {
         if let Error::Damaged { path, .. } | Error::Directory { path, .. } = &mut error
             && let Ok(inner) = path.strip_prefix(&copy)
@@ -54,6 +58,10 @@ fn working_directory(data_dir: &Path, target: &Path) -> Result<PathBuf, Error> {
     let target: PathBuf = std::path::absolute(target).map_err(Error::io("back up to", target))?.components().collect();
     if resolve(target.ancestors().find(|path| path.exists()).unwrap_or(&target))?.starts_with(resolve(data_dir)?) {
         return Err(Error::refused(&target, "it is inside the data directory", "choose another directory"));
+    }
+    if is_mount_point(&target) {
+        let reason = "it is a mount point, and a replica's backup needs a working directory beside its target";
+        return Err(Error::refused(&target, reason, "choose a new directory inside it"));
     }
     let work = target.with_added_extension("replica");
     let has_files = |path: &Path| path.read_dir().is_ok_and(|mut files| files.next().is_some());

@@ -6,8 +6,9 @@ use super::test_disk::Simulation;
 use crate::Error;
 #[cfg(test)]
 use enroute_log::RealDisk;
+use enroute_log::platform;
 use enroute_log::{Disk as _, Log};
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -108,10 +109,7 @@ impl Disk {
             return Ok(());
         }
         self.create_dir(parent(path))?;
-        let mut builder = DirBuilder::new();
-        #[cfg(unix)]
-        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.recursive(true).create(path).and_then(|()| self.sync_parent(path)).map_err(Error::io("create", path))
+        platform::create_directory(path).and_then(|()| self.sync_parent(path)).map_err(Error::io("create", path))
     }
 
     /// Replaces a file atomically: a crash leaves either the old or the new content.
@@ -150,8 +148,7 @@ impl Disk {
         if let Some(simulation) = &self.simulation {
             return simulation.step();
         }
-        // Windows cannot open a directory, and orders such changes by itself.
-        if cfg!(unix) { File::open(parent(path))?.sync_all() } else { Ok(()) }
+        platform::sync_directory(parent(path))
     }
 }
 
@@ -178,10 +175,8 @@ impl enroute_log::Disk for Disk {
 
 /// Options that open or create a file that only its owner can access.
 pub(super) fn private_file() -> OpenOptions {
-    let mut options = File::options();
+    let mut options = platform::private_file();
     options.read(true).write(true).create(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options
 }
 

@@ -5,11 +5,11 @@
 
 use super::disk::Limits;
 use super::{Disk, Monitor};
+use enroute_log::{Disk as _, RealDisk};
 use enroute_testkit::{Random, TempDir};
 use parking_lot::Mutex;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,25 +173,26 @@ impl Simulation {
         if state.is_off { Err(io::Error::other("the power has failed")) } else { Ok(()) }
     }
 
-    pub(super) fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&self, mut file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (mut state, metadata, end) = (self.state.lock(), file.metadata()?, offset + bytes.len() as u64);
         if state.is_full && end > metadata.len() {
             return Err(ErrorKind::StorageFull.into());
         }
-        // The log opens its state file only for writing.
-        let readable = File::open(format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)))?;
+        let inode = inode(file)?;
         for offset in (offset / SECTOR_BYTES * SECTOR_BYTES..end).step_by(SECTOR_BYTES as usize) {
-            let mut bytes = vec![0; SECTOR_BYTES as usize];
-            readable.read_at(&mut bytes, offset)?;
-            state.unsynced.push(Sector { inode: metadata.ino(), offset, bytes });
+            let mut bytes = Vec::new();
+            file.seek(SeekFrom::Start(offset))?;
+            file.take(SECTOR_BYTES).read_to_end(&mut bytes)?;
+            bytes.resize(SECTOR_BYTES as usize, 0);
+            state.unsynced.push(Sector { inode, offset, bytes });
         }
-        file.write_all_at(bytes, offset)?;
+        RealDisk.write(file, offset, bytes)?;
         drop(state);
         self.step()
     }
 
     pub(super) fn sync(&self, file: &File) -> io::Result<()> {
-        let (mut state, inode) = (self.state.lock(), file.metadata()?.ino());
+        let (mut state, inode) = (self.state.lock(), inode(file)?);
         state.unsynced.retain(|sector| sector.inode != inode);
         state.syncs += 1;
         drop(state);
@@ -217,7 +218,7 @@ impl State {
                 self.copy(&path, &target);
                 continue;
             }
-            let (mut bytes, inode) = (fs::read(&path).unwrap(), path.metadata().unwrap().ino());
+            let (mut bytes, inode) = (fs::read(&path).unwrap(), inode(&File::open(&path).unwrap()).unwrap());
             // A file loses all, some or few of its unsynced sectors.
             let odds = *self.random.pick(&[1, 2, 8]);
             for sector in self.unsynced.iter().rev().filter(|sector| sector.inode == inode) {
@@ -230,6 +231,14 @@ impl State {
             fs::write(target, bytes).unwrap();
         }
     }
+}
+
+/// The number that identifies a file, also after it has been renamed.
+fn inode(file: &File) -> io::Result<u64> {
+    #[cfg(unix)]
+    return Ok(std::os::unix::fs::MetadataExt::ino(&file.metadata()?));
+    #[cfg(windows)]
+    return Ok(winapi_util::file::information(file)?.file_index());
 }
 
 /// The files and directories in a directory, by name.

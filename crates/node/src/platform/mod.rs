@@ -1,0 +1,48 @@
+//! The system calls that differ between operating systems. Those for files are in `enroute_log::platform`.
+
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+use std::time::Duration;
+#[cfg(unix)]
+pub(crate) use unix::*;
+#[cfg(windows)]
+pub(crate) use windows::*;
+
+/// The id of this boot of the machine, and the time from that boot until `started`.
+#[cfg(target_os = "linux")]
+pub(crate) fn boot_clock(started: tokio::time::Instant) -> Option<(u64, Duration)> {
+    use rustix::time::{ClockId, clock_gettime};
+    let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let id = u128::from_str_radix(&id.trim().replace('-', ""), 16).ok()?;
+    // A time namespace shifts the clock, which makes it another one.
+    let offsets = std::fs::read("/proc/self/timens_offsets").unwrap_or_default();
+    let id = offsets.iter().fold(id as u64, |id, byte| id.wrapping_mul(31).wrapping_add((*byte).into()));
+    Some((id, Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?.checked_sub(started.elapsed())?))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn boot_clock(_: tokio::time::Instant) -> Option<(u64, Duration)> {
+    None
+}
+
+/// The CPU time of this process.
+pub(crate) fn cpu_time() -> Option<Duration> {
+    #[cfg(any(target_os = "linux", target_os = "macos"))]
+    return rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().ok();
+    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
+    None
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_runs_on_one_boot_share_a_clock() {
+        let [first, second] = [(); 2].map(|()| boot_clock(tokio::time::Instant::now()).unwrap().0);
+        assert!(first == second && first != 0);
+    }
+}
