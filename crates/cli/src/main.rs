@@ -16,6 +16,7 @@ mod input;
 mod logging;
 mod memory;
 mod output;
+mod platform;
 #[cfg(all(test, feature = "gateway"))]
 mod reference;
 mod runtime;

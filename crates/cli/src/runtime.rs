@@ -1,6 +1,7 @@
 //! The async runtimes and signal handling of commands.
 
 use crate::failure::{Context, Failure};
+use crate::platform::{HangupSignal, StopSignals};
 use std::future::Future;
 use std::io::{IsTerminal, stdin};
 use std::pin::{Pin, pin};
@@ -28,25 +29,13 @@ fn run(
     result
 }
 
-/// Receives ctrl-C, and SIGTERM on Unix. Once this has been created, these signals no longer kill the process.
-pub(crate) struct Interrupts {
-    #[cfg(unix)]
-    signals: [tokio::signal::unix::Signal; 2],
-}
+/// Receives the requests to stop, such as ctrl-C. Once this has been created, they no longer kill the process.
+pub(crate) struct Interrupts(StopSignals);
 
 impl Interrupts {
     /// Call this inside a runtime, before starting work that needs a graceful shutdown.
     pub(crate) fn new() -> Result<Interrupts, Failure> {
-        #[cfg(unix)]
-        {
-            use tokio::signal::unix::{SignalKind, signal};
-            let failed = |error| Failure::new("cannot handle signals").because(&error);
-            let interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-            let terminate = signal(SignalKind::terminate()).map_err(failed)?;
-            Ok(Interrupts { signals: [interrupt, terminate] })
-        }
-        #[cfg(not(unix))]
-        Ok(Interrupts {})
+        StopSignals::new().map(Interrupts).map_err(|error| Failure::new("cannot handle signals").because(&error))
     }
 
     /// Runs `work`, and cancels it with [`Failure::Interrupted`] if a signal arrives.
@@ -61,21 +50,8 @@ impl Interrupts {
     }
 
     /// Waits for the next signal. Cancel safe.
-    #[cfg(unix)]
     pub(crate) async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.signals;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    }
-
-    /// Waits for the next signal.
-    #[cfg(not(unix))]
-    pub(crate) async fn next(&mut self) {
-        if tokio::signal::ctrl_c().await.is_err() {
-            std::future::pending().await
-        }
+        self.0.next().await;
     }
 }
 
@@ -83,26 +59,17 @@ impl Interrupts {
 pub(crate) struct Hangups {
     /// Whether standard input was a terminal at the start.
     had_terminal: bool,
-    #[cfg(unix)]
-    signal: Option<tokio::signal::unix::Signal>,
+    signal: HangupSignal,
 }
 
 impl Hangups {
     pub(crate) fn new() -> Hangups {
-        Hangups {
-            had_terminal: stdin().is_terminal(),
-            #[cfg(unix)]
-            signal: tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()).ok(),
-        }
+        Hangups { had_terminal: stdin().is_terminal(), signal: HangupSignal::new() }
     }
 
     /// Waits for the next SIGHUP. Returns `false` if it was caused by the terminal closing.
     pub(crate) async fn next(&mut self) -> bool {
-        #[cfg(unix)]
-        if let Some(signal) = &mut self.signal {
-            signal.recv().await;
-            return !self.had_terminal || stdin().is_terminal();
-        }
-        std::future::pending().await
+        self.signal.next().await;
+        !self.had_terminal || stdin().is_terminal()
     }
 }

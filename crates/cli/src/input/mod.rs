@@ -44,7 +44,7 @@ impl Source {
     pub(crate) fn open(path: Option<&Path>) -> Result<Source, Failure> {
         let (file, name) = match path {
             Some(path) if path != Path::new("-") => (File::open(path), path.display().to_string()),
-            _ => (standard_input(), "standard input".to_owned()),
+            _ => (crate::platform::standard_input(), "standard input".to_owned()),
         };
         let mut file = file.map_err(|error| {
             let failure = Failure::new(format!("cannot open {name}")).because(&error);
@@ -78,18 +78,6 @@ impl Source {
             reader = Box::new(Gunzip::new(BufReader::new(whole)));
         }
     }
-}
-
-#[cfg(unix)]
-fn standard_input() -> io::Result<File> {
-    use std::os::fd::AsFd;
-    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
-}
-
-#[cfg(windows)]
-fn standard_input() -> io::Result<File> {
-    use std::os::windows::io::AsHandle;
-    Ok(io::stdin().as_handle().try_clone_to_owned()?.into())
 }
 
 /// Reads until `enough` accepts the prefix. Returns the prefix, and a reader for the whole input including it.

@@ -8,9 +8,10 @@ mod printer;
 mod progress;
 mod queue;
 
+pub(crate) use crate::platform::reader_gone;
 pub(crate) use event::{EventFormat, EventLine};
 pub(crate) use messages::{finish, tell};
-pub(crate) use printer::{Printer, reader_gone};
+pub(crate) use printer::Printer;
 pub(crate) use progress::Progress;
 
 use crate::failure::Failure;

@@ -72,27 +72,3 @@ fn write(queue: &Queue) {
         }
     }
 }
-
-/// Resolves when the reader of standard output has exited, as `head` does. An idle program would otherwise notice that
-/// only at its next write. Never resolves for a file.
-#[cfg(unix)]
-pub(crate) async fn reader_gone() {
-    use std::os::fd::AsFd;
-    use tokio::io::Interest;
-    use tokio::net::unix::pipe::Sender;
-
-    // The unchecked constructor accepts any descriptor and leaves its blocking mode alone. Nothing is written through
-    // it.
-    let stdout = io::stdout().as_fd().try_clone_to_owned();
-    if let Ok(stdout) = stdout.and_then(Sender::from_owned_fd_unchecked)
-        && stdout.ready(Interest::ERROR).await.is_ok()
-    {
-        return;
-    }
-    std::future::pending().await
-}
-
-#[cfg(not(unix))]
-pub(crate) async fn reader_gone() {
-    std::future::pending().await
-}

@@ -315,7 +315,7 @@ mod tests {
     /// first `head` bytes.
     fn read(text: &str, delimiter: u8, head: usize) -> Result<(Vec<String>, Vec<String>), String> {
         let reader = |text: &str| -> Reader { Box::new(Cursor::new(text.as_bytes().to_vec())) };
-        let mut source = Source::open(Some(Path::new("/dev/null"))).unwrap();
+        let mut source = Source::open(Some(Path::new(if cfg!(windows) { "NUL" } else { "/dev/null" }))).unwrap();
         let table = Table::begin(&mut source, text.as_bytes()[..head].to_vec(), reader(text), delimiter, None);
         let mut table = table.map_err(|failure| format!("{failure:?}"))?;
         let (mut objects, mut warnings) = (Vec::new(), Vec::new());

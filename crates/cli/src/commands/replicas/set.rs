@@ -3,6 +3,7 @@
 use crate::commands::config::{Configuration, socket_address};
 use crate::failure::{Context, Failure};
 use crate::output::{print, tell};
+use crate::platform::{is_public, make_output_private};
 use crate::runtime::{Interrupts, current_thread};
 use enroute_broker::ClientIds;
 use enroute_client::ReplicaSetStatus;
@@ -23,7 +24,6 @@ pub(super) fn create(addresses: &[String], from: Option<&Path>) -> Result<(), Fa
         Some(data_dir) => SetFile::convert(addresses, data_dir).context("cannot convert the broker")?,
         None => SetFile::new(addresses).map_err(|error| Failure::usage(error.to_string()))?,
     };
-    #[cfg(unix)]
     if let Err(error) = make_output_private() {
         tell(format_args!("warning: cannot make the output private: {error}"));
     }
@@ -39,21 +39,8 @@ pub(super) fn create(addresses: &[String], from: Option<&Path>) -> Result<(), Fa
     Ok(())
 }
 
-/// A shell creates the target of `>` readable by everybody.
-#[cfg(unix)]
-fn make_output_private() -> io::Result<()> {
-    use std::os::{fd::AsFd, unix::fs::PermissionsExt};
-    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    if output.metadata()?.is_file() {
-        output.set_permissions(std::fs::Permissions::from_mode(0o600))?;
-    }
-    Ok(())
-}
-
-#[cfg(unix)]
 fn warn_if_public(file: &Path) {
-    use std::os::unix::fs::PermissionsExt;
-    if file.metadata().is_ok_and(|metadata| metadata.permissions().mode() & 0o007 != 0) {
+    if is_public(file) {
         let file = file.display();
         tell(format_args!("warning: every user can read the private key in {file}: run `chmod o-rwx {file}`"));
     }
@@ -122,7 +109,6 @@ pub(crate) fn read_and_check(configuration: &Configuration) -> Result<SetFile, F
     let refuse = |what: String, hint: &str| Err(Failure::new(what).hint(hint));
     let file = replicas.file.as_deref().unwrap_or(Path::new(""));
     let set = read(file)?;
-    #[cfg(unix)]
     warn_if_public(file);
     if node.data_dir.is_none() {
         return refuse("a replica needs a data directory".into(), "pass --data-dir DIR or set `data_dir`");

@@ -4,6 +4,7 @@ use super::acks::Acks;
 use super::source::ended;
 use crate::failure::{Context, Failure};
 use crate::output::{EventFormat, EventLine, tell};
+use crate::platform;
 use crate::table::counted;
 use enroute_client::EventId;
 use enroute_client::consumer::{Consumer, Message};
@@ -187,8 +188,8 @@ async fn execute(program: &str, input: String, time_limit: Option<TimeLimit>) ->
         Ok((status, _)) if status.success() => Outcome::Succeeded,
         Ok((status, errors)) => {
             let reason = last_line(&errors).unwrap_or_else(|| status.to_string());
-            // These are the shell's codes for "not executable" and "not found".
-            if matches!(status.code(), Some(126 | 127)) { Outcome::NotRun(reason) } else { Outcome::Failed(reason) }
+            let has_not_run = status.code().is_some_and(|code| platform::NOT_RUN_CODES.contains(&code));
+            if has_not_run { Outcome::NotRun(reason) } else { Outcome::Failed(reason) }
         }
         Err(error) => Outcome::NotRun(format!("cannot start a shell: {error}")),
     }
@@ -235,17 +236,17 @@ pub(super) async fn run(program: &str, input: String) -> std::io::Result<Output>
 
 /// The program gets its own process group, so that ctrl-C lets it finish and a timeout reaches its children.
 fn shell(program: &str) -> Command {
-    let mut command = Command::new("sh");
-    command.args(["-c", program]).stdin(Stdio::piped()).process_group(0).kill_on_drop(true);
+    let mut command = platform::shell(program);
+    command.stdin(Stdio::piped()).kill_on_drop(true);
     command
 }
 
-/// Kills a program's process group when dropped.
-struct ProcessGroup(Option<rustix::process::Pid>);
+/// Kills a program and its children when dropped.
+struct ProcessGroup(Option<u32>);
 
 impl ProcessGroup {
     fn of(leader: &Child) -> ProcessGroup {
-        ProcessGroup(leader.id().and_then(|id| rustix::process::Pid::from_raw(id.try_into().ok()?)))
+        ProcessGroup(leader.id())
     }
 
     /// The program has finished, so its background processes may stay.
@@ -256,9 +257,8 @@ impl ProcessGroup {
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // This fails only if the group has already ended.
-            let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
+        if let Some(leader) = self.0 {
+            platform::kill_group(leader);
         }
     }
 }
