@@ -12,7 +12,6 @@ use enroute_wire::{
     Claim, ControlFrame, FrameReader, Traffic, encode_message_in, mac_input, seal_link_state, seal_scope,
 };
 use hmac::{Hmac, KeyInit, Mac};
-use rustix::time::{ClockId, clock_gettime};
 use sha2::Sha256;
 use std::hint::black_box;
 use std::sync::Arc;
@@ -42,9 +41,17 @@ fn main() -> Result<(), Failure> {
 }
 
 /// The CPU time of this thread, which other programs barely affect.
+#[cfg(unix)]
 fn cpu_time() -> Duration {
+    use rustix::time::{ClockId, clock_gettime};
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+/// The wall clock stands in for it.
+#[cfg(not(unix))]
+fn cpu_time() -> Duration {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 fn key(number: u16) -> SigningKey {

@@ -44,7 +44,8 @@ impl Clock {
     }
 }
 
-#[cfg(test)]
+// Only Linux has `LD_PRELOAD`.
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
     use std::process::Command;

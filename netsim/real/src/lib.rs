@@ -15,8 +15,8 @@
 //! - Link traffic is taken from the brokers' status, which is polled before each fault and during convergence.
 //! - Leaf brokers outside a fleet scenario, and steps that inspect brokers or reorder messages, are refused by name.
 //!
-//! [`Network`] and [`Proxy`] can also be used without a scenario. [`replicas`] is a separate run, for a replica set.
-//! `netsim real ordinary` is another, with leaves and every kind of reader.
+//! Running brokers needs Unix. [`Network`] and [`Proxy`] can also be used without a scenario. [`replicas`] is a separate
+//! run, for a replica set. `netsim real ordinary` is another, with leaves and every kind of reader.
 
 mod client;
 mod clock;
@@ -30,6 +30,7 @@ mod network;
 mod oracle;
 #[doc(hidden)]
 pub mod ordinary;
+mod platform;
 mod preload;
 mod process;
 mod proxy;

@@ -5,11 +5,9 @@ use enroute_netsim::fleet::Plan;
 use enroute_real::replicas::{Chaos, ChaosReport, is_network_private};
 use enroute_real::{RealError, Settings, Trial, beside, fleet, ordinary, run};
 use std::io::Write;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Set when this program has started itself again in a new network namespace.
 const UNSHARED: &str = "NETSIM_REAL_UNSHARED";
@@ -135,13 +133,7 @@ fn render(report: &(impl ToString + serde::Serialize), json: bool) -> String {
 
 async fn replicas(arguments: ReplicaArguments) -> Result<ChaosReport, RealError> {
     if !is_network_private() && std::env::var_os(UNSHARED).is_none() {
-        let mut unshare = std::process::Command::new("unshare");
-        unshare.arg("--net").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(UNSHARED, "1");
-        let error = match rustix::process::geteuid().is_root() {
-            true => format!("cannot run `unshare` to create a network namespace: {}", unshare.exec()),
-            false => "this run creates network namespaces, which needs root".to_owned(),
-        };
-        return Err(std::io::Error::other(error).into());
+        return Err(std::io::Error::other(restart_in_namespace()?).into());
     }
     let (program, duration) = (program(arguments.enroute)?, Duration::from_mins(arguments.minutes.into()));
     in_folder(arguments.keep, async |folder| Ok(Chaos::new(program, folder, arguments.seed, duration).run().await?))
@@ -167,17 +159,46 @@ async fn in_folder<T>(
     let passing = std::env::temp_dir().join(format!("netsim-real-{}", std::process::id()));
     let folder = keep.clone().unwrap_or_else(|| passing.clone());
     // Install the handlers before anything runs, so that neither signal skips the cleanup.
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let interrupted = || Err(std::io::Error::from(std::io::ErrorKind::Interrupted).into());
+    let interrupted = stop_signal()?;
     // Dropping the unfinished run kills the brokers and deletes their namespaces.
     let report = tokio::select! {
         report = run(folder) => report,
-        _ = interrupt.recv() => interrupted(),
-        _ = terminate.recv() => interrupted(),
+        () = interrupted => Err(std::io::Error::from(std::io::ErrorKind::Interrupted).into()),
     };
     if keep.is_none() {
         // The directory may not exist yet.
         let _ = std::fs::remove_dir_all(passing);
     }
     report
+}
+
+/// Replaces this process with the same command in a new network namespace. Returns the reason if it cannot.
+#[cfg(unix)]
+fn restart_in_namespace() -> std::io::Result<String> {
+    use std::os::unix::process::CommandExt;
+    let mut unshare = std::process::Command::new("unshare");
+    unshare.arg("--net").arg(std::env::current_exe()?).args(std::env::args_os().skip(1)).env(UNSHARED, "1");
+    Ok(match rustix::process::geteuid().is_root() {
+        true => format!("cannot run `unshare` to create a network namespace: {}", unshare.exec()),
+        false => "this run creates network namespaces, which needs root".to_owned(),
+    })
+}
+
+#[cfg(not(unix))]
+fn restart_in_namespace() -> std::io::Result<String> {
+    Ok("this run creates network namespaces, which needs Linux".to_owned())
+}
+
+#[cfg(unix)]
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    Ok(async move {
+        tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {} }
+    })
+}
+
+#[cfg(not(unix))]
+fn stop_signal() -> std::io::Result<std::future::Pending<()>> {
+    Err(std::io::Error::other("running real brokers needs Unix; use `netsim run`"))
 }

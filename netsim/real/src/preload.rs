@@ -1,7 +1,6 @@
 //! Small C libraries that intercept a process's calls to the C library, and the numbers that control them.
 
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -22,6 +21,6 @@ pub(crate) fn compile(folder: &Path, name: &str, code: &str) -> io::Result<PathB
 
 /// Writes a number in place, because a process may have mapped the file.
 pub(crate) fn set(path: &Path, number: i64) -> io::Result<()> {
-    let file = std::fs::File::options().create(true).truncate(false).write(true).open(path)?;
-    file.write_all_at(&number.to_ne_bytes(), 0)
+    let mut file = std::fs::File::options().create(true).truncate(false).write(true).open(path)?;
+    file.write_all(&number.to_ne_bytes())
 }

@@ -3,8 +3,8 @@
 use crate::RealError;
 use crate::clock::Clock;
 use crate::log::{Log, Reader};
+use crate::platform::{Signal, fill_disk, signal};
 use enroute_client::{Builder, Client};
-use rustix::process::{Pid, Signal, kill_process};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -112,7 +112,7 @@ impl Process {
 
     /// Stops the broker cleanly and waits until it has exited.
     pub(crate) async fn stop(mut self) -> io::Result<()> {
-        signal(&self.child, Signal::TERM)?;
+        signal(&self.child, Signal::Terminate)?;
         match timeout(START_TIMEOUT, self.child.wait()).await?? {
             status if status.success() => Ok(()),
             status => {
@@ -123,22 +123,12 @@ impl Process {
 
     /// Stops or resumes the process.
     pub(crate) fn freeze(&self, frozen: bool) -> io::Result<()> {
-        signal(&self.child, if frozen { Signal::STOP } else { Signal::CONT })
+        signal(&self.child, if frozen { Signal::Stop } else { Signal::Continue })
     }
 
     /// Makes the disk full, or frees it. Pipes and sockets are unaffected.
     pub(crate) fn fill_disk(&self, full: bool) -> io::Result<()> {
-        #[cfg(target_os = "linux")]
-        {
-            use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
-            // The broker has inherited this process's hard limit.
-            let maximum = getrlimit(Resource::Fsize).maximum;
-            let current = if full { Some(0) } else { maximum };
-            prlimit(Some(pid(&self.child)?), Resource::Fsize, Rlimit { current, maximum })?;
-            Ok(())
-        }
-        #[cfg(not(target_os = "linux"))]
-        Err(io::Error::other(format!("the `disk` step (full = {full}) needs Linux")))
+        fill_disk(&self.child, full)
     }
 
     /// Sets the behaviour of the log's reader.
@@ -180,16 +170,6 @@ impl ProcessConfig {
         }
         table.to_string()
     }
-}
-
-/// Sends a signal to a broker.
-pub(crate) fn signal(child: &Child, signal: Signal) -> io::Result<()> {
-    Ok(kill_process(pid(child)?, signal)?)
-}
-
-fn pid(child: &Child) -> io::Result<Pid> {
-    let id = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
-    id.ok_or_else(|| io::Error::other("the broker exited unexpectedly"))
 }
 
 /// Reads the broker's id, its address and that of its gateway from the first lines of its output.

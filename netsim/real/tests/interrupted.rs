@@ -1,5 +1,7 @@
 //! An interrupted run leaves no files behind.
 
+#![cfg(unix)]
+
 use enroute_testkit::TempDir;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

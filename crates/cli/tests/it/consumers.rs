@@ -106,6 +106,7 @@ fn a_resume_file_covers_written_lines_and_brokers_that_had_sent_nothing() {
     fails(&one, &resume, "not a valid resume token");
 }
 
+#[cfg(unix)]
 #[test]
 fn a_failing_program_is_a_failure_and_a_missing_one_uses_no_attempt() {
     let scratch = TempDir::new("failing");
@@ -121,6 +122,7 @@ fn a_failing_program_is_a_failure_and_a_missing_one_uses_no_attempt() {
     assert!(input["attributes"]["n"] == 1 && input["id"].is_string(), "{input}");
 }
 
+#[cfg(unix)]
 #[test]
 fn a_hanging_program_is_killed_with_its_children_and_later_events_are_handled() {
     let scratch = TempDir::new("hanging");

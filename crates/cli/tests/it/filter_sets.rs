@@ -12,6 +12,7 @@ fn matches_in(line: &str) -> Vec<(u64, String)> {
 }
 
 /// A small version of `enroute-bench alerts`. Each alert is a range of three numbers.
+#[cfg(unix)]
 #[test]
 fn matches_are_exact_through_edits_a_killed_worker_and_a_killed_broker() {
     let scratch = TempDir::new("sets");

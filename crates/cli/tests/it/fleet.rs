@@ -2,6 +2,7 @@
 
 use crate::support::{Broker, TempDir, lines, until};
 
+#[cfg(unix)]
 #[test]
 fn a_leaf_that_has_stopped_is_asleep_until_it_is_retired() {
     let scratch = TempDir::new("fleet");

@@ -1,5 +1,6 @@
 //! `enroute run --http`.
 
+#[cfg(unix)]
 use crate::manual::{blocks, page, run_examples, section};
 use crate::support::{Broker, Running, TempDir, run};
 use std::io::{Read, Write};

@@ -3,6 +3,7 @@
 use crate::support::{Broker, lines, until};
 use std::collections::BTreeSet;
 
+#[cfg(unix)]
 #[test]
 fn members_share_the_work_also_when_one_leaves() {
     let [left, right] = [(), ()].map(|()| Broker::start(&[]));

@@ -1,4 +1,6 @@
-//! End-to-end tests of the built program.
+//! End-to-end tests of the built program. Those that send signals or run shell commands need Unix.
+
+#![cfg_attr(not(unix), allow(dead_code, unused_imports))]
 
 #[cfg(target_os = "linux")]
 mod bookkeeping;
@@ -31,6 +33,7 @@ mod mosquitto;
 mod network;
 #[cfg(feature = "websocket")]
 mod proxy;
+#[cfg(unix)]
 mod real;
 mod recovery;
 mod requests;

@@ -1,5 +1,6 @@
 //! Real brokers over links with injected faults: simulator scenarios, chains with killed brokers, and repeated resets.
 
+use crate::support::program;
 use crate::support::{DEADLINE, TempDir};
 use enroute_client::{Builder, Client, Delivery};
 use enroute_filter::{Event, Filter, ValueRef};
@@ -9,10 +10,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::{Instant, interval, timeout, timeout_at};
-
-fn program() -> std::path::PathBuf {
-    env!("CARGO_BIN_EXE_enroute").into()
-}
 
 /// Each client's required and optional deliveries, added up because the split depends on timing.
 fn deliveries(report: &Report) -> Vec<(&str, u64)> {

@@ -72,6 +72,38 @@ fn a_backup_of_a_running_broker_restores_its_events_and_reports_the_rest() {
     assert!(consumed.stderr.contains("gap") || consumed.stderr.contains("missing"), "{}", consumed.stderr);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_backup_is_written_into_a_mounted_volume() {
+    let scratch = TempDir::new("backup-volume");
+    let Some(volume) = crate::support::Volume::mount(&scratch, "4m") else { return };
+    let data = scratch.path("data");
+    let broker = with_subscription(&data);
+    publish(&broker.address, lines(1..=5), &[]).succeeds();
+    let backup = || run(&["backup", "--data-dir", &data, &volume.path], "");
+    let inside = |name: &str| format!("{}/{name}", volume.path);
+    let names = || fs::read_dir(&volume.path).unwrap().map(|entry| entry.unwrap().file_name()).collect::<Vec<_>>();
+    fs::create_dir(inside("lost+found")).unwrap();
+
+    fs::write(scratch.path("data/large"), vec![1; 5 << 20]).unwrap();
+    backup().fails("cannot copy");
+    assert_eq!(names(), ["lost+found"]);
+    fs::remove_file(scratch.path("data/large")).unwrap();
+
+    fs::write(inside("left"), "").unwrap();
+    backup().fails("not empty");
+    let marker = fs::File::create(inside("backup.incomplete")).unwrap();
+    marker.lock().unwrap();
+    backup().fails("another backup");
+    marker.unlock().unwrap();
+    backup().succeeds();
+    let is_present = ["left", "backup.incomplete", "lost+found"].map(|name| fs::exists(inside(name)).unwrap());
+    assert_eq!(is_present, [false, false, true]);
+    backup().fails("not empty");
+    broker.running.kill();
+    assert_eq!(consume(&Broker::start(&["--data-dir", &volume.path]), 5).stdout, lines(1..=5));
+}
+
 #[test]
 fn a_producer_id_resumes_only_the_same_input() {
     let scratch = TempDir::new("producer-input");

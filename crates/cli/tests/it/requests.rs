@@ -2,6 +2,7 @@
 
 use crate::support::{Broker, Running, until};
 
+#[cfg(unix)]
 #[test]
 fn reply_program_answers_requests() {
     let (there, question) = (Broker::start(&[]), r#"{"kind":"sum","a":1,"b":41}"#);

@@ -24,7 +24,7 @@ fn devices_leave_descriptors_for_the_log_and_for_operators() {
     let settings = format!("data_dir = '{}'\nretention_age = '1s'", scratch.path("data"));
     let config = scratch.write("enroute.toml", &settings);
     let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -n 128 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_enroute"), "run"]);
+    command.args(["-c", "ulimit -n 128 && exec \"$@\"", "sh"]).arg(crate::support::program()).arg("run");
     command.args(["--config", &config, "--listen", "127.0.0.1:0", "--mqtt", "127.0.0.1:0"]);
     let mut broker = Broker::of(crate::support::Running::of(command).read_all());
     let address = broker.running.line().rsplit_once("//").unwrap().1.to_owned();

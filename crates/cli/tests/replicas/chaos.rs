@@ -15,7 +15,7 @@ fn no_acknowledged_event_is_lost_under_each_kind_of_fault() {
         return;
     }
     let scratch = TempDir::new("chaos");
-    let chaos = Chaos::new(env!("CARGO_BIN_EXE_enroute").into(), scratch.path("run").into(), seed(1), Duration::ZERO);
+    let chaos = Chaos::new(crate::support::program(), scratch.path("run").into(), seed(1), Duration::ZERO);
     let report = tokio::runtime::Runtime::new().unwrap().block_on(chaos.run()).unwrap();
     let logs = ["steps", "0.log", "1.log", "2.log"]
         .map(|name| format!("{name}:\n{}", std::fs::read_to_string(chaos.folder.join(name)).unwrap_or_default()));

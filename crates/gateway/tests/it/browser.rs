@@ -7,7 +7,6 @@ use enroute_node::{AccessRules, Node};
 use enroute_testkit::TempDir;
 use futures::{SinkExt, StreamExt};
 use serde_json::{Value, json};
-use std::os::unix::fs::MetadataExt;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -35,7 +34,8 @@ impl Browser {
         command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--remote-debugging-port=0"]);
         command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
         // Chromium refuses to run as root with its sandbox.
-        if std::fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0) {
+        #[cfg(target_os = "linux")]
+        if std::fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0) {
             command.arg("--no-sandbox");
         }
         command.arg(format!("--user-data-dir={}", profile.display())).kill_on_drop(true);

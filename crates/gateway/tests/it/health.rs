@@ -2,7 +2,6 @@
 
 use crate::site::{Site, soon, user};
 use enroute_node::{Node, NodeStatus};
-use enroute_testkit::TempDir;
 
 #[tokio::test]
 async fn a_broker_is_alive_and_ready_for_everybody() {
@@ -61,7 +60,7 @@ async fn metrics_measure_cpu_memory_and_disk() {
     let value = |metrics: &str, name: &str| -> Option<f64> {
         metrics.lines().find_map(|line| line.strip_prefix(&format!("enroute_{name} "))?.parse().ok())
     };
-    let directory = TempDir::for_test("resources");
+    let directory = enroute_testkit::TempDir::for_test("resources");
     let site = Site::of(Node::builder().data_dir(&directory), "").await;
     let before = site.call("GET /metrics", "", "").await.body;
     assert_eq!(site.call("POST /v1/topics/large?durable", "", vec![0xff; 500_000]).await.status, 200);

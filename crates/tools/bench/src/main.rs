@@ -151,6 +151,10 @@ struct PaperOptions {
 }
 
 fn main() -> ExitCode {
+    if !cfg!(unix) {
+        eprintln!("enroute-bench: measuring CPU time needs Unix");
+        return ExitCode::FAILURE;
+    }
     match run(Command::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => {

@@ -4,6 +4,7 @@
 mod device;
 mod resources;
 
+use crate::platform::allow_open_files;
 use crate::process::{Process, ProcessConfig};
 use crate::{Proxy, RealError, Wire};
 use device::Device;
@@ -12,7 +13,6 @@ use enroute_netsim::fleet::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
@@ -51,12 +51,6 @@ pub async fn run(plan: &Plan, program: &Path, folder: &Path) -> Result<FleetRepo
     let mut report = simulate(plan);
     report.real = Some(real);
     Ok(report)
-}
-
-fn allow_open_files(needed: u64) -> io::Result<()> {
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|current| current.max(needed)), ..limit })
-        .map_err(|_| io::Error::other(format!("this fleet needs {needed} open files; raise `ulimit -H -n`")))
 }
 
 struct Fleet<'a> {

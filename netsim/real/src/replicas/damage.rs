@@ -4,8 +4,7 @@ use rand::seq::SliceRandom;
 use rand::{Rng, RngExt};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 /// A way to damage a file.
@@ -38,10 +37,11 @@ impl Damage {
         let bytes = fs::read(&path)?;
         // The zeros at the end of a segment are reserved space, in which damage would be harmless.
         let used = bytes.iter().rposition(|&byte| byte != 0).map_or(1, |last| last + 1);
-        let (offset, handle) = (random.random_range(0..used), File::options().write(true).open(&path)?);
+        let (offset, mut handle) = (random.random_range(0..used), File::options().write(true).open(&path)?);
         match method {
             Method::FlipBit => {
-                handle.write_all_at(&[bytes[offset] ^ (1 << random.random_range(0..8))], offset as u64)?
+                handle.seek(SeekFrom::Start(offset as u64))?;
+                handle.write_all(&[bytes[offset] ^ (1 << random.random_range(0..8))])?;
             }
             Method::Truncate => handle.set_len(offset as u64)?,
         }

@@ -3,8 +3,8 @@
 //! Each fault lasts until the other two replicas serve the producers, so the set cannot simply outwait it.
 
 use super::{Run, retry};
+use crate::platform::Signal;
 use rand::{Rng, RngExt};
-use rustix::process::Signal;
 use std::ops::Range;
 use std::time::Duration;
 use std::{fs, io};
@@ -35,7 +35,7 @@ impl Run {
         self.note(&format!("each sync takes {delay:?}"))?;
         self.hosts.hosts.iter().try_for_each(|host| host.delay_syncs(delay))?;
         sleep(duration).await; // sleep: the duration of the fault
-        self.hosts.hosts[victim].stop(Signal::KILL).await?;
+        self.hosts.hosts[victim].stop(Signal::Kill).await?;
         self.wait_for_service_without(victim).await?;
         self.hosts.hosts.iter().try_for_each(|host| host.delay_syncs(Duration::ZERO))?;
         self.hosts.start_replica(victim)
@@ -45,7 +45,7 @@ impl Run {
         let snapshot = self.hosts.hosts[victim].take_snapshot().await?;
         sleep(duration).await; // sleep: the age of the snapshot
         let host = &mut self.hosts.hosts[victim];
-        host.stop(Signal::KILL).await?;
+        host.stop(Signal::Kill).await?;
         fs::remove_dir_all(&host.data_dir)?;
         fs::rename(snapshot, &host.data_dir)?;
         self.wait_for_service_without(victim).await?;

@@ -4,10 +4,10 @@
 //! can leave the machine. A partition is a set of routing rules that drop packets silently.
 
 use crate::namespace::{Namespace, ip};
+use crate::platform::{Signal, signal};
 use crate::preload;
-use crate::process::{multiaddress, signal};
+use crate::process::multiaddress;
 use enroute_client::Multiaddr;
-use rustix::process::Signal;
 use serde::Deserialize;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -190,9 +190,9 @@ impl Host {
     /// Copies the data directory of the running replica, as a disk snapshot would.
     pub(super) async fn take_snapshot(&self) -> io::Result<PathBuf> {
         let snapshot = self.data_dir.with_extension("snapshot");
-        self.signal(Signal::STOP)?;
+        self.signal(Signal::Stop)?;
         let copied = output(Command::new("cp").arg("-a").args([&self.data_dir, &snapshot])).await;
-        self.signal(Signal::CONT).and(copied).map(|_| snapshot)
+        self.signal(Signal::Continue).and(copied).map(|_| snapshot)
     }
 
     pub(super) fn signal(&self, which: Signal) -> io::Result<()> {

@@ -17,6 +17,7 @@ mod workload;
 pub use hosts::is_network_private;
 pub use report::ChaosReport;
 
+use crate::platform::Signal;
 use damage::{Damage, Method};
 use enroute_netsim::seeded;
 use history::Subscription;
@@ -24,7 +25,6 @@ use hosts::{Cut, Hosts, Status};
 use rand::seq::SliceRandom;
 use rand::{Rng, RngExt};
 use report::Outcome;
-use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -246,9 +246,9 @@ impl Run {
             sleep(duration).await; // sleep: the duration of the fault
             self.hosts.heal()?;
         } else if kind == FaultKind::Freeze {
-            self.hosts.hosts[victim].signal(Signal::STOP)?;
+            self.hosts.hosts[victim].signal(Signal::Stop)?;
             sleep(duration).await; // sleep: the duration of the fault
-            self.hosts.hosts[victim].signal(Signal::CONT)?;
+            self.hosts.hosts[victim].signal(Signal::Continue)?;
         } else if kind == FaultKind::HangDisk {
             self.hang_disk(victim, duration).await?;
         } else if kind == FaultKind::SlowDisks {
@@ -279,7 +279,7 @@ impl Run {
     /// Stops a replica, and does to its data what the fault says.
     async fn stop(&mut self, index: usize, kind: FaultKind, random: &mut impl Rng) -> io::Result<()> {
         let host = &mut self.hosts.hosts[index];
-        let signal = if kind == FaultKind::Terminate { Signal::TERM } else { Signal::KILL };
+        let signal = if kind == FaultKind::Terminate { Signal::Terminate } else { Signal::Kill };
         let status = timeout(DEADLINE, host.stop(signal)).await;
         let status = status.map_err(|_| io::Error::other(format!("replica {index} did not stop")))??;
         let method = match kind {
@@ -348,7 +348,7 @@ impl Run {
         }
         self.note("checking each copy")?;
         for host in &mut self.hosts.hosts {
-            host.stop(Signal::KILL).await?;
+            host.stop(Signal::Kill).await?;
         }
         for (index, broker) in self.hosts.brokers().into_iter().enumerate() {
             self.hosts.start_detached(index).await?;
@@ -361,7 +361,7 @@ impl Run {
                 self.report.violations.push(format!("{anomaly:?} in the copy of replica {index}: {details}"));
             }
             result?;
-            self.hosts.hosts[index].stop(Signal::KILL).await?;
+            self.hosts.hosts[index].stop(Signal::Kill).await?;
         }
         Ok(())
     }

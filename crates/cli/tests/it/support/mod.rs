@@ -7,7 +7,7 @@ mod volume;
 
 pub(crate) use broker::Broker;
 pub(crate) use enroute_testkit::TempDir;
-pub(crate) use process::{Finished, Running, enroute, run};
+pub(crate) use process::{Finished, Running, enroute, program, run};
 #[cfg(target_os = "linux")]
 pub(crate) use volume::Volume;
 

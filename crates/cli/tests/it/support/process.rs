@@ -37,9 +37,16 @@ impl Finished {
     }
 }
 
+/// The path of the program. The pipes and sockets of parallel tests can exceed a limit of 256 open files, which is the
+/// default of macOS, so this also raises the limit.
+pub(crate) fn program() -> std::path::PathBuf {
+    enroute_node::replication::raise_open_file_limit();
+    env!("CARGO_BIN_EXE_enroute").into()
+}
+
 /// Returns a command for the program, without the environment variables that configure it.
 pub(crate) fn enroute(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_enroute"));
+    let mut command = Command::new(program());
     command.args(arguments);
     for variable in ["ENROUTE_BROKER", "ENROUTE_CA_FILE", "ENROUTE_IDENTITY", "ENROUTE_INVITATION", "ENROUTE_LOG"] {
         command.env_remove(variable);

@@ -3,7 +3,7 @@
 //! A child gets its role as a JSON argument. It prints `{"ready":ADDRESS}`, answers each [`Command`] line with one
 //! line, and exits when its standard input ends.
 
-use rustix::time::{ClockId, clock_gettime};
+use crate::platform::{self, Clock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, Write};
@@ -113,8 +113,7 @@ pub struct Arrived {
 
 /// Reads the monotonic clock, which all processes of a machine share.
 pub fn nanoseconds() -> u64 {
-    let time = clock_gettime(ClockId::Monotonic);
-    time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
+    platform::read(Clock::Monotonic).as_nanos() as u64
 }
 
 /// Appends the directory of a broker's certificate to its address.

@@ -11,9 +11,9 @@ use crate::driver::{count, seconds};
 use crate::forward::process::Process;
 use crate::forward::servers::{broker_directory, data_directory, find};
 use crate::machine::Circumstances;
+use crate::platform::{self, Signal};
 use crate::report::median;
 use crate::table::rounded;
-use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -100,7 +100,7 @@ fn measure(options: &Options) -> Result<(), Failure> {
     }
     // Syncing does not affect an election, so one JetStream cluster is enough.
     for contender in &mut contenders[..2] {
-        for (kind, signal) in [Signal::KILL, Signal::STOP].into_iter().enumerate() {
+        for (kind, signal) in [Signal::Kill, Signal::Stop].into_iter().enumerate() {
             for _ in 0..options.failovers {
                 let time = contender.fail_over(signal)?;
                 contender.failovers[kind].push(time.as_secs_f64());
@@ -143,8 +143,8 @@ impl Contender {
 
     fn fail_over(&mut self, signal: Signal) -> Result<Duration, Failure> {
         let leader = self.leader()?;
-        let pid = Pid::from_raw(self.servers[leader].id().try_into()?).ok_or("the leader has no process id")?;
-        let time = self.system.fail_over(leader, &|| Ok(kill_process(pid, signal)?))?;
+        let process = self.servers[leader].id();
+        let time = self.system.fail_over(leader, &|| Ok(platform::send(process, signal)?))?;
         // The old process must release its ports and its directory first.
         drop(self.servers.remove(leader));
         self.servers.insert(leader, self.system.start_server(leader)?);

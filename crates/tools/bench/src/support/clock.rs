@@ -1,18 +1,16 @@
 //! CPU time, which other processes on the machine do not inflate.
 
-use rustix::time::{ClockId, clock_gettime};
+use super::platform::{Clock, read};
 use std::time::Duration;
 
 /// The CPU time of the calling thread so far. Costs one system call.
 pub fn thread_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec.unsigned_abs() as u32)
+    read(Clock::Thread)
 }
 
 /// The CPU time of all threads of this process so far, in seconds.
 pub(crate) fn process_seconds() -> f64 {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+    read(Clock::Process).as_secs_f64()
 }
 
 #[cfg(test)]

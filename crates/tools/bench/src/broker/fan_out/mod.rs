@@ -12,7 +12,6 @@ use crate::forward::process::Process;
 use crate::forward::servers::{Chain, data_directory, start_gateway, start_mosquitto, start_nchan};
 use crate::table::{rounded, with_spread};
 use clients::{Clients, Protocol};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -75,8 +74,7 @@ pub fn run(options: &Options) -> Result<(), String> {
 }
 
 async fn measure(options: &Options) -> Result<(), Failure> {
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
+    enroute_node::replication::raise_open_file_limit();
     let mqtt = &[System::EnrouteMqtt, System::Nats, System::Mosquitto][..];
     let loads = [
         ("MQTT, batched", 100, Pace::Saturating, mqtt),

@@ -1,7 +1,7 @@
 //! One measurement of one engine. `enroute-bench-peers` includes this file, so both engines run the same loop.
 
 use crate::Failure;
-use rustix::time::{ClockId, clock_gettime};
+use crate::clock::thread_time;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -64,8 +64,4 @@ impl Job {
         }
         Ok(Outcome { filters, insert_microseconds, event_microseconds })
     }
-}
-
-fn thread_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
