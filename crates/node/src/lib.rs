@@ -71,6 +71,7 @@ mod memory;
 mod neighbours;
 mod node;
 mod open_files;
+mod platform;
 mod problems;
 mod queues;
 mod revocation_client;
