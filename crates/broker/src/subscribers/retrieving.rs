@@ -27,23 +27,19 @@ impl Clients {
     }
 
     /// Makes a subscription retrieve missed messages from now until its end, also if its filter is replaced.
-    pub(crate) fn retrieve_missed(&mut self, id: ClientId, name: Arc<str>, now: Time) -> Result<(), Refusal> {
-        let client = self.clients.get_mut(&id).filter(|it| it.subscriptions.get(&name, &self.index).is_some());
-        let Some(client) = client else { return Err(Refusal::UnknownName { name }) };
+    /// Returns that filter.
+    pub(crate) fn retrieve_missed(&mut self, id: ClientId, name: Arc<str>, now: Time) -> Result<&Filter, Refusal> {
+        let found = self.clients.get_mut(&id).and_then(|it| Some((it.subscriptions.get(&name, &self.index)?, it)));
+        let Some((slot, client)) = found else { return Err(Refusal::UnknownName { name }) };
         client.retrieving.entry(name).or_insert(now);
-        Ok(())
+        Ok(&self.index[slot].filter)
     }
 
     /// All retrieving subscriptions, each with its client and the time from which it retrieves.
     pub(crate) fn retrieving(&self) -> impl Iterator<Item = (ClientId, Time, &Filter)> {
-        self.clients.keys().flat_map(move |id| self.retrieving_of(*id).map(move |(since, filter)| (*id, since, filter)))
-    }
-
-    /// The retrieving subscriptions of one client, each with the time from which it retrieves.
-    pub(crate) fn retrieving_of(&self, id: ClientId) -> impl Iterator<Item = (Time, &Filter)> {
-        self.clients.get(&id).into_iter().flat_map(move |client| {
+        self.clients.iter().flat_map(move |(id, client)| {
             client.retrieving.iter().filter_map(move |(name, since)| {
-                Some((*since, &self.index[client.subscriptions.get(name, &self.index)?].filter))
+                Some((*id, *since, &self.index[client.subscriptions.get(name, &self.index)?].filter))
             })
         })
     }

@@ -184,7 +184,7 @@ impl Streams {
                 Ok(())
             }
             CommandExt::RetrieveMissed { name } => {
-                local.clients.retrieve_missed(caller.0, name, net.cx.now)?;
+                self.retrieval.on_subscribed(local.clients.retrieve_missed(caller.0, name, net.cx.now)?, net.cx.now);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);
                 Ok(())
             }

@@ -6,7 +6,7 @@
 //!
 //! 1. One [replay] serves all those subscriptions. It starts when the [audit](super::leaf) finds a missed event, or
 //!    when a copy arrives that may overtake one. A subscription that the replay does not cover restarts it only
-//!    before the replay would bring that client a message, which could overtake those that the replay omits.
+//!    when the replay brings a younger message, which could overtake those that the replay omits.
 //! 2. Such a copy is held back from those clients until the replay has reached it. Its source is then **joined**, and
 //!    the further copies pass. Other events and other clients do not wait.
 //! 3. A lower leaf can push a message before the core has fetched its earlier ones. Such a **hole** is treated like a

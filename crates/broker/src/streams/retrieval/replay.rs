@@ -29,6 +29,8 @@ pub(super) struct Request {
     pub(super) filter: Filter,
     /// The cover of the subscriptions at that time, from which `filter` is derived.
     wanted: Filter,
+    /// The time of the first later subscription that `wanted` does not cover.
+    outgrown_at: Option<Time>,
     pub(super) sent_at: Time,
     /// Whether it waits for the events that leaves have not sent yet, or keep for themselves.
     asks_leaves: bool,
@@ -36,18 +38,6 @@ pub(super) struct Request {
     continued: Option<BTreeSet<BrokerId>>,
     /// The time at which it caught up, or last brought a message that was missing.
     active_at: Time,
-}
-
-impl Request {
-    /// Whether a message is for a client of which this replay omits other messages.
-    fn is_too_narrow_for(&self, event: &Event, latest: Time, clients: &mut Clients) -> bool {
-        if latest < self.sent_at {
-            return false;
-        }
-        let receivers = clients.retrieving_for(event, latest);
-        let mut filters = receivers.into_iter().flat_map(|client| clients.retrieving_of(client));
-        filters.any(|(since, filter)| (self.sent_at..=latest).contains(&since) && !filter_covers(&self.wanted, filter))
-    }
 }
 
 fn is_for_retrieval(output: &Output) -> bool {
@@ -61,6 +51,14 @@ fn is_for_retrieval(output: &Output) -> bool {
 }
 
 impl Retrieval {
+    /// Notes a subscription that begins to retrieve.
+    pub(in crate::streams) fn on_subscribed(&mut self, filter: &Filter, now: Time) {
+        let is_replaying = self.is_replaying();
+        if let Some(request) = self.path.request.as_mut().filter(|it| is_replaying && it.outgrown_at.is_none()) {
+            request.outgrown_at = (!filter_covers(&request.wanted, filter)).then_some(now);
+        }
+    }
+
     /// Takes the replay's outputs from index `first` on, and starts or ends it. Returns whether it has done anything.
     pub(in crate::streams) fn run(
         &mut self,
@@ -160,8 +158,15 @@ impl Retrieval {
         for source in self.findings.keys().copied().chain(self.inbox.stalled().map(|(source, _)| source)) {
             after.entry(source).or_default();
         }
-        self.path.request =
-            Some(Request { filter: filter.clone(), wanted, sent_at: now, asks_leaves, continued, active_at: now });
+        self.path.request = Some(Request {
+            filter: filter.clone(),
+            wanted,
+            outgrown_at: None,
+            sent_at: now,
+            asks_leaves,
+            continued,
+            active_at: now,
+        });
         self.phase = Phase::Fetching;
         let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
         replays.replay_only_relay(&key(), selection, asks_leaves, base, net);
@@ -182,7 +187,7 @@ impl Retrieval {
         }
         let Some(request) = &mut self.path.request else { return };
         let is_missing = !self.inbox.has_passed(id) && !self.inbox.remembers(id);
-        if is_missing && request.is_too_narrow_for(event, latest, clients) {
+        if is_missing && request.outgrown_at.is_some_and(|at| at <= latest) {
             self.phase = Phase::Due;
             return;
         }
