@@ -20,8 +20,8 @@ pub const WINDOW_BYTES: usize = 64 << 10;
 /// While memory is short, a client is disconnected if it holds [`WINDOW_BYTES`] and has taken nothing for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The share of input without a limit.
-const DEFAULT_INPUT_BYTES: usize = 32 << 20;
+/// The largest share of input. Without a limit, input has no total.
+const MAX_INPUT_BYTES: usize = 32 << 20;
 /// The share of input is the limit divided by this.
 const INPUT_DIVISOR: u64 = 32;
 /// Memory is short from this percentage of the limit.
@@ -49,7 +49,7 @@ impl Account {
     /// Creates the account of a broker with this `memory_limit`, in bytes.
     pub fn new(limit: Option<u64>) -> Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
-        let leases = Leases::new(share.unwrap_or(DEFAULT_INPUT_BYTES).min(DEFAULT_INPUT_BYTES));
+        let leases = Leases::new(share.map_or(usize::MAX, |share| share.min(MAX_INPUT_BYTES)));
         Account { limit, resident: AtomicU64::new(0), buffered: AtomicUsize::new(0), leases }
     }
 

@@ -130,13 +130,6 @@ impl RetainedStore {
             return;
         }
         let Some(topic) = retained_topic(event) else { return };
-        // Deletions are never refused, so those of unknown topics could otherwise fill the memory with tombstones. A
-        // leaf that copies on demand needs them all, because they carry its deletions to its parent.
-        let is_short = cx.reached_memory_limit.is_some() && !cx.retains_on_demand();
-        if is_short && is_deletion(event) && journal.retained().get(topic).is_none() {
-            self.counts.evicted_tombstones += 1;
-            return;
-        }
         let stated = plausible_time(event, cx);
         let version = stated.unwrap_or(cx.unix_micros()).max(next_version(topic, journal));
         let urgency = if stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };

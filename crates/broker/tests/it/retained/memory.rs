@@ -19,9 +19,9 @@ fn a_shortage_refuses_only_growth() {
     assert!(is_refused(world.try_retain(a, "state", &"x".repeat(2_000))));
     world.retain(a, "state", "offline");
     world.retain(a, "old", "");
-    let before = world.broker(a).stored_memory();
+    let before = world.broker(a).status_ext().retained.tombstones;
     world.retain(a, "unknown", "");
-    assert_eq!(world.broker(a).stored_memory(), before);
+    assert_eq!(world.broker(a).status_ext().retained.tombstones, before + 1, "another broker may have that topic");
     assert_eq!(world.retained(a), contents(&[("state", "offline")]));
     world.broker(a).set_reached_memory_limit(None);
     world.retain(a, "new", "1");

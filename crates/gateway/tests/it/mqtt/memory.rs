@@ -72,7 +72,9 @@ async fn a_lower_limit_keeps_what_is_stored_and_refuses_more_except_for_wills() 
 
 #[tokio::test]
 async fn only_large_publications_wait_for_the_share_of_input() {
-    let site = Site::mqtt("").await;
+    let directory = TempDir::new("memory");
+    // The test process stays far below this limit, so only the share of input applies.
+    let site = Site::of(limited(Some(1 << 34), &directory), MQTT).await;
     let (mut large, mut subscriber) = (Client::new(&site, "large").await, Client::new(&site, "subscriber").await);
     subscriber.subscribe("#", with_qos(QoS::AtLeastOnce)).await;
     let occupy = || {
