@@ -13,11 +13,27 @@ jobs:
     permissions:
       contents: read
 
-  # Only the platform whose tests ran is published. The programs need the glibc of this system or a newer one.
+  # The README's first command must work on these systems. Their programs are not published.
+  demo:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-15, windows-2025]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 90
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: deploy/release demo
+        shell: bash
+
+  # The programs that are not static need the glibc of this system or a newer one.
   release:
-    needs: test
+    needs: [test, demo]
     runs-on: ubuntu-22.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     permissions:
       contents: write
       packages: write
@@ -26,8 +42,10 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-node@v4
         with: {node-version: 20}
+      - run: .github/prepare-release
       - run: deploy/release start "$GITHUB_REF_NAME"
       - run: deploy/release programs
+      - run: deploy/release static
       - run: deploy/release wheels
       - run: deploy/release npm
       - run: deploy/release image

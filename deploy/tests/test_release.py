@@ -1,15 +1,21 @@
 """The release script, with small substitutes for the builds and the uploads."""
 
 import gzip
+import json
 import os
 import shutil
 import subprocess
+import tarfile
+import zipfile
 from pathlib import Path
 
 import pytest
 import yaml
 from manual import REPOSITORY
 from sandbox import run
+
+# The machine in the ELF header, and the architecture of the image.
+STATIC = {"x86_64": (0x3E, "amd64"), "aarch64": (0xB7, "arm64"), "armv7": (0x28, "arm")}
 
 
 def script(path, text):
@@ -22,14 +28,31 @@ def script(path, text):
 def repository(workspace, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(workspace / "deploy", "deploy")
-    for name in ["README.md", "LICENSE-MIT"]:
+    for name in ["README.md", "LICENSE-MIT", "LICENSE-THIRD-PARTY"]:
         Path(name).write_text(name)
     Path("Cargo.toml").write_text('[workspace.package]\nversion = "1.2.3"\n')
     Path("CHANGELOG.md").write_text("## 1.2.3\n\nNew.\n\n## 1.2.2\n\nOld.\n")
     for variable, name in [("ENROUTE", "enroute"), ("ENROUTE_BRIDGE", "enroute-bridge")]:
         run("cc", "-x", "c", "-o", name, "-", input=f'#include <stdio.h>\nint main() {{ puts("{name} 1.2.3"); }}')
         monkeypatch.setenv(variable, name)
-    script("crates/python/pack", 'for name in enroute_pubsub{,_cli}; do cp "$2" "$1/$name-1.2.3-any.whl"; done')
+    run(
+        "cc",
+        "-static",
+        "-x",
+        "c",
+        "-o",
+        "static",
+        "-",
+        input='#include <stdio.h>\nint main() { puts("enroute 1.2.3"); }',
+    )
+    program = Path("static").read_bytes()
+    for architecture, (machine, _) in STATIC.items():
+        script(f"target/static/{architecture}/enroute", "")
+        Path(f"target/static/{architecture}/enroute").write_bytes(program[:18] + bytes([machine]) + program[19:])
+    script("deploy/static", "")
+    wrap = 'for program in "${@:2}"; do python3 crates/python/tools/wrap.py program "$program" "$1"; done'
+    script("crates/python/pack", f'{wrap}\necho wheel >"$1/enroute_pubsub-1.2.3-any.whl"')
+    shutil.copytree(REPOSITORY / "crates/python/tools", "crates/python/tools")
     script("packages/typescript/pack", 'echo package >"$1/enroute-pubsub-1.2.3.tgz"')
     script("bin/gh", 'echo gh "$@"; cat')
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
@@ -42,17 +65,33 @@ def error_of(*arguments):
     return result.stdout + result.stderr
 
 
+def check_static_artifacts(architecture: str, image_architecture: str) -> None:
+    artifacts, name = Path("target/artifacts"), f"enroute-1.2.3-linux-{architecture}-static"
+    with tarfile.open(artifacts / f"{name}.tar.gz") as archive:
+        assert {f"{name}/enroute", f"{name}/LICENSE-THIRD-PARTY"} <= set(archive.getnames())
+    [wheel] = artifacts.glob(f"*-manylinux_2_17_{architecture}*.musllinux_1_1_{architecture}*.whl")
+    with zipfile.ZipFile(wheel) as files:
+        assert "enroute_pubsub_cli-1.2.3.dist-info/licenses/LICENSE-THIRD-PARTY" in files.namelist()
+    with tarfile.open(artifacts / f"{name}-image.tar.gz") as image:
+        [manifest] = json.load(image.extractfile("manifest.json"))
+        assert json.load(image.extractfile(manifest["Config"]))["architecture"] == image_architecture
+        with tarfile.open(fileobj=image.extractfile(manifest["Layers"][0])) as layer:
+            assert "usr/share/doc/enroute/LICENSE-THIRD-PARTY" in layer.getnames()
+
+
 def test_a_release_has_every_artifact_and_its_checksum(repository):
     assert "Cargo.toml has version 1.2.3" in error_of("start", "v1.2.4")
     assert "is missing" in error_of("checksums")
     run("deploy/release", "all", "v1.2.3")
-    [archive] = Path("target/artifacts").glob("*-image.tar.gz")
+    [archive] = Path("target/artifacts").glob(f"*-{os.uname().machine}-image.tar.gz")
     Path("image.tar").write_bytes(gzip.decompress(archive.read_bytes()))
     container = run("buildah", "from", "--quiet", "docker-archive:image.tar").strip()
     assert run("buildah", "run", "--isolation=chroot", container, "enroute-bridge") == "enroute-bridge 1.2.3\n"
+    for architecture, (_, image_architecture) in STATIC.items():
+        check_static_artifacts(architecture, image_architecture)
 
     upload = run("deploy/release", "publish", "v1.2.3")
-    assert upload.count("/target/artifacts/") == 6 and "New." in upload and "Old." not in upload
+    assert upload.count("/target/artifacts/") == 14 and "New." in upload and "Old." not in upload
     archive.write_text("damaged")
     assert "FAILED" in error_of("publish", "v1.2.3")
 

@@ -21,13 +21,16 @@ ROOT = CRATE.parents[1]
 
 def platform_tag(binary: Path) -> str:
     """Derives the tag of PEP 600 from the binary and not from this machine, because it may be cross-compiled."""
-    command = ["readelf", "--file-header", "--version-info", "--wide", str(binary)]
+    command = ["readelf", "--file-header", "--dynamic", "--version-info", "--wide", str(binary)]
     elf = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
     machine = re.findall(r"X86-64|AArch64|\bARM\b", elf)
     glibc = [int(minor) for minor in re.findall(r"GLIBC_2\.(\d+)", elf)]
-    if not machine or not glibc:
-        sys.exit(f"error: {binary} is not linked to glibc for x86-64 or Arm")
+    is_static = "(NEEDED)" not in elf
+    if not machine or not (glibc or is_static):
+        sys.exit(f"error: {binary} is not for x86-64 or Arm, or is neither static nor linked to glibc")
     architecture = {"X86-64": "x86_64", "AArch64": "aarch64", "ARM": "armv7l"}[machine[0]]
+    if is_static:
+        return f"manylinux_2_17_{architecture}.musllinux_1_1_{architecture}"
     return f"manylinux_2_{max(glibc)}_{architecture}"
 
 
@@ -46,7 +49,9 @@ def write_wheel(directory: Path, stem: str, tag: str, summary: str, files: dict[
         f"Metadata-Version: 2.4\nName: {name.replace('_', '-')}\nVersion: {version}\nSummary: {summary}\n"
         "License-Expression: Apache-2.0 OR MIT\n" + "".join(f"License-File: {source.name}\n" for source in licenses)
     ).encode()
-    contents[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: wrap.py\nRoot-Is-Purelib: false\nTag: {tag}\n".encode()
+    interpreter, platforms = tag.rsplit("-", 1)
+    tags = "".join(f"Tag: {interpreter}-{platform}\n" for platform in platforms.split("."))
+    contents[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: wrap.py\nRoot-Is-Purelib: false\n{tags}".encode()
     record = [f"{path},sha256={digest(data)},{len(data)}\n" for path, data in contents.items()]
     contents[f"{info}/RECORD"] = "".join([*record, f"{info}/RECORD,,\n"]).encode()
 
