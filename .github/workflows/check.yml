@@ -1,4 +1,4 @@
-# Checks pull requests and the main branch. A release runs the same job first.
+# Checks pull requests and the main branch. A release runs the same jobs first.
 name: check
 
 on:
@@ -30,3 +30,20 @@ jobs:
         with: {node-version: 20}
       - run: .github/prepare
       - run: .ci/run
+
+  # These stages would not fit into the time of .ci/run.
+  other:
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [platforms, licences]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container: rust:1.95-bookworm
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: .github/prepare
+      - run: ./check ${{ matrix.stage }}
