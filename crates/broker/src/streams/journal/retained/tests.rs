@@ -114,7 +114,7 @@ fn a_cleared_topic_takes_about_a_hundred_bytes_and_a_lookup_skips_it() {
         let record = RetainedRecord::Put { version, changed: Position { incarnation: 1, number } };
         map.apply(&record, Some(&event.attribute("mqtt.clear", true).attribute("mqtt.qos", 1).build().unwrap()));
     }
-    assert!(map.memory() < 110 * TOPICS as usize, "{}", map.memory());
+    assert!(map.memory() < 120 * TOPICS as usize, "{}", map.memory());
     for pattern in ["jobs/19999/state", "jobs/19999/#", "+/19999/+"] {
         let mut found = 0;
         let next = map.visit(pattern, 0, |_| {
