@@ -15,7 +15,7 @@ pub const STEP_BYTES: usize = 32 << 10;
 /// Messages up to this size never wait. The limits on the number of requests bound them.
 const MAX_SHORT_BYTES: usize = 1 << 10;
 
-/// See the [module documentation](self).
+/// The input of one connection, which takes turns with the others for the share of input.
 #[derive(Debug)]
 pub struct Inlet {
     account: Arc<Account>,
