@@ -37,7 +37,7 @@ enum Turn {
 impl Inlet {
     /// Creates the inlet of a new connection.
     pub fn new(account: Arc<Account>) -> Inlet {
-        Inlet { account, turn: Turn::None, unleased: 0, checked: 0 }
+        Inlet { account: account.for_input(), turn: Turn::None, unleased: 0, checked: 0 }
     }
 
     /// Whether a message may proceed, now that `received` of its `length` bytes have arrived. If not, it may after

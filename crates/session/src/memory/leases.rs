@@ -8,6 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -89,11 +90,18 @@ impl State {
 }
 
 impl Lease {
+    fn new(account: &Arc<Account>, number: u64, bytes: usize) -> Lease {
+        if let Some(parent) = &account.parent {
+            parent.separate_input.fetch_add(bytes, Ordering::Relaxed);
+        }
+        Lease { account: Arc::clone(account), number, bytes }
+    }
+
     /// Takes room if there is some, and no other message waits for it.
     pub(super) fn try_take(account: &Arc<Account>, bytes: usize) -> Option<Lease> {
         let _turn = account.leases.turn.try_lock().ok()?;
         let number = account.leases.begin(bytes).ok()?;
-        Some(Lease { account: Arc::clone(account), number, bytes })
+        Some(Lease::new(account, number, bytes))
     }
 
     pub(super) async fn take(account: Arc<Account>, bytes: usize) -> Lease {
@@ -102,7 +110,7 @@ impl Lease {
             // Register before checking, so that no notification is missed.
             let released = account.leases.released.notified();
             match account.leases.begin(bytes) {
-                Ok(number) => return Lease { account: Arc::clone(&account), number, bytes },
+                Ok(number) => return Lease::new(&account, number, bytes),
                 Err(deadline) => drop(timeout_at(deadline, released).await),
             }
         }
@@ -146,6 +154,9 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if let Some(parent) = &self.account.parent {
+            parent.separate_input.fetch_sub(self.bytes, Ordering::Relaxed);
+        }
         let mut state = self.account.leases.state.lock();
         state.bytes -= state.by_number.remove(&self.number).map_or(0, |terms| terms.bytes);
         drop(state);

@@ -20,7 +20,7 @@ pub const WINDOW_BYTES: usize = 64 << 10;
 /// While memory is short, a client is disconnected if it holds [`WINDOW_BYTES`] and has taken nothing for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The largest share of input. Without a limit, input has no total.
+/// The largest share of input. Without a limit, each connection has its own, so that none waits for another.
 const MAX_INPUT_BYTES: usize = 32 << 20;
 /// The share of input is the limit divided by this.
 const INPUT_DIVISOR: u64 = 32;
@@ -37,6 +37,10 @@ pub struct Account {
     resident: AtomicU64,
     buffered: AtomicUsize,
     leases: Leases,
+    /// The broker's account, if this one holds only the input of one connection.
+    parent: Option<Arc<Account>>,
+    /// The leases of such connections.
+    separate_input: AtomicUsize,
 }
 
 impl Default for Account {
@@ -49,8 +53,14 @@ impl Account {
     /// Creates the account of a broker with this `memory_limit`, in bytes.
     pub fn new(limit: Option<u64>) -> Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
-        let leases = Leases::new(share.map_or(usize::MAX, |share| share.min(MAX_INPUT_BYTES)));
-        Account { limit, resident: AtomicU64::new(0), buffered: AtomicUsize::new(0), leases }
+        let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
+        let (resident, buffered, separate_input) = Default::default();
+        Account { limit, resident, buffered, leases, parent: None, separate_input }
+    }
+
+    /// The account from which a new connection leases room for its input.
+    fn for_input(self: Arc<Account>) -> Arc<Account> {
+        if self.limit.is_some() { self } else { Arc::new(Account { parent: Some(self), ..Account::default() }) }
     }
 
     /// The broker's `memory_limit`, in bytes.
@@ -75,7 +85,7 @@ impl Account {
 
     /// The size of the messages that are being read, or that wait for the broker.
     pub fn input_bytes(&self) -> usize {
-        self.leases.bytes()
+        self.leases.bytes() + self.separate_input.load(Ordering::Relaxed)
     }
 
     /// The sum of all [`Charge`]s.

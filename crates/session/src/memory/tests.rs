@@ -84,3 +84,18 @@ fn a_charge_ends_with_its_connection() {
     drop(charge);
     assert_eq!(account.buffered_bytes(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn without_a_limit_a_connection_waits_only_for_its_own_messages() {
+    let account = Arc::<Account>::default();
+    let [mut fast, mut other] = [(); 2].map(|()| Inlet::new(Arc::clone(&account)));
+    let mut leases = Vec::new();
+    while fast.admits(MIB, MIB) {
+        leases.extend(fast.finish(MIB));
+        assert!(leases.len() <= 32);
+    }
+    assert_eq!(account.input_bytes(), 32 * MIB);
+    assert!(other.admits(MIB, MIB));
+    drop((fast, other, leases));
+    assert_eq!(account.input_bytes(), 0);
+}
