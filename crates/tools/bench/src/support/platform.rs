@@ -1,4 +1,4 @@
-//! The clocks and signals of Unix. On Windows the program refuses to measure, and its tests use the wall clock.
+//! The clocks, signals and limits of Unix. On Windows the program refuses to measure, and its tests use the wall clock.
 
 use std::io;
 use std::time::Duration;
@@ -17,6 +17,7 @@ pub(crate) enum Clock {
 pub(crate) enum Signal {
     Kill,
     Stop,
+    Terminate,
 }
 
 #[cfg(unix)]
@@ -41,6 +42,7 @@ pub(crate) fn send(process: u32, signal: Signal) -> io::Result<()> {
     let signal = match signal {
         Signal::Kill => rustix::process::Signal::KILL,
         Signal::Stop => rustix::process::Signal::STOP,
+        Signal::Terminate => rustix::process::Signal::TERM,
     };
     Ok(rustix::process::kill_process(pid, signal)?)
 }
@@ -48,4 +50,15 @@ pub(crate) fn send(process: u32, signal: Signal) -> io::Result<()> {
 #[cfg(not(unix))]
 pub(crate) fn send(_: u32, _: Signal) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Raises the soft limit on open files to the hard limit.
+pub(crate) fn raise_file_limit() -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+        let files = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+    }
+    Ok(())
 }

@@ -9,8 +9,8 @@ mod server;
 use crate::Failure;
 use crate::driver::count;
 use crate::forward::servers::{beside_this_program, data_directory};
+use crate::support::platform::raise_file_limit;
 use loads::Load;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use server::{Server, System};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -77,8 +77,7 @@ impl Row {
 /// If a broker is not installed, or if Enroute loses a message of the healthy subscriber or exceeds its limit.
 pub fn run(options: &Options) -> Result<(), String> {
     crate::allocation::stop_counting();
-    let files = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).map_err(|error| error.to_string())?;
+    raise_file_limit().map_err(|error| error.to_string())?;
     println!("| load | broker | peak, MiB | {} s later, MiB | refused messages |", options.settle);
     println!("| --- | --- | ---: | ---: | ---: |");
     for (row, system) in options.rows.iter().flat_map(|row| options.systems.iter().map(move |system| (*row, *system))) {

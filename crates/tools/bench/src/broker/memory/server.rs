@@ -3,8 +3,8 @@
 use crate::Failure;
 use crate::forward::process::Process;
 use crate::forward::servers::start_mosquitto;
+use crate::support::platform::{self, Signal};
 use enroute_testkit::reserve_port;
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fmt;
 use std::io::{Read, Write};
@@ -84,7 +84,7 @@ impl Server {
     /// Stops all processes gracefully, and starts them again.
     pub(super) fn restart(&mut self) -> Result<(), Failure> {
         for process in &self.processes {
-            kill_process(Pid::from_raw(process.id() as i32).ok_or("no process id")?, Signal::TERM)?;
+            platform::send(process.id(), Signal::Terminate)?;
         }
         wait_for("a shutdown", || self.processes.iter().all(|it| it.resident_bytes() == 0).then_some(()))?;
         self.processes.clear();
