@@ -11,7 +11,7 @@ pub(crate) fn limit() -> Option<u64> {
     limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?, |path| fs::read_to_string(path).ok())
 }
 
-/// A container may see its own group as the root and still be told the host's path, so missing levels are skipped.
+/// A container may see its own group as the root and still read the host's path, so missing levels are skipped.
 fn limit_of(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_in_hierarchy = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;

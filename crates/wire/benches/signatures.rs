@@ -48,7 +48,7 @@ fn cpu_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The wall clock stands in for it.
+/// This system lacks that clock, so the benchmark uses the wall clock.
 #[cfg(not(unix))]
 fn cpu_time() -> Duration {
     std::time::UNIX_EPOCH.elapsed().unwrap_or_default()

@@ -29,7 +29,7 @@ pub struct Inlet {
 #[derive(Debug)]
 enum Turn {
     None,
-    /// A task waits for the lease, so that a connection which stops polling holds nobody up.
+    /// A task waits for the lease, so that a connection which stops polling delays no other.
     Awaited(JoinHandle<Lease>),
     Held(Lease),
 }

@@ -1,7 +1,7 @@
 //! The memory that stored state takes, and the refusals while the driver has none to spare.
 //!
-//! A shortage refuses only what a client asks to add, and so can be told about. It removes nothing, and it does not
-//! apply to recovery, deletions, wills, merges of sessions, or the retained messages of other brokers.
+//! A shortage refuses only what a client asks to add, because that client gets the error. It removes nothing, and does
+//! not apply to recovery, deletions, wills, merges of sessions, or the retained messages of other brokers.
 
 use super::Durables;
 use crate::context::Context;
@@ -43,7 +43,7 @@ impl Durables {
         journal: &Journal,
         cx: &Context,
     ) -> Result<(), Refusal> {
-        // A will leaves with the session's last edit, or with one that stores nothing. Its client cannot be told.
+        // A will leaves with the session's last edit, or with one that stores nothing. No client could get an error.
         if cx.reached_memory_limit.is_none() || then != Then::Keep || edit.change.put.is_empty() {
             return Ok(());
         }
