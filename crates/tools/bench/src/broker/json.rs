@@ -4,6 +4,7 @@
 
 use crate::Failure;
 use crate::driver::count;
+use crate::forward::broker::BrokerCommand;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::report::median;
@@ -137,11 +138,10 @@ impl Subscriber {
 impl Broker<'_> {
     fn start(program: &Path) -> Result<Broker<'_>, Failure> {
         let (port, http_port, mqtt_port) = (free_port()?, free_port()?, free_port()?);
-        let mut command = Command::new(program);
-        command.args(["run", "--config", CONFIG, "--listen", &format!("/ip4/127.0.0.1/tcp/{port}")]);
+        let mut broker = BrokerCommand::new(program, port);
+        let command = broker.command.args(["--config", CONFIG]);
         command.args(["--http", &format!("127.0.0.1:{http_port}"), "--mqtt", &format!("127.0.0.1:{mqtt_port}")]);
-        let mut process = Process::start_server(&program.display().to_string(), &mut command, port, "node started")?;
-        process.address = format!("/ip4/127.0.0.1/tcp/{port}");
+        let process = broker.start(&program.display().to_string())?;
         Ok(Broker { program, process, http_port, mqtt_port })
     }
 

@@ -10,6 +10,7 @@
 //! TCP payload of both directions, including encryption and heartbeats, during one interval of the query.
 
 use crate::Failure;
+use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use enroute_client::live::{Change, LiveQuery, Query, Source, TableOptions};
@@ -95,12 +96,12 @@ async fn count_until_ready(live: &mut LiveQuery) -> Result<usize, Failure> {
 }
 
 async fn measure_intake(options: &Options) -> Result<(), Failure> {
-    let program = options.enroute.clone().unwrap_or(std::env::current_exe()?.with_file_name("enroute"));
+    let program = enroute_program(options.enroute.as_deref())?;
     let (port, keys) = (free_port()?, options.keys);
-    let address = format!("/ip4/127.0.0.1/tcp/{port}");
-    let mut command = Command::new(&program);
-    command.args(["run", "--listen", &address]).env("ENROUTE_RUN_SLOW_SUBSCRIBER", "block");
-    let _broker = Process::start_server("broker", &mut command, port, "node started")?;
+    let mut run = BrokerCommand::new(&program, port);
+    run.command.env("ENROUTE_RUN_SLOW_SUBSCRIBER", "block");
+    let broker = run.start("broker")?;
+    let address = broker.address.clone();
     // The second round visits the keys in a scattered order, as devices do.
     let updates = (0..keys).map(|index| reading((index as u64 * 2_654_435_761 % keys as u64) as usize, 1));
     let mut events = (0..keys).map(|device| reading(device, 0)).chain(updates).collect::<Result<Vec<_>, _>>()?;
@@ -144,19 +145,17 @@ async fn measure_intake(options: &Options) -> Result<(), Failure> {
 }
 
 async fn measure_stored(options: &Options) -> Result<(), Failure> {
-    let program = options.enroute.clone().unwrap_or(std::env::current_exe()?.with_file_name("enroute"));
+    let program = enroute_program(options.enroute.as_deref())?;
     let (port, keys, directory) = (free_port()?, options.keys, TempDir::new_in(std::env::temp_dir(), "table")?);
-    let address = format!("/ip4/127.0.0.1/tcp/{port}");
     let table =
         format!("[[table]]\nname = 'north'\nscope = {SCOPE:?}\nkey = 'device'\nmax_rows = {keys}\nstore = true");
-    let mut command = Command::new(&program);
-    command.args(["run", "--listen", &address, "--data-dir", &directory.path("data")]);
-    command.args(["--config", &directory.write("enroute.toml", &table)]);
+    let mut run = BrokerCommand::new(&program, port);
+    run.command.args(["--data-dir", &directory.path("data"), "--config", &directory.write("enroute.toml", &table)]);
     println!("| step | s | peak, MB | with a reader of all rows, MB |\n| --- | ---: | ---: | ---: |");
     for (step, rounds) in [("intake", 3), ("restart after kill -9", 0)] {
         let started = Instant::now();
-        let broker = Process::start_server("broker", &mut command, port, "node started")?;
-        let client = connect(address.parse()?).await?;
+        let broker = run.start("broker")?;
+        let client = connect(broker.address.parse()?).await?;
         let query = |filter: Filter| client.live(Source::named("north"), Query::new(filter).timeout(TIMEOUT));
         let mut last = query("round = 3".parse()?).await?;
         count_until_ready(&mut last).await?;

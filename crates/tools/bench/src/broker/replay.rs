@@ -6,6 +6,7 @@
 
 use crate::Failure;
 use crate::driver::count;
+use crate::forward::broker::BrokerCommand;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::workload::flights;
@@ -141,9 +142,9 @@ fn run_round(
 }
 
 fn start_broker(program: &Path, data_dir: &Path) -> Result<Process, Failure> {
-    let (mut command, port) = (Command::new(program), free_port()?);
-    command.args(["run", "--listen", &format!("/ip4/127.0.0.1/tcp/{port}"), "--data-dir"]).arg(data_dir);
-    Ok(Process::start_server(&program.display().to_string(), &mut command, port, "node started")?)
+    let mut broker = BrokerCommand::new(program, free_port()?);
+    broker.command.arg("--data-dir").arg(data_dir);
+    Ok(broker.start(&program.display().to_string())?)
 }
 
 /// Runs a client of the broker, and returns its standard output too.

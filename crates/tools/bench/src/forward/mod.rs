@@ -12,6 +12,7 @@
 //!   Mosquitto are run by the program in `crates/tools/bench/peers` and by the programs that `servers` starts.
 //! - [`process`], [`network`], [`mod@run`], [`report`]: child processes, their topology, the measurement and the table.
 
+pub(crate) mod broker;
 mod command;
 pub mod enroute;
 pub mod foreign;

@@ -1,10 +1,12 @@
 //! The processes of one measurement.
 
+use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::foreign::Reference;
 use crate::forward::process::Process;
 use crate::forward::role::{Arrived, Command, Role, Sent};
+use crate::forward::run::Method;
 pub use crate::forward::servers::find;
-use crate::forward::servers::{Chain, broker_directory, data_directory, generate_certificate, start_enroute};
+use crate::forward::servers::{Chain, broker_directory, data_directory, generate_certificate, start_in_chain};
 use crate::workload::Workload;
 use enroute_testkit::TempDir;
 use serde::Serialize;
@@ -199,15 +201,15 @@ impl Network {
     /// # Errors
     /// If a process does not start, or nothing arrives.
     pub fn start(programs: &Programs, system: System, case: &Case) -> Result<Network, String> {
-        Network::start_as(programs, system, case, false)
+        Network::start_as(programs, system, case, Method::default())
     }
 
-    /// With `is_standalone`, Enroute's brokers are `enroute run` instead of nodes in this program.
+    /// As [`Network::start`], with the brokers that a method asks for.
     pub(crate) fn start_as(
         programs: &Programs,
         system: System,
         case: &Case,
-        is_standalone: bool,
+        method: Method,
     ) -> Result<Network, String> {
         let data = data_directory(&format!("forward-{}", system.name()))?;
         let (mut brokers, mut chain) = (Vec::<Process>::new(), Chain::new(case.brokers));
@@ -221,8 +223,13 @@ impl Network {
             }
             brokers.push(match system.server() {
                 Some(_) => chain.start(&name, system, port, &broker_directory(&data, number)?)?,
-                None if is_standalone && system.is_enroute() => {
-                    start_enroute(&name, port, upstream.as_deref(), system.stores(), &broker_directory(&data, number)?)?
+                None if method.standalone && system.is_enroute() => {
+                    let directory = broker_directory(&data, number)?;
+                    let broker = match method.match_threads {
+                        Some(threads) => BrokerCommand::with_match_threads(&enroute_program(None)?, port, threads),
+                        None => BrokerCommand::new(&enroute_program(None)?, port),
+                    };
+                    start_in_chain(broker, &name, upstream.as_deref(), system.stores(), &directory)?
                 }
                 None => {
                     let role = Role::Broker { system: system.name().into(), port, upstream, data_dir };

@@ -58,7 +58,10 @@ pub struct Plan {
 pub(crate) struct Method {
     /// Measure `enroute run` instead of an embedded node that counts its allocations
     #[arg(long)]
-    standalone: bool,
+    pub(super) standalone: bool,
+    /// Let each `enroute run` match on this many threads, instead of on one for each CPU
+    #[arg(long, value_name = "COUNT", requires = "standalone")]
+    pub(super) match_threads: Option<std::num::NonZero<usize>>,
     /// Measure latency at this many deliveries a second in every system, instead of at fractions of its maximum; 0 measures none
     #[arg(long, value_name = "RATE")]
     latency_at: Option<u32>,
@@ -112,8 +115,7 @@ pub(crate) fn measure_with(plan: &Plan, method: Method) -> Result<Report, String
                 if !plan.is_installed(system) || !system.takes(&case) {
                     continue;
                 }
-                let started =
-                    kept.take().map_or_else(|| Network::start_as(&programs, system, &case, method.standalone), Ok);
+                let started = kept.take().map_or_else(|| Network::start_as(&programs, system, &case, method), Ok);
                 let measured = started.and_then(|mut network| {
                     let measured = measure(&mut network, system, &case, plan.seconds, method);
                     *kept = (measured.is_ok() && (case.foreign > 0 || !system.stores())).then_some(network);

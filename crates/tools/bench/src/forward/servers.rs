@@ -1,6 +1,7 @@
 //! Configures and starts the servers under test. All of them listen only on loopback.
 
 use crate::driver::cannot_write;
+use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::network::{System, free_port};
 use crate::forward::process::Process;
 use crate::forward::role::with_trust;
@@ -34,13 +35,6 @@ fn require(program: &str) -> Result<PathBuf, String> {
     find(program).ok_or_else(|| format!("{program} is not installed; see crates/tools/bench/README.md"))
 }
 
-/// Returns `enroute run` with default settings, for the program in the same directory as this one.
-pub(crate) fn enroute_command(port: u16) -> Result<Command, String> {
-    let mut command = Command::new(beside_this_program("enroute")?);
-    command.args(["run", "--listen", &format!("127.0.0.1:{port}")]);
-    Ok(command)
-}
-
 /// Starts `enroute run` as one broker of a chain. It slows the publisher down instead of dropping events, as the other
 /// systems do.
 pub(crate) fn start_enroute(
@@ -50,21 +44,30 @@ pub(crate) fn start_enroute(
     is_durable: bool,
     directory: &Path,
 ) -> Result<Process, String> {
+    start_in_chain(BrokerCommand::new(&enroute_program(None)?, port), name, upstream, is_durable, directory)
+}
+
+/// As [`start_enroute`], for a command that the caller has chosen.
+pub(crate) fn start_in_chain(
+    mut broker: BrokerCommand,
+    name: &str,
+    upstream: Option<&str>,
+    is_durable: bool,
+    directory: &Path,
+) -> Result<Process, String> {
     let settings =
         write(directory.join("enroute.toml"), "slow_subscriber = 'block'\nfull_link = 'block'\nmesh = false\n")?;
-    let mut command = enroute_command(port)?;
+    let command = &mut broker.command;
     command.arg("--config").arg(settings).args(upstream.into_iter().flat_map(|address| ["--peer", address]));
     if is_durable {
         command.arg("--data-dir").arg(directory.join("data"));
     }
-    let mut broker = Process::start_server(name, &mut command, port, "node started")?;
-    broker.address = format!("/ip4/127.0.0.1/tcp/{port}");
-    Ok(broker)
+    broker.start(name)
 }
 
 /// Starts `enroute run` with default settings and one gateway, which `option` names.
 pub(crate) fn start_gateway(option: &str, port: u16, directory: &Path) -> Result<Process, String> {
-    let mut command = enroute_command(0)?;
+    let mut command = BrokerCommand::new(&enroute_program(None)?, 0).command;
     command.args([option, &format!("127.0.0.1:{port}")]);
     Process::start_listener("Enroute", &mut command, &[port], directory)
 }

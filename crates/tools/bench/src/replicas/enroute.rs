@@ -2,9 +2,9 @@
 
 use super::{DEADLINE, EVENT_BYTES, System, ports};
 use crate::Failure;
+use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::input::Events;
 use crate::forward::process::Process;
-use crate::forward::servers::enroute_command;
 use enroute_client::{Builder, Client, Mode, parse_address};
 use serde_json::Value;
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ impl ReplicaSet {
 
     /// Runs `enroute replicas`, and returns its output.
     fn replicas_command(&self, arguments: &[&str]) -> Result<Vec<u8>, Failure> {
-        let mut command = Command::new(enroute_command(0)?.get_program());
+        let mut command = Command::new(enroute_program(None)?);
         let output = command.arg("replicas").args(arguments).current_dir(&self.directory).output()?;
         match output.status.success() {
             true => Ok(output.stdout),
@@ -58,7 +58,7 @@ impl System for ReplicaSet {
 
     fn start_server(&self, index: usize) -> Result<Process, Failure> {
         let (port, name) = (self.client_ports[index], format!("enroute-{index}"));
-        let mut command = enroute_command(port)?;
+        let mut command = BrokerCommand::new(&enroute_program(None)?, port).command;
         command.args(["--replicas", SET_FILE, "--replica-listen", &self.replica_addresses[index], "--data-dir", &name]);
         Ok(Process::start_listener(&name, command.current_dir(&self.directory), &[port], &self.directory)?)
     }

@@ -9,9 +9,10 @@ mod job;
 use crate::Failure;
 use crate::clock::process_seconds;
 use crate::driver::count;
+use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
-use crate::forward::servers::{PEERS, data_directory, enroute_command, start_epmd, start_rabbitmq};
+use crate::forward::servers::{PEERS, data_directory, start_epmd, start_rabbitmq};
 use crate::table::{Rates, Sample, rounded};
 use crate::workload::flights::json_lines;
 use enroute_client::{Client, Mode, connect};
@@ -81,7 +82,7 @@ fn measure(options: &Options) -> Result<(), Failure> {
     let (flights, events) = read_flights()?;
     let directory = data_directory("filtering")?;
     let (port, ports) = (free_port()?, Ports { amqp: free_port()?, stream: free_port()? });
-    let mut command = enroute_command(port)?;
+    let mut command = BrokerCommand::new(&enroute_program(None)?, port).command;
     command.arg("--data-dir").arg(directory.join("enroute"));
     let epmd = start_epmd(&directory)?;
     let brokers = [

@@ -8,7 +8,8 @@ mod server;
 
 use crate::Failure;
 use crate::driver::count;
-use crate::forward::servers::{beside_this_program, data_directory};
+use crate::forward::broker::enroute_program;
+use crate::forward::servers::data_directory;
 use crate::support::platform::raise_file_limit;
 use loads::Load;
 use server::{Server, System};
@@ -90,7 +91,7 @@ pub fn run(options: &Options) -> Result<(), String> {
 
 fn measure(row: Row, system: System, options: &Options) -> Result<(), Failure> {
     let (directory, (name, loads)) = (data_directory("memory")?, row.plan());
-    let program = options.program.clone().map_or_else(|| beside_this_program("enroute"), Ok)?;
+    let program = enroute_program(options.program.as_deref())?;
     let limit = Some(options.limit as u64).filter(|limit| *limit > 0 && row != Row::Retained);
     let mut server = Server::start(system, &program, limit, &directory)?;
     let report = |name: &str, server: &Server| -> Result<(), Failure> {

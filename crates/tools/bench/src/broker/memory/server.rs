@@ -1,6 +1,7 @@
 //! The brokers of the memory benchmark. All store their state in a directory.
 
 use crate::Failure;
+use crate::forward::broker::BrokerCommand;
 use crate::forward::process::Process;
 use crate::forward::servers::start_mosquitto;
 use crate::support::platform::{self, Signal};
@@ -106,8 +107,8 @@ impl Server {
         if self.system == System::Mosquitto {
             return start_mosquitto("Mosquitto", mqtt.port(), &self.directory);
         }
-        let mut command = self.command();
-        command.args(["run", "--data-dir", &name, "--listen", &native.to_string()]);
+        let mut command = BrokerCommand::new(&self.program, native.port()).command;
+        command.current_dir(&self.directory).args(["--data-dir", &name]);
         command.args(["--mqtt", &mqtt.to_string(), "--http", &http.to_string()]);
         command.envs(self.limit_mib.map(|limit| ("ENROUTE_RUN_MEMORY_LIMIT", format!("{limit}MiB"))));
         if self.system == System::Leader {

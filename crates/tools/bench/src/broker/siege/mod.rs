@@ -10,6 +10,7 @@ mod normal_load;
 mod raw_peers;
 
 use crate::Failure;
+use crate::forward::broker::BrokerCommand;
 use crate::forward::network::free_port;
 use crate::forward::process::Process;
 use crate::machine::Circumstances;
@@ -181,12 +182,9 @@ async fn run_abusive_clients(address: &str) -> Result<(), Failure> {
 }
 
 pub(crate) fn start_broker(program: &Path, port: u16) -> Result<Process, Failure> {
-    let address = format!("/ip4/127.0.0.1/tcp/{port}");
-    let mut command = Command::new(program);
-    command.args(["run", "--config", CONFIG, "--listen", &address]);
-    let mut broker = Process::start_server(&program.display().to_string(), &mut command, port, "node started")?;
-    broker.address = address;
-    Ok(broker)
+    let mut broker = BrokerCommand::new(program, port);
+    broker.command.args(["--config", CONFIG]);
+    Ok(broker.start(&program.display().to_string())?)
 }
 
 /// Connects clients that neither subscribe nor publish.
