@@ -39,6 +39,15 @@ pub struct ConfigExt {
     /// project's driver sets it, and it may change.
     #[doc(hidden)]
     pub passing_bytes: Option<usize>,
+    /// The most bytes of events that the tombstones of retained messages may have. Only this project's drivers set it,
+    /// and it may change.
+    #[doc(hidden)]
+    pub tombstone_bytes: Option<usize>,
+    /// The most bytes of its latest durable events that a broker keeps in memory, so that readers need not wait for the
+    /// log. Default: [`Config::stream_bytes`](crate::Config::stream_bytes). Only this project's driver sets it, and it
+    /// may change.
+    #[doc(hidden)]
+    pub durable_cache_bytes: Option<usize>,
 }
 
 /// The estimated memory of a broker's stored state, in bytes. Only this project's driver uses it, and it may change.

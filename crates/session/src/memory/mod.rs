@@ -26,9 +26,11 @@ const MAX_INPUT_BYTES: usize = 32 << 20;
 const INPUT_DIVISOR: u64 = 32;
 /// Memory is short from this percentage of the limit.
 const SHORT_PERCENT: u64 = 80;
-/// While memory is short, publishers need this many seconds to send as many bytes as the limit. The remaining memory
-/// then lasts longer than [`STALL_TIMEOUT`].
-const SECONDS_PER_LIMIT: f64 = 64.0;
+/// While memory is short, publishers need this long to send as many bytes as are still free. It exceeds
+/// [`STALL_TIMEOUT`], so stalled clients are disconnected before the memory runs out.
+const FILL_TIME: Duration = Duration::from_millis(12_800);
+/// The limit divided by this always counts as free, so that publishers never stop.
+const MIN_FREE_DIVISOR: u64 = 32;
 
 /// See the [module documentation](self).
 #[derive(Debug)]
@@ -95,8 +97,9 @@ impl Account {
 
     /// The time for which a message of this size delays the next one.
     fn pause_after(&self, bytes: usize) -> Duration {
-        let limit = self.limit.filter(|_| self.is_short());
-        limit.map_or(Duration::ZERO, |limit| Duration::from_secs_f64(SECONDS_PER_LIMIT * bytes as f64 / limit as f64))
+        let Some(limit) = self.limit.filter(|_| self.is_short()) else { return Duration::ZERO };
+        let free = limit.saturating_sub(self.resident()).max(limit / MIN_FREE_DIVISOR).max(1);
+        FILL_TIME.mul_f64(bytes as f64 / free as f64)
     }
 }
 

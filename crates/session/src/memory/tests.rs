@@ -63,12 +63,14 @@ async fn a_message_that_the_broker_cannot_handle_holds_others_up_only_briefly() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shortage_slows_large_messages_only() {
+async fn a_shortage_slows_large_messages_only_and_more_as_it_grows() {
     let (account, [mut inlet]) = inlets();
-    for (resident, expected) in [(LIMIT / 2, Duration::ZERO), (LIMIT, Duration::from_secs(1))] {
-        account.set_resident(resident);
+    for (free_mib, expected_ms) in [(32, 0), (8, 1_600), (4, 3_200), (0, 6_400)] {
+        let expected = Duration::from_millis(expected_ms);
+        account.set_resident(LIMIT - (free_mib << 20));
         drop(pass(&mut inlet, MIB).await);
         assert_eq!(pass(&mut inlet, 1_000).await.1, Duration::ZERO);
+        account.set_resident(0);
         assert_eq!(pass(&mut inlet, MIB).await.1, expected);
     }
 }

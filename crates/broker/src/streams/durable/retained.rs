@@ -12,9 +12,11 @@
 //!
 //! A deletion leaves a tombstone, which stays while any other broker may have an older message. At a limit, tombstones
 //! are evicted first. After that a local publication is refused, and a message of another broker is dropped. All three
-//! are counted and logged. Without a log the map works in the same way, in memory.
+//! are counted and logged. A driver can also limit the tombstones alone. Without a log the map works in the same way, in
+//! memory.
 
 use super::memory::check_retained_memory;
+use crate::common::time_to_live;
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::output::Output;
@@ -36,6 +38,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The time for which a refusal makes the broker degraded.
 const REFUSAL_ALERT_TIME: Duration = Duration::from_secs(600);
 
+/// The most tombstones that one step evicts, so that a lowered limit does not block the core.
+const MAX_EVICTIONS: usize = 256;
+
 /// How soon other brokers must hear of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
@@ -50,6 +55,8 @@ enum Overflow {
     Refused,
     Dropped,
     EvictedTombstone,
+    /// The tombstones alone have reached their limit.
+    ExcessTombstone,
 }
 
 /// The state of the map that ends with the incarnation.
@@ -64,9 +71,11 @@ pub(crate) struct RetainedStore {
     /// The positions and sizes of the entries that may still wait for the disk, and the sum of the sizes.
     unstored: VecDeque<(Position, usize)>,
     unstored_bytes: usize,
+    /// The highest version of a tombstone that was evicted as excess.
+    excess_version: u64,
     counts: RetainedStatus,
     /// The time of the last warning for each [`Overflow`].
-    warned_at: [Option<Time>; 3],
+    warned_at: [Option<Time>; 4],
 }
 
 /// The stated time of an event, unless it is in the future. Such a time would make the message irreplaceable.
@@ -154,7 +163,10 @@ impl RetainedStore {
         cx: &mut Context,
     ) {
         let Some(topic) = retained_topic(event) else { return };
-        if journal.retained().get(topic).is_some_and(|current| current.event == *event) {
+        // An expired message has lost its payload. Without a stated time, a replay would give it a new version.
+        let may_be_swept = !age.is_zero() && time_to_live(event).is_some();
+        let is_known = |current: &Event| current == event || (may_be_swept && *current == without_payload(event));
+        if journal.retained().get(topic).is_some_and(|current| is_known(&current.event)) {
             return;
         }
         let (now, next, stated) = (cx.unix_micros(), next_version(topic, journal), plausible_time(event, cx));
@@ -177,7 +189,10 @@ impl RetainedStore {
     /// Records an entry of another broker's map, if it is the latest of its topic.
     pub(crate) fn retain_copy(&mut self, version: u64, event: &Event, journal: &mut Journal, cx: &mut Context) {
         let is_plausible = version <= cx.unix_micros().saturating_add(MAX_VERSION_LEAD);
-        if let Some(topic) = retained_topic(event).filter(|_| is_plausible) {
+        let Some(topic) = retained_topic(event).filter(|_| is_plausible) else { return };
+        // Two brokers would otherwise exchange the tombstones that each of them has just evicted, without end.
+        let is_excess = is_deletion(event) && version <= self.excess_version && journal.retained().get(topic).is_none();
+        if !is_excess {
             self.merge_retained(topic, version, event, Urgency::Urgent, journal, cx);
         }
     }
@@ -231,6 +246,20 @@ impl RetainedStore {
         self.record_retained(RetainedRecord::Put { version, changed }, Some(event), journal, cx);
         journal.retained_mut().note_arrival(topic, cx.now);
         self.change = self.change.max(Some(urgency));
+        self.evict_excess_tombstones(journal, cx);
+    }
+
+    /// Evicts the oldest tombstones while they exceed their own limit. Returns whether more may have to go.
+    pub(crate) fn evict_excess_tombstones(&mut self, journal: &mut Journal, cx: &mut Context) -> bool {
+        let Some(limit) = cx.config_ext.tombstone_bytes else { return false };
+        for _ in 0..MAX_EVICTIONS {
+            let Some(oldest) = journal.retained().tombstone_beyond(limit) else { return false };
+            let Some(topic) = retained_topic(&oldest.event) else { return false };
+            self.excess_version = self.excess_version.max(oldest.version.min(cx.unix_micros()));
+            self.note_overflow(Overflow::ExcessTombstone, topic, cx);
+            self.record_retained(RetainedRecord::Removed { topic: topic.to_owned() }, None, journal, cx);
+        }
+        true
     }
 
     /// Applies a record, and appends it if there is a log.
@@ -274,17 +303,21 @@ impl RetainedStore {
         let (count, action) = match overflow {
             Overflow::Refused => (&mut counts.refused, "refused the message"),
             Overflow::Dropped => (&mut counts.dropped, "dropped the message"),
-            Overflow::EvictedTombstone => (&mut counts.evicted_tombstones, "evicted the tombstone"),
+            Overflow::EvictedTombstone | Overflow::ExcessTombstone => {
+                (&mut counts.evicted_tombstones, "evicted the tombstone")
+            }
+        };
+        let cause = match overflow {
+            Overflow::ExcessTombstone => "deleted retained messages have reached their share of memory_limit",
+            _ => "retained messages have reached max_retained_messages or max_retained_size",
         };
         *count += 1;
         let warned_at = &mut warned_at[overflow as usize];
         if warned_at.is_none_or(|at| cx.now.since(at) >= WARNING_INTERVAL) {
             *warned_at = Some(cx.now);
             let topic = &topic[..topic.floor_char_boundary(200)];
-            cx.out.push(Output::Warning(format!(
-                "retained messages have reached max_retained_messages or max_retained_size: {action} of the topic \
-                 {topic:?} ({count} since the start)"
-            )));
+            let warning = format!("{cause}: {action} of the topic {topic:?} ({count} since the start)");
+            cx.out.push(Output::Warning(warning));
         }
     }
 

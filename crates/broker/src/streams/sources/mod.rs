@@ -177,7 +177,11 @@ impl Sources {
     fn retain(&mut self, origin: Origin, id: EventId, event: &Event, pacer: &mut Pacer, net: &mut Network) {
         let (published, bytes) = (net.cx.uptime(), event.as_bytes().len());
         let source = &mut self.streams[origin];
-        let limit = if source.leaf_incarnation.is_some() { MAX_PROXY_CACHE_BYTES } else { net.cx.config.stream_bytes };
+        let limit = match net.cx.config_ext.durable_cache_bytes {
+            _ if source.leaf_incarnation.is_some() => MAX_PROXY_CACHE_BYTES,
+            Some(limit) if origin == net.cx.own_stream(Stream::Durable) => limit,
+            _ => net.cx.config.stream_bytes,
+        };
         while source.bytes + bytes > limit && !source.events.is_empty() {
             source.evict_oldest();
         }

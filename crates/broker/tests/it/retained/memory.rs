@@ -44,3 +44,50 @@ fn the_messages_and_deletions_of_other_brokers_are_stored_during_a_shortage() {
     assert_eq!(world.retained(a), contents(&[("live", "3"), ("local", &large)]));
     assert_eq!(world.broker(a).status_ext().retained.dropped, 0);
 }
+
+impl World {
+    fn clear_topics(&mut self, broker: BrokerId, prefix: &str, count: u64) {
+        for number in 0..count {
+            self.retain(broker, &format!("{prefix}/{number:04}"), "1");
+            self.retain(broker, &format!("{prefix}/{number:04}"), "");
+        }
+    }
+
+    /// The number of a broker's tombstones, and of those that it has evicted.
+    fn tombstone_counts(&mut self, broker: BrokerId) -> (u64, u64) {
+        let status = self.broker(broker).status_ext().retained;
+        (status.tombstones, status.evicted_tombstones)
+    }
+}
+
+#[test]
+fn the_oldest_tombstones_give_way_at_their_own_limit_and_after_it_was_lowered() {
+    let mut world = World::new();
+    let a = world.start_gateway("a");
+    world.clear_topics(a, "jobs", 600);
+    let tombstone_size = world.broker(a).status_ext().retained.bytes as usize / 600;
+    world.retain(a, "kept", &"x".repeat(100 * tombstone_size));
+    world.kill(a);
+    world.config_ext.tombstone_bytes = Some(10 * tombstone_size + tombstone_size / 2);
+    world.start_gateway("a");
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.tombstone_counts(a), (10, 590));
+    world.clear_topics(a, "more", 3);
+    assert_eq!(world.tombstone_counts(a), (10, 593));
+    assert_eq!(world.retained(a).into_keys().collect::<Vec<_>>(), ["kept"]);
+}
+
+#[test]
+fn two_brokers_that_are_full_of_different_tombstones_stop_exchanging_them() {
+    let mut world = World::new();
+    world.config_ext.tombstone_bytes = Some(2_000);
+    let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
+    world.retain(a, "deleted", "1");
+    world.clear_topics(a, "first", 40);
+    world.clear_topics(b, "second", 40);
+    world.retain(b, "deleted", "");
+    world.link(a, b);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([a, b].map(|broker| world.retained(broker).len()), [0, 0]);
+    assert_eq!(world.frames_in(HOUR), 0);
+}

@@ -151,3 +151,24 @@ fn a_step_of_the_wall_clock_frees_no_live_message() {
         assert_eq!(world.retained(a).len(), 2);
     }
 }
+
+#[test]
+fn a_late_replay_does_not_revive_an_expired_message_that_states_no_time() {
+    let mut world = World::new();
+    let source = world.start_with_log("source");
+    let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
+    world.link(source, a);
+    world.advance(CONVERGENCE_TIME);
+    world.publish_retained(source, undated("t", "1").attribute("enroute.ttl", 60));
+    world.advance(SECOND);
+    world.cut(source, a);
+    world.link(a, b);
+    world.advance(HOUR);
+    let swept = world.map_status(b);
+    assert_eq!((swept.messages, swept.tombstones), (0, 1));
+    world.link(source, b);
+    for _ in 0..30 {
+        world.advance(SECOND);
+        assert_eq!(world.map_status(b), swept);
+    }
+}

@@ -246,6 +246,11 @@ impl RetainedMap {
         page.len() == PAGE_STEPS
     }
 
+    /// The tombstone that arrived first, if the events of all tombstones exceed a size.
+    pub(crate) fn tombstone_beyond(&self, bytes: usize) -> Option<MapEntry> {
+        (self.tombstones.event_bytes() > bytes).then(|| self.tombstones.changes_after(Position::default()).next())?
+    }
+
     pub(crate) fn get(&self, topic: &str) -> Option<Cow<'_, MapEntry>> {
         let message = self.by_topic.get(topic).and_then(|slot| self.entries.get(slot));
         message.map(Cow::Borrowed).or_else(|| self.tombstones.get(topic).map(Cow::Owned))

@@ -144,6 +144,8 @@ pub(super) struct Tombstones {
     by_fingerprint: Directory,
     by_change: BTreeMap<Position, Vec<(u16, Number)>>,
     len: usize,
+    /// The size of the unpacked events.
+    event_bytes: usize,
     /// The memory of the blocks and of the lists of changes.
     allocated: usize,
 }
@@ -155,6 +157,10 @@ fn first_slot(slot: u64) -> u64 {
 impl Tombstones {
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn event_bytes(&self) -> usize {
+        self.event_bytes
     }
 
     pub(super) fn memory(&self) -> usize {
@@ -178,6 +184,7 @@ impl Tombstones {
             list.insert(list.partition_point(|it| *it < (key, number)), (key, number))
         });
         self.len += 1;
+        self.event_bytes += entry.event.as_bytes().len();
     }
 
     /// Removes a topic's tombstone, and returns it with its slot.
@@ -195,6 +202,7 @@ impl Tombstones {
         self.by_fingerprint.remove(self.by_fingerprint.hash(entry.fingerprint), number);
         self.change_list(entry.changed, |list, key| _ = list.remove(list.partition_point(|it| *it < (key, number))));
         self.len -= 1;
+        self.event_bytes -= entry.event.as_bytes().len();
         if self.len == 0 {
             // The tables never shrink by themselves.
             *self = Tombstones::default();
