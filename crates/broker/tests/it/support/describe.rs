@@ -1,6 +1,7 @@
 //! The text of outputs in transcripts.
 
 use super::World;
+use super::describe_stream::{content, describe_stream_frame, place, position};
 use super::world::is_control;
 use enroute_broker::output::Output;
 use enroute_broker::*;
@@ -50,6 +51,40 @@ pub(super) fn describe(world: &World, id: BrokerId, output: &Output) -> String {
         Output::Warning(warning) => format!("{me} warns: {warning}"),
         other => format!("{me} outputs {other:?}"),
     }
+}
+
+/// Formats an output as one line of a transcript of streams, unless it belongs to another protocol.
+pub(super) fn describe_for_streams(world: &World, id: BrokerId, output: &Output) -> Option<String> {
+    let name = |id: BrokerId| world.names.get(&id).cloned().unwrap_or_else(|| id.to_string());
+    let (me, event_id) = (name(id), |id: EventId| place(id.origin, id.into(), &name));
+    Some(match output {
+        Output::Send { .. } => return None,
+        Output::Forward { link, frame } => {
+            format!("{me} -> {}: {}", name(world.peer_of(id, *link)?.0), describe_stream_frame(frame, &name)?)
+        }
+        Output::Deliver { client, delivery } | Output::DeliverDurably { client, delivery, .. } => {
+            format!("{me} delivers {}{} to client {}", event_id(delivery.id), content(&delivery.event), client.0)
+        }
+        Output::Gap { client, gap } => {
+            format!(
+                "{me} reports a gap after {} until {} to client {}",
+                event_id(gap.after),
+                event_id(gap.until),
+                client.0
+            )
+        }
+        Output::ReplyExt { client, reply: ReplyExt::Bookmark { ids, .. }, .. } => {
+            let ids: Vec<String> = ids.iter().copied().map(event_id).collect();
+            format!("{me} gives client {} the {}", client.0, ids.join(" and "))
+        }
+        Output::ReplyExt { client, .. } => format!("{me} answers client {}", client.0),
+        Output::Append { at, .. } => format!("{me} appends entry {}", position(*at)),
+        Output::Checkpoint(_) => format!("{me} writes a checkpoint"),
+        Output::Fetch { after: After::Position(at), .. } => format!("{me} reads its log after {}", position(*at)),
+        Output::Fetch { after: After::Ran(_), .. } => format!("{me} reads its log from a time"),
+        Output::Release { upto } => format!("{me} deletes its log up to {}", position(*upto)),
+        other => describe(world, id, other),
+    })
 }
 
 fn version(version: Version) -> String {

@@ -2,6 +2,7 @@
 
 mod clients;
 mod describe;
+mod describe_stream;
 mod disk;
 pub(crate) mod peers;
 mod release;

@@ -1,5 +1,6 @@
 //! A small simulated network in virtual time.
 
+use super::describe::{describe, describe_for_streams};
 use super::{Disk, Release, SECOND, identity};
 use enroute_broker::output::Output;
 use enroute_broker::*;
@@ -115,6 +116,8 @@ pub(crate) struct World {
     pub(crate) frame_bytes: BTreeMap<BrokerId, usize>,
     /// One line per output while a transcript is recorded.
     pub(crate) transcript: Option<Vec<String>>,
+    /// Whether that transcript shows the messages of streams, in place of those of the other protocols.
+    pub(crate) records_streams: bool,
     pub(crate) config: Config,
     pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
@@ -400,8 +403,11 @@ impl World {
 
     fn output(&mut self, id: BrokerId, output: Output) {
         if self.transcript.is_some() {
-            let line = super::describe::describe(self, id, &output);
-            self.transcript.get_or_insert_default().push(line);
+            let line = match self.records_streams {
+                true => describe_for_streams(self, id, &output),
+                false => Some(describe(self, id, &output)),
+            };
+            self.transcript.get_or_insert_default().extend(line);
         }
         match output {
             Output::Send { link, message } => self.transmit(id, link, InFlight::Control(message)),
