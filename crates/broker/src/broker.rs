@@ -167,6 +167,13 @@ impl Broker {
         self.net.cx.ids.last_event += u64::from(count);
     }
 
+    /// Checks the invariants of the streams, and describes the first violation. The time grows with their state. Only
+    /// netsim and tests use it, and it may change.
+    #[doc(hidden)]
+    pub fn check_invariants(&self) -> Result<(), String> {
+        self.streams.check_invariants(&self.net)
+    }
+
     /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn has_replay(&self, client: ClientId, name: &std::sync::Arc<str>) -> bool {

@@ -51,6 +51,8 @@
 //! | [`Retrieval`](retrieval::Retrieval) | the MQTT messages that a leaf's plain subscriptions have missed |
 //! | [`Durables`](durable::Durables) | consumers, producers, retention, session queues and retained messages |
 //!
+//! Each owner has a method `check_invariants`, which netsim calls between two inputs.
+//!
 //! One call goes upwards, through [`LocalRequester`](sources::LocalRequester): a source passes each message of a
 //! response directly to a replay or an audit of the same broker.
 
@@ -62,6 +64,7 @@ mod durable;
 #[cfg(test)]
 mod fixtures;
 mod gaps;
+mod invariants;
 mod journal;
 mod leaf;
 mod pacing;

@@ -12,6 +12,7 @@
 
 mod follow;
 mod health;
+mod invariants;
 mod serve;
 mod stand_in;
 

@@ -14,6 +14,7 @@
 //!    position in its source.
 
 mod fetch;
+mod invariants;
 mod narrow;
 mod scope;
 #[cfg(test)]

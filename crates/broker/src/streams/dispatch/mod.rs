@@ -15,6 +15,7 @@ mod tests;
 use super::auditor::Auditor;
 use super::base::{Base, Fetcher, base};
 use super::durable::Durables;
+use super::invariants::{Checked, ensure};
 use super::journal::{Deferral, Journal, OnCommit};
 use super::leaf::{Concerned, LeafStreams};
 use super::pacing::Pacer;
@@ -96,6 +97,21 @@ impl Fetcher for Fetchers<'_> {
 }
 
 impl Streams {
+    /// Checks the invariants of all owners, lowest first.
+    pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
+        ensure!(!self.has_loopback(), "a message has outlasted its input");
+        self.journal.check_invariants()?;
+        self.pacer.check_invariants()?;
+        self.sources.check_invariants()?;
+        self.readers.check_invariants()?;
+        self.roster.check_invariants(&net.cx)?;
+        self.replays.check_invariants()?;
+        self.auditor.check_invariants()?;
+        self.leaf_streams.check_invariants(net)?;
+        self.retrieval.check_invariants(&self.replays)?;
+        self.durables.check_invariants(&self.journal, &self.replays)
+    }
+
     /// Handles a timer of this layer.
     pub(crate) fn on_timer(&mut self, timer: Timer, local: &mut Recipients, net: &mut Network) {
         match timer {

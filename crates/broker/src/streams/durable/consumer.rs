@@ -5,6 +5,7 @@
 //! flight, so a key may move to another consumer at any time without changing its order.
 
 use crate::common::Window;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Entry, MAX_PENDING_GAPS, Matched, Settings, before, size_of_names};
 use crate::{ClientId, EventId, Gap, Portion, Position, Time};
 use enroute_filter::Event;
@@ -164,6 +165,29 @@ impl ConsumerSet {
     /// Starts reading after `offset`.
     pub(super) fn new(is_shared: bool, offset: Position) -> ConsumerSet {
         ConsumerSet { is_shared, offset, ..ConsumerSet::default() }
+    }
+
+    pub(super) fn check_invariants(&self) -> Checked {
+        ensure!(self.is_shared || self.members.len() <= 1, "an exclusive consumer is not the only one");
+        let bytes: usize = self.open.values().map(OpenEvent::cached_bytes).sum();
+        ensure!(self.cached_bytes == bytes, "the size of the cached events is miscounted");
+        let holder = |at: Position| self.open.get(&at).map(|open| open.holder);
+        for &at in self.ready.iter().chain(self.members.iter().flat_map(|member| &member.ready)) {
+            ensure!(holder(at) == Some(None), "a ready event is closed or in flight");
+            let key = self.open.get(&at).and_then(|open| open.key);
+            let is_first = |key| self.keys.get(&key).and_then(VecDeque::front) == Some(&at);
+            ensure!(key.is_none_or(is_first), "a ready event would overtake another of its key");
+        }
+        for member in &self.members {
+            let holds = |at| holder(at) == Some(Some(member.client));
+            ensure!(member.window.positions().all(holds), "a consumer's window has an event that it does not hold");
+        }
+        let in_flight: usize = self.members.iter().map(|member| member.window.len()).sum();
+        ensure!(
+            in_flight == self.open.values().filter(|open| open.holder.is_some()).count(),
+            "an event is in flight at no consumer"
+        );
+        Ok(())
     }
 
     pub(super) fn has(&self, client: ClientId) -> bool {

@@ -16,6 +16,7 @@ mod handover;
 mod homes;
 mod inspect;
 mod intake;
+mod invariants;
 mod lookup;
 mod losses;
 mod memory;

@@ -19,6 +19,7 @@ mod entry;
 mod fencing;
 mod filter_table;
 mod history;
+mod invariants;
 mod keys;
 mod ledger;
 mod lineage;

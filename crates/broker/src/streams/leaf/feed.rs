@@ -25,6 +25,7 @@ use crate::envelope::is_bookmark;
 use crate::envelope::reserved::{BRIEF_FEED_BIT, DISPENSABLE};
 use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
 use crate::interest::Network;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
@@ -101,6 +102,17 @@ pub(crate) enum FeedOrder {
 }
 
 impl LeafStreams {
+    pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
+        let feed = &self.feed;
+        ensure!(feed.acknowledged <= feed.received, "the feed has acknowledged a future message");
+        ensure!(!feed.awaits_statement || feed.received == 0, "the feed has messages before its request");
+        ensure!(
+            !feed.awaits_statement || net.cx.timers.is_running(Timer::RequestFeed),
+            "the request for the feed waits without a timeout"
+        );
+        Ok(())
+    }
+
     fn feed(&self, cx: &Context) -> Position {
         cx.own_position(self.feed.number | if self.feed.is_brief { BRIEF_FEED_BIT } else { 0 })
     }

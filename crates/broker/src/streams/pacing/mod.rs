@@ -7,6 +7,7 @@
 //! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
 //! get their events without a window.
 
+mod invariants;
 #[cfg(test)]
 mod tests;
 mod window;

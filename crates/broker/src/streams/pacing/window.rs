@@ -86,6 +86,12 @@ impl Default for SendWindow {
 }
 
 impl SendWindow {
+    /// Whether the confirmed bytes, the open probes and the sent bytes are in this order.
+    pub(super) fn is_consistent(&self) -> bool {
+        let probes = self.probes.iter().map(|probe| probe.upto);
+        [self.confirmed].into_iter().chain(probes).chain([self.probed, self.sent]).is_sorted()
+    }
+
     fn limit(&self) -> u64 {
         self.estimates.into_iter().fold(MIN_WINDOW, u64::max)
     }

@@ -7,6 +7,7 @@ mod absence;
 mod accept;
 mod cursor;
 mod interruptions;
+mod invariants;
 mod known;
 #[cfg(test)]
 mod tests;

@@ -46,3 +46,11 @@ fn a_source_is_given_up_once_per_outage() {
     readers.mark_caught_up(ORIGIN, net.cx.now);
     assert!(readers.give_up(ORIGIN, sources, journal, net).is_some());
 }
+
+#[test]
+fn a_cursor_that_is_missing_from_an_index_violates_an_invariant() {
+    let mut readers = prompted(&mut network());
+    assert_eq!(readers.check_invariants(), Ok(()));
+    readers.reliable.clear();
+    assert!(readers.check_invariants().is_err_and(|it| it.ends_with("is not listed as reliable")));
+}

@@ -15,6 +15,7 @@ mod arrival;
 mod catch_up;
 mod feed;
 mod fetch;
+mod invariants;
 mod read_ahead;
 mod relay;
 mod relaying;

@@ -40,7 +40,7 @@ const MAX_CANCELLATIONS: usize = 64;
 /// The replays of a leaf broker, by the numbers of their current relays.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    keys: BTreeMap<u64, Key>,
+    pub(super) keys: BTreeMap<u64, Key>,
     requests: u64,
     /// The latest cancellations with their times. A path that has failed unnoticed loses them.
     cancelled: VecDeque<(Time, u64)>,
@@ -54,9 +54,9 @@ pub(crate) struct Relay {
     /// How much further than the window the request reaches back, because the core broker measures from its arrival.
     margin: Duration,
     /// The number of the current request, or 0 before the first.
-    number: u64,
-    received: u64,
-    acknowledged: u64,
+    pub(super) number: u64,
+    pub(super) received: u64,
+    pub(super) acknowledged: u64,
     /// The size of the events since that acknowledgement.
     bytes: usize,
     /// The time of the last request, message or acknowledgement.

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::envelope::Trail;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{retained_topic, stated_time};
 use crate::streams::shared::event_id;
 use crate::subscribers::Clients;
@@ -143,6 +144,16 @@ impl Inbox {
 
 /// Held messages.
 impl Inbox {
+    pub(super) fn check_invariants(&self) -> Checked {
+        let held = self.queues.values().flat_map(|queue| queue.messages.values());
+        let bytes: usize = held.map(|(event, _)| held_size(event)).sum();
+        ensure!(self.held_bytes == bytes, "the size of the held copies is miscounted");
+        for (source, queue) in &self.queues {
+            ensure!(!queue.messages.is_empty() || queue.overflow.is_some(), "an empty queue holds back {source}");
+        }
+        Ok(())
+    }
+
     pub(super) fn hold(&mut self, id: EventId, event: &Event, now: Time) {
         let queue = self.queues.entry(id.origin).or_insert_with(|| Queue { stalled_since: now, ..Queue::default() });
         if self.held_bytes >= MAX_HELD_BYTES {

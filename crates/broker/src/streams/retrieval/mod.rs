@@ -18,6 +18,7 @@ mod inbox;
 mod replay;
 
 use super::base::Base;
+use super::invariants::{Checked, ensure};
 use super::journal::{retained_topic, stated_time};
 use super::replay::{Key, Replays};
 use super::shared::{before, core_of, event_id};
@@ -114,6 +115,15 @@ fn local_time(stated: u64, cx: &Context) -> Time {
 }
 
 impl Retrieval {
+    pub(super) fn check_invariants(&self, replays: &Replays) -> Checked {
+        ensure!(!self.is_replaying() || replays.has_replay(&key()), "the retrieval has lost its replay");
+        if self.phase == Phase::Idle {
+            ensure!(!replays.has_replay(&key()), "the replay of the retrieval has outlived it");
+            ensure!(!self.is_waiting(), "copies or findings wait for a retrieval that has ended");
+        }
+        self.inbox.check_invariants()
+    }
+
     /// Whether a replay is due or running.
     #[inline]
     pub(super) fn is_active(&self, cx: &Context) -> bool {

@@ -11,6 +11,7 @@
 //! The [readers](super::readers) decide from the entries whether an absence is a gap.
 
 mod exchange;
+mod invariants;
 mod listing;
 
 pub(crate) use listing::Listing;

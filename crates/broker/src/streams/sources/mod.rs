@@ -5,6 +5,7 @@
 
 mod admission;
 mod compat;
+mod invariants;
 mod leaf_fetch;
 mod leaf_proxy;
 mod lineage;

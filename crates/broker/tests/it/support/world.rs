@@ -22,6 +22,9 @@ enum InFlight {
     Read(u64, After, usize, Option<ReadFilter>),
 }
 
+/// The invariants are checked after each of the first inputs. Further checks would make a long backlog take quadratic time.
+const CHECKED_INPUTS: u64 = 2_000;
+
 /// The latency of a disk read or write.
 const DISK_LATENCY: Duration = Duration::from_millis(2);
 
@@ -104,6 +107,7 @@ pub(crate) struct World {
     /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Time, u64), (BrokerId, LinkId, InFlight)>,
     sent: u64,
+    inputs: u64,
     last_link: u64,
     dials: u64,
     pub(super) last_request: u64,
@@ -396,6 +400,10 @@ impl World {
     }
 
     fn dispatch(&mut self, id: BrokerId, out: Vec<Output>) {
+        self.inputs += 1;
+        if self.inputs <= CHECKED_INPUTS {
+            assert_eq!(self.brokers[&id].check_invariants(), Ok(()), "at {}", self.names[&id]);
+        }
         for output in out {
             self.output(id, output);
         }

@@ -1,0 +1,47 @@
+//! The invariants of the replays.
+
+use super::{Key, Replay, Replays};
+use crate::streams::invariants::{Checked, ensure};
+
+impl Replays {
+    pub(crate) fn check_invariants(&self) -> Checked {
+        for (key, replay) in &self.replays {
+            self.check_replay(key, replay)?;
+        }
+        for (number, (key, source)) in &self.fetches {
+            let progress = self.replays.get(key).and_then(|replay| replay.sources.get(source));
+            ensure!(
+                progress.is_some_and(|it| it.fetch_id == Some(*number)),
+                "{key:?} has forgotten its fetch from {source}"
+            );
+        }
+        for key in self.behind.iter().chain(&self.askers).chain(self.relays.keys.values()) {
+            ensure!(self.replays.contains_key(key), "{key:?} has ended, but is still listed");
+        }
+        self.archive.check_invariants()
+    }
+
+    fn check_replay(&self, key: &Key, replay: &Replay) -> Checked {
+        ensure!(replay.is_caught_up != self.behind.contains(key), "{key:?} is wrongly listed as behind or caught up");
+        ensure!(
+            replay.window.len() as u64 <= replay.delivered,
+            "{key:?} awaits more acknowledgements than it has sent"
+        );
+        for (source, progress) in &replay.sources {
+            let fetch = progress.fetch_id.map(|number| self.fetches.get(&number));
+            ensure!(
+                fetch.is_none_or(|it| it.is_some_and(|(owner, from)| (owner, from) == (key, source))),
+                "{key:?} waits for a fetch from {source} that has been closed"
+            );
+            ensure!(
+                fetch.is_some() || progress.incoming.is_none(),
+                "{key:?} expects a response of {source} without a fetch"
+            );
+        }
+        if let Some(relay) = &replay.relay {
+            ensure!(self.relays.keys.get(&relay.number) == Some(key), "the relay of {key:?} has not been requested");
+            ensure!(relay.acknowledged <= relay.received, "the relay of {key:?} has acknowledged a future message");
+        }
+        Ok(())
+    }
+}
