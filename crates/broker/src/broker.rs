@@ -9,7 +9,7 @@ use crate::output::Output;
 use crate::pipeline::Publisher;
 use crate::recipients::Recipients;
 use crate::retained::Retained;
-use crate::streams::Streams;
+use crate::streams::{Namespace, Streams};
 use crate::{
     BrokerId, ClientId, Config, ConfigExt, Identity, Input, InputExt, Insertions, Interested, LinkId, LinkState,
     Members, Mode, Neighbour, Purpose, Time,
@@ -177,7 +177,7 @@ impl Broker {
     /// Whether a client has a replay of this name. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn has_replay(&self, client: ClientId, name: &std::sync::Arc<str>) -> bool {
-        self.streams.has_replay(&(client, name.clone()))
+        self.streams.has_replay(&(Namespace::of_client(client), name.clone()))
     }
 
     /// Estimates the memory of the stored state, in constant time. Only this project's driver uses it, and it may change.

@@ -1,9 +1,10 @@
 //! Client commands, and the status and trace of the broker. Each command goes to the subsystem that owns it.
 
 use crate::broker::Broker;
+use crate::context::Receiver;
 use crate::envelope::reserved::PARENT;
 use crate::status::{MAX_LISTED_ROOTS, broker_status, merging_status, predicate_status, root_status};
-use crate::streams::Selection;
+use crate::streams::{Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::trace::{Tracer, trace_brokers, trace_leaves, trace_parent, traced};
 use crate::{BrokerId, ClientId, Command, Refusal, Reply, RequestId, Status, StatusExt, Time, Trace};
 use enroute_filter::Event;
@@ -33,7 +34,9 @@ impl Broker {
             }
             Command::Publisher { name } => streams.on_claim_producer(client, request, name, net),
             Command::Replay { name, filter, since, after } => {
-                streams.on_replay((client, name), request, Selection::after_events(filter, since, after), net);
+                let (receiver, selection) = (Receiver::Client(client), Selection::after_events(filter, since, after));
+                let options = ReplayOptions::for_client(&selection);
+                streams.on_replay(ReplayRequest { receiver, name, selection, options }, request, net);
             }
             Command::Refuse { name, at, reason } => {
                 streams.durables.on_nack((client, request), &name, at, &reason, &mut streams.journal, net)
@@ -46,7 +49,7 @@ impl Broker {
     fn on_unsubscribe(&mut self, client: ClientId, request: RequestId, name: Arc<str>) {
         let Broker { net, local, streams, .. } = self;
         let has_ended = local.clients.unsubscribe(client, &name, net)
-            || streams.end_replay(&(client, name.clone()), net)
+            || streams.end_replay(&(Namespace::of_client(client), name.clone()), net)
             || local.groups.leave_group(client, &name, &mut local.requests, net)
             || streams.durables.detach_consumer(client, &name, &mut streams.journal, net);
         let reply = if has_ended { Reply::Withdrawn } else { Reply::Refused(Refusal::UnknownName { name }) };

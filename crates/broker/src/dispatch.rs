@@ -22,7 +22,6 @@ use std::sync::Arc;
 impl Broker {
     #[cfg_attr(not(enroute_small), inline(always))]
     pub(super) fn dispatch(&mut self, input: Input) {
-        let first_output = self.net.cx.out.len();
         // A dead link is removed before the due timers run, so that they send nothing on it.
         let gone = matches!(input, Input::LinkDown { .. });
         if !gone {
@@ -85,19 +84,19 @@ impl Broker {
             || !self.net.interest.is_settled()
             || self.streams.has_loopback()
             || self.streams.durables.has_backfills()
-            || self.sessions.may_have_work(&self.streams)
+            || self.sessions.may_have_work(&self.streams, &self.net.cx)
         {
             self.settle_all();
         }
-        self.settle_internal_clients(first_output);
+        self.settle_internal_receivers();
     }
 
-    /// Passes the outputs of this input that are meant for the retrieval or the map of retained messages to those.
+    /// Lets the retrieval and the map of retained messages empty their queues.
     #[inline]
-    fn settle_internal_clients(&mut self, first_output: usize) {
-        while self.streams.run_retrieval(first_output, &mut self.local, &mut self.net)
+    fn settle_internal_receivers(&mut self) {
+        while self.streams.run_retrieval(&mut self.local, &mut self.net)
             || self.streams.durables.retained.keeps_retained()
-                && self.retained.settle(first_output, &mut self.streams, &mut self.local, &mut self.net)
+                && self.retained.settle(&mut self.streams, &mut self.local, &mut self.net)
         {
             self.settle_all();
         }
@@ -227,7 +226,6 @@ impl Broker {
     }
 
     pub(super) fn dispatch_ext(&mut self, input: InputExt) {
-        let first_output = self.net.cx.out.len();
         self.on_timers();
         let Broker { net, local, streams, retained, .. } = self;
         match input {
@@ -275,13 +273,13 @@ impl Broker {
             InputExt::DiskRoom { bytes } => streams.on_disk_room(bytes, net),
         }
         self.settle_all();
-        self.settle_internal_clients(first_output);
+        self.settle_internal_receivers();
     }
 
     fn settle_all(&mut self) {
         self.settle();
         while self.streams.take_loopback(&mut self.local, &mut self.net)
-            || self.streams.take_backfill_outputs(&mut self.net)
+            || self.streams.run_backfills(&mut self.net)
             || self.sessions.run(&mut Layers { streams: &mut self.streams, local: &mut self.local, net: &mut self.net })
         {
             self.settle();

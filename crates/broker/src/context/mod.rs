@@ -2,6 +2,7 @@
 
 mod delays;
 mod duplicates;
+mod receivers;
 mod round_trips;
 mod timers;
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use delays::{Delay, Delays, Outage, Waiter};
+pub(crate) use receivers::{Crossing, Queues, Received, Receiver, Subsystem};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
 
@@ -46,6 +48,7 @@ pub(crate) struct Context {
     pub(crate) delays: Delays,
     /// The outputs of the current input. It is empty between inputs.
     pub(crate) out: Vec<Output>,
+    pub(crate) queues: Queues,
     pub(crate) ids: Ids,
     duplicates: DuplicateWindow,
     /// The same for the events in stream messages. Each kind of stream can lag far behind its source's other events.
@@ -84,6 +87,7 @@ impl Context {
             counters_ext: CountersExt::default(),
             delays: Delays::default(),
             out: Vec::new(),
+            queues: Queues::default(),
             ids: Ids::default(),
             duplicates: DuplicateWindow::default(),
             stream_duplicates: Default::default(),

@@ -36,13 +36,8 @@
 //! | relay numbers with [`LIVE_RELAY_BIT`] | the relay needs no barriers |
 //! | lookup numbers with [`HOME_BIT`] or [`DELETED_BIT`] | an announcement, not a query |
 //! | a retained entry with the lowest or highest request number | it answers no request |
-//! | client ids counting down from [`LAST_BACKFILL_CLIENT`] | the replay of a backfill |
-//! | client id [`RETAINED_CLIENT`] | the intake of retained messages |
-//! | client id [`RETRIEVAL_CLIENT`] | the replay that retrieves the MQTT messages of an outage |
-//! | client id [`ARCHIVE_CLIENT`] | the replay that fills the archive |
-//! | client id [`SESSIONS_CLIENT`] | the subscriber of all stored sessions |
+//! | client id [`INTAKE_CLIENT`] | the plain subscription of the intake of retained messages |
 //! | session key [`CLEAN_START_KEY`] | the time of a clean start, which clients do not see |
-//! | a leaf's broker id as a client id | the feed and the relays of that leaf |
 //! | lease request numbers with bits from [`LEASE_SECONDS_SHIFT`] | a request for a longer lease |
 //! | lease request numbers with [`MATCH_ALL_BIT`] | the leaf accepts a match-all filter |
 //! | a stored gap of the subscription with the empty name | the start or end of a delay |
@@ -162,8 +157,6 @@ pub(crate) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
 /// Marks the incarnation of a position in a hub's archive. No clock reaches it.
 pub(crate) const BOOKMARK_BIT: u64 = 1 << 49;
-/// The replay that fills the archive has this client id, which no driver reaches.
-pub(crate) const ARCHIVE_CLIENT: ClientId = ClientId(0xa7c4 << 48);
 /// Relays are numbered from here, and feeds from 1.
 pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// Marks the relay of a replay that starts now or has caught up.
@@ -181,19 +174,8 @@ pub(crate) const MATCH_ALL_BIT: u64 = 1 << 31;
 pub(crate) const HOME_BIT: u64 = 1 << 63;
 /// Marks a lookup by a broker that has deleted the durable subscription.
 pub(crate) const DELETED_BIT: u64 = 1 << 62;
-/// Backfills count their client ids down from here, which no driver reaches.
-pub(crate) const LAST_BACKFILL_CLIENT: u64 = u64::MAX;
-/// The client that receives retained messages for the map. Neither drivers nor backfills count this far.
-pub(crate) const RETAINED_CLIENT: ClientId = ClientId(0x7e7a << 48);
-/// The client of the replay that retrieves the MQTT messages of a leaf's outage.
-pub(crate) const RETRIEVAL_CLIENT: ClientId = ClientId(0x7e7b << 48);
-/// Stored sessions wait for the confirmation of their filters under this client id, which no driver reaches.
-pub(crate) const SESSIONS_CLIENT: u64 = 0xe5 << 56;
-
-/// Whether a client id is one of the broker's own. [`RETAINED_CLIENT`] is the lowest of them.
-pub(crate) fn is_internal_client(client: ClientId) -> bool {
-    client >= RETAINED_CLIENT
-}
+/// The subscriber of the intake of retained messages at a leaf. No driver counts this far.
+pub(crate) const INTAKE_CLIENT: ClientId = ClientId(0x7e7a << 48);
 /// The key of a hidden value of a session that began with a clean start. The value is the stamp of that claim.
 pub(crate) const CLEAN_START_KEY: &str = "\u{1}clean";
 /// Marks the name of a stored session where the log lists durable subscriptions.

@@ -8,7 +8,7 @@ use super::Interests;
 use super::deadlines::ResponseDeadlines;
 use super::uplink::Uplink;
 use super::view::answer_deadline;
-use crate::context::{Context, Timer, stretch};
+use crate::context::{Context, Received, Receiver, Subsystem, Timer, stretch};
 use crate::routing::{Router, ScopeView};
 use crate::{BrokerId, ClientId, LeafMessage, LinkId, Reply, RequestId, Time};
 use enroute_filter::Filter;
@@ -29,11 +29,23 @@ enum Condition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
     Client(ClientId, RequestId),
+    Internal(Subsystem),
+    /// The response with this number to the holder of a stored session.
+    Session(u64),
     /// A leaf, which gets the acknowledgement of one step of its interest.
     Leaf {
         link: LinkId,
         step: u64,
     },
+}
+
+impl Requester {
+    pub(crate) fn of(receiver: Receiver, request: RequestId) -> Requester {
+        match receiver {
+            Receiver::Client(client) => Requester::Client(client, request),
+            Receiver::Internal(subsystem) => Requester::Internal(subsystem),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -154,7 +166,7 @@ impl Interests {
         let links = self.uplink.as_ref().map_or(1, |uplink| uplink.path().len() as u32 + 1);
         let timeout = stretch(cx.config.subscribe_wait, cx.round_trips.longest() * links);
         let wait = match requester {
-            Requester::Client(..) => timeout,
+            Requester::Client(..) | Requester::Internal(_) | Requester::Session(_) => timeout,
             // The shorter timeout lets a leaf learn the missing brokers before its own timeout expires.
             Requester::Leaf { .. } => timeout * 3 / 4,
         };
@@ -187,6 +199,11 @@ impl Interests {
     /// Drops the waits of a departed client.
     pub(crate) fn drop_waits_of_client(&mut self, client: ClientId, cx: &mut Context) {
         self.waits.drop_waits(|requester| matches!(requester, Requester::Client(asks, _) if asks == client), cx);
+    }
+
+    /// Drops the waits of a subsystem that has ended its replay.
+    pub(crate) fn drop_waits_of_subsystem(&mut self, subsystem: Subsystem, cx: &mut Context) {
+        self.waits.drop_waits(|requester| requester == Requester::Internal(subsystem), cx);
     }
 
     /// Checks all waits again, after the topology, a scope or the view has changed.
@@ -351,6 +368,8 @@ impl Interests {
                 let reply = if missing.is_empty() { Reply::InForce { brokers } } else { Reply::Partial { missing } };
                 cx.reply(client, request, reply);
             }
+            Requester::Internal(subsystem) => cx.queues.push(subsystem, Received::Reply),
+            Requester::Session(number) => cx.queues.sessions.push(number),
             Requester::Leaf { link, step } => {
                 self.leaves.send_to_leaf(link, LeafMessage::Held { step, brokers, missing }, cx)
             }

@@ -1,4 +1,4 @@
-//! The intake: an internal client that receives the retained messages which are published at other brokers.
+//! The intake: the subsystem that receives the retained messages which are published at other brokers.
 //!
 //! It is a replay, which continues where the previous run stopped. That covers brokers without a map, such as those of
 //! earlier releases. Its first run also reads this broker's own log, which migrates the retained messages of release
@@ -8,15 +8,17 @@
 //! it has missed, whereas a replay would send every intermediate value over the uplink. A leaf that copies
 //! messages [on demand](super::demand) has no such subscription.
 
-use crate::context::{Context, Timer};
-use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::context::{Context, Received, Receiver, Subsystem, Timer};
+use crate::envelope::reserved::INTAKE_CLIENT;
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
-use crate::streams::{RetainedRecord, Selection, SourcePositions, Streams, retained_filter};
-use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
+use crate::streams::{
+    Key, Namespace, ReplayOptions, ReplayRequest, RetainedRecord, Selection, SourcePositions, Streams, retained_filter,
+};
+use crate::{BrokerId, EventId, Gap, Position, RequestId, Time};
+use bytes::Bytes;
 use enroute_filter::Event;
-use std::sync::Arc;
 use std::time::Duration;
 
 const NAME: &str = "retained messages";
@@ -34,20 +36,8 @@ pub(super) struct Intake {
     is_caught_up: bool,
 }
 
-fn key() -> (ClientId, Arc<str>) {
-    (RETAINED_CLIENT, NAME.into())
-}
-
-#[inline]
-pub(super) fn is_for_intake(output: &Output) -> bool {
-    matches!(
-        output,
-        Output::Deliver { client: RETAINED_CLIENT, .. }
-            | Output::DeliverDurably { client: RETAINED_CLIENT, .. }
-            | Output::Gap { client: RETAINED_CLIENT, .. }
-            | Output::CaughtUp { client: RETAINED_CLIENT, .. }
-            | Output::Reply { client: RETAINED_CLIENT, .. }
-    )
+fn key() -> Key {
+    (Namespace::of_subsystem(Subsystem::Intake), NAME.into())
 }
 
 impl Intake {
@@ -66,40 +56,49 @@ impl Intake {
         }
         let known = after.into_iter().filter(|(source, _)| streams.is_durable_source(*source, &net.cx));
         let after = known.map(|(origin, at)| EventId { origin, incarnation: at.incarnation, sequence: at.number });
-        let (after, filter) = (after.collect(), retained_filter().clone());
+        let selection = Selection::after_events(retained_filter().clone(), Duration::MAX, after.collect());
+        let options = ReplayOptions {
+            // A map that copies on demand replays only this log, and never ends that replay.
+            adds_interest: !net.cx.retains_on_demand(),
+            reads_archive: false,
+            takes_earlier_reliable: true,
+            ..ReplayOptions::for_client(&selection)
+        };
+        let request =
+            ReplayRequest { receiver: Receiver::Internal(Subsystem::Intake), name: NAME.into(), selection, options };
         if net.interest.uplink.is_none() {
-            streams.on_replay(key(), RequestId(0), Selection::after_events(filter, Duration::MAX, after), net);
+            streams.on_replay(request, RequestId(0), net);
         } else {
-            local.clients.on_client_connected(RETAINED_CLIENT);
+            local.clients.on_client_connected(INTAKE_CLIENT);
             if !net.cx.retains_on_demand() {
-                local.clients.on_subscribe(RETAINED_CLIENT, RequestId(0), NAME.into(), filter.clone(), net);
+                local.clients.on_subscribe(INTAKE_CLIENT, RequestId(0), NAME.into(), retained_filter().clone(), net);
             }
-            streams.replay_without_relay(&key(), filter, after, net);
+            streams.replay_without_relay(request, net);
         }
         net.cx.timers.set(Timer::StoreRetainedSources, Some(net.cx.now + STORE_INTERVAL));
     }
 
-    /// Handles the outputs for this client. `has_map` tells whether a broker is known to keep a map.
+    /// Handles the results of the replay and the subscription. `has_map` tells whether a broker is known to keep a map.
     pub(super) fn receive(
         &mut self,
-        outputs: Vec<Output>,
+        results: Vec<Received>,
         has_map: impl Fn(BrokerId) -> bool,
         streams: &mut Streams,
         net: &mut Network,
     ) {
         let mut upto = None;
-        for output in outputs {
-            match output {
-                Output::Deliver { delivery, .. } => self.retain(delivery, Duration::ZERO, streams, &mut net.cx),
-                Output::DeliverDurably { at, delivery, age, .. } => {
+        for received in results {
+            match received {
+                Received::Copy { id, event } => self.retain(id, event, Duration::ZERO, streams, &mut net.cx),
+                Received::Event { at, id, event, age, .. } => {
                     upto = Some(at);
-                    self.retain(delivery, age, streams, &mut net.cx);
+                    self.retain(id, event, age, streams, &mut net.cx);
                 }
-                Output::Gap { gap, .. } if net.interest.uplink.is_none() && !has_map(gap.until.origin) => {
+                Received::Gap(gap, _) if net.interest.uplink.is_none() && !has_map(gap.until.origin) => {
                     warn_of_gap(gap, &mut net.cx)
                 }
-                Output::CaughtUp { .. } => self.is_caught_up = true,
-                _ => {}
+                Received::CaughtUp => self.is_caught_up = true,
+                Received::Gap(..) | Received::Reply => {}
             }
         }
         let is_recorded = streams.journal.retained().progress.sources.caught_up_in == Some(net.cx.identity.incarnation);
@@ -112,7 +111,7 @@ impl Intake {
         }
     }
 
-    fn retain(&self, Delivery { id, event, .. }: Delivery, age: Duration, streams: &mut Streams, cx: &mut Context) {
+    fn retain(&self, id: EventId, event: Bytes, age: Duration, streams: &mut Streams, cx: &mut Context) {
         let is_recorded = id.origin == cx.identity.id && self.activated.is_some_and(|(_, at)| Position::from(id) > at);
         if !is_recorded
             && !id.is_request()

@@ -22,14 +22,13 @@ use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::RetainedMessage;
 use crate::interest::Network;
-use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency, retained_filter};
 use crate::{BrokerId, ClientId, LinkId, Problem, RejectionKind, Reply, RequestId, Time};
 use demand::Demand;
 pub(crate) use demand::Find;
 use enroute_filter::Filter;
-use intake::{Intake, is_for_intake};
+use intake::Intake;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use sweep::Sweep;
@@ -107,23 +106,17 @@ impl Retained {
         self.waste.problem(cx)
     }
 
-    /// Takes the intake's outputs from index `first` on, and acts on the changes of the map. Returns whether there were
-    /// such outputs, because handling them can cause more.
+    /// Empties the intake's queue, and acts on the changes of the map. Returns whether the queue had any results, because
+    /// handling them can cause more.
     #[inline]
-    pub(crate) fn settle(
-        &mut self,
-        first: usize,
-        streams: &mut Streams,
-        local: &mut Recipients,
-        net: &mut Network,
-    ) -> bool {
-        let has_outputs = net.cx.out.iter().skip(first).any(is_for_intake);
-        if has_outputs {
-            let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_intake(output)).collect();
-            self.waste.count(&outputs, streams, local, &net.cx);
-            let mut late: Vec<_> = outputs.iter().filter_map(|it| withheld::late_event(it, &self.peers, net)).collect();
+    pub(crate) fn settle(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) -> bool {
+        let has_results = !net.cx.queues.intake.is_empty();
+        if has_results {
+            let results = std::mem::take(&mut net.cx.queues.intake);
+            self.waste.count(&results, streams, local, &net.cx);
+            let mut late: Vec<_> = results.iter().filter_map(|it| withheld::late_event(it, &self.peers, net)).collect();
             late.retain(|event| withheld::current(event.clone(), streams.journal.retained(), &net.cx).is_none());
-            self.intake.receive(outputs, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
+            self.intake.receive(results, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
             for event in late {
                 if let Some((version, event)) = withheld::current(event, streams.journal.retained(), &net.cx) {
                     withheld::pass_up(UNASKED_WITH_EVENT, version, &event, &self.peers, net);
@@ -142,7 +135,7 @@ impl Retained {
                 net.cx.reply(client, request, Reply::Stored);
             }
         }
-        has_outputs
+        has_results
     }
 
     fn is_caught_up(&self, net: &Network) -> bool {

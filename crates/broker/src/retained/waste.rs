@@ -1,7 +1,6 @@
 //! Notices a metered leaf that copies many retained messages which none of its clients wants.
 
-use crate::context::Context;
-use crate::output::Output;
+use crate::context::{Context, Received};
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{Problem, Time};
@@ -23,11 +22,11 @@ pub(super) struct Waste {
 
 impl Waste {
     /// Counts those deliveries to the intake that have no other recipient.
-    pub(super) fn count(&mut self, outputs: &[Output], streams: &mut Streams, local: &mut Recipients, cx: &Context) {
-        for output in outputs.iter().filter(|_| cx.config.leaf && cx.config_ext.keep_alive >= METERED_KEEP_ALIVE) {
-            if let Output::Deliver { delivery, .. } = output
-                && delivery.id.origin != cx.identity.id
-                && let Ok(event) = Event::from_bytes(delivery.event.clone(), &cx.config.limits)
+    pub(super) fn count(&mut self, results: &[Received], streams: &mut Streams, local: &mut Recipients, cx: &Context) {
+        for received in results.iter().filter(|_| cx.config.leaf && cx.config_ext.keep_alive >= METERED_KEEP_ALIVE) {
+            if let Received::Copy { id, event: bytes } = received
+                && id.origin != cx.identity.id
+                && let Ok(event) = Event::from_bytes(bytes.clone(), &cx.config.limits)
                 && let (subscriptions, leaves) = local.clients.index.matches(&event)
                 && subscriptions.len() + leaves.len() == 1
                 && !streams.durables.sessions.has_match(&event)
@@ -36,7 +35,7 @@ impl Waste {
                 if cx.now >= self.ends_at {
                     *self = Waste { bytes: 0, ends_at: cx.now + PERIOD };
                 }
-                self.bytes = self.bytes.saturating_add(delivery.event.len());
+                self.bytes = self.bytes.saturating_add(bytes.len());
             }
         }
     }

@@ -7,9 +7,9 @@
 
 use super::sync::{Peer, UNASKED};
 use crate::common::is_expired;
+use crate::context::Received;
 use crate::context::{Context, Timer};
 use crate::interest::Network;
-use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams, hidden_from_maps, retained_topic};
 use crate::{BrokerId, Position, Time};
@@ -116,11 +116,11 @@ pub(super) fn current(event: Bytes, map: &RetainedMap, cx: &Context) -> Option<(
 }
 
 /// The event of a delivery to the intake, if it comes late from such a leaf, as after a reconnection.
-pub(super) fn late_event(output: &Output, peers: &BTreeMap<BrokerId, Peer>, net: &Network) -> Option<Bytes> {
-    let Output::DeliverDurably { delivery, age, .. } = output else { return None };
+pub(super) fn late_event(received: &Received, peers: &BTreeMap<BrokerId, Peer>, net: &Network) -> Option<Bytes> {
+    let Received::Event { id, event, age, .. } = received else { return None };
     let leaves = &net.interest.leaves;
-    let peer = peers.get(&leaves.control_capable_leaf(leaves.link_to_source(delivery.id.origin)?)?)?;
-    (peer.is_on_demand && !age.is_zero()).then(|| delivery.event.clone())
+    let peer = peers.get(&leaves.control_capable_leaf(leaves.link_to_source(id.origin)?)?)?;
+    (peer.is_on_demand && !age.is_zero()).then(|| event.clone())
 }
 
 /// Applies rule 3.

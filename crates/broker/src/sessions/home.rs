@@ -4,14 +4,12 @@
 //! would not survive a crash anyway, and until its filters have propagated.
 
 use super::{Layers, RECONNECT_GRACE, SessionTimer, Sessions};
-use crate::envelope::reserved::SESSIONS_CLIENT;
 use crate::envelope::session::{
     Access, Change, CircuitId, DROPS_SECOND_COPIES, Edit, Opening, Request, Response, Then,
 };
 use crate::interest::Requester;
-use crate::output::Output;
 use crate::streams::{Journal, Session, Step, check_memory};
-use crate::{BrokerId, ClientId, Position, Refusal, RejectionKind, RequestId, SessionCommand};
+use crate::{BrokerId, Position, Refusal, RejectionKind, SessionCommand};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -36,8 +34,6 @@ pub(super) struct Home {
     commits: BTreeMap<(Position, u64), Pending>,
     /// The responses that wait for filters to propagate.
     propagating: BTreeMap<u64, Pending>,
-    /// The number of confirmations that the interest layer still owes.
-    confirmations: usize,
     last_pending: u64,
     /// The edits that wait for the backlogs of durable subscriptions.
     adoptions: Vec<(CircuitId, u64, Box<Edit>)>,
@@ -110,10 +106,6 @@ impl Home {
     /// Whether a session has a holder or a claimant.
     pub(super) fn is_occupied(&self, name: &str) -> bool {
         self.occupied.contains_key(name)
-    }
-
-    pub(super) fn awaits_confirmations(&self) -> bool {
-        self.confirmations > 0
     }
 
     pub(super) fn has_commits(&self, journal: &Journal) -> bool {
@@ -481,9 +473,7 @@ impl Sessions {
                 let timeout = PROPAGATION_TIMEOUT + 2 * net.longest_round_trip();
                 self.timers.set(SessionTimer::Propagation(number), Some(net.cx.now + timeout));
                 self.home.propagating.insert(number, pending);
-                self.home.confirmations += 1;
-                let requester = Requester::Client(ClientId(SESSIONS_CLIENT), RequestId(number));
-                net.interest.await_propagation(requester, filter, &net.router, &mut net.cx);
+                net.interest.await_propagation(Requester::Session(number), filter, &net.router, &mut net.cx);
             } else {
                 self.send_pending(pending, lower);
             }
@@ -500,21 +490,9 @@ impl Sessions {
         }
     }
 
-    /// Takes the interest layer's confirmations out of the outputs.
+    /// Sends the responses whose filters have propagated.
     pub(super) fn take_confirmations(&mut self, lower: &mut Layers) {
-        if !self.home.awaits_confirmations() {
-            return;
-        }
-        let mut confirmed = Vec::new();
-        lower.net.cx.out.retain(|output| match output {
-            Output::Reply { client: ClientId(SESSIONS_CLIENT), request, .. } => {
-                confirmed.push(request.0);
-                false
-            }
-            _ => true,
-        });
-        self.home.confirmations = self.home.confirmations.saturating_sub(confirmed.len());
-        for number in confirmed {
+        for number in std::mem::take(&mut lower.net.cx.queues.sessions) {
             self.end_propagation(number, lower);
         }
     }

@@ -37,7 +37,7 @@ mod transfer;
 
 pub(crate) use peers::PeerKind;
 
-use crate::context::{Timer, Timers};
+use crate::context::{Context, Timer, Timers};
 use crate::envelope::session::{CircuitId, SessionMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -205,8 +205,8 @@ impl Sessions {
 
     /// Whether [`Sessions::run`] may have anything to do.
     #[inline]
-    pub(crate) fn may_have_work(&self, streams: &Streams) -> bool {
-        self.is_active && (self.has_work(streams) || self.home.awaits_confirmations())
+    pub(crate) fn may_have_work(&self, streams: &Streams, cx: &Context) -> bool {
+        self.is_active && (self.has_work(streams) || !cx.queues.sessions.is_empty())
     }
 
     fn has_work(&self, streams: &Streams) -> bool {

@@ -2,13 +2,12 @@
 //!
 //! 1. A **loss** is a fact, and stays. A **delay** is a state: its reader waits for an unreachable source, and the
 //!    dispatcher ends it when that reader has caught up. Both reach a client as a gap, but that of a delay has no end.
-//! 2. A gap counts only if it has an audience. The broker's own clients get their gaps, but are no audience.
+//! 2. A gap counts only if it has an audience. The broker's own subsystems get their gaps, but are no audience.
 //! 3. The outage of a source counts once, however many readers it delays.
 
 use super::journal::{DelayChange, Journal, LogRecord, OnCommit, is_table};
-use crate::context::{Context, Outage, Waiter};
+use crate::context::{Context, Crossing, Outage, Received, Receiver, Waiter};
 use crate::envelope::Stream;
-use crate::envelope::reserved::is_internal_client;
 use crate::output::Output;
 use crate::{ClientId, Gap};
 use std::collections::BTreeSet;
@@ -46,7 +45,9 @@ pub(crate) enum Subscriptions {
 /// The readers that may have wanted the events of a gap.
 #[derive(Default)]
 pub(crate) struct Audience<'a> {
-    pub(crate) clients: BTreeSet<ClientId>,
+    pub(crate) receivers: BTreeSet<Receiver>,
+    /// The move of the replay that has this gap, which a subsystem gets with it.
+    pub(crate) crossing: Option<Crossing>,
     pub(crate) stored: Option<(Subscriptions, &'a mut Journal)>,
     /// Whether it includes stored sessions, which MQTT cannot notify.
     pub(crate) has_sessions: bool,
@@ -56,12 +57,21 @@ pub(crate) struct Audience<'a> {
 
 impl Audience<'_> {
     pub(crate) fn of(clients: impl IntoIterator<Item = ClientId>) -> Self {
-        Audience { clients: clients.into_iter().collect(), ..Audience::default() }
+        let mut audience = Audience::default();
+        audience.add(clients);
+        audience
+    }
+
+    pub(crate) fn only(receiver: Receiver) -> Self {
+        Audience { receivers: [receiver].into(), ..Audience::default() }
+    }
+
+    pub(crate) fn add(&mut self, clients: impl IntoIterator<Item = ClientId>) {
+        self.receivers.extend(clients.into_iter().map(Receiver::of));
     }
 
     fn waiters(&self) -> Vec<Waiter> {
-        let clients = self.clients.iter().filter(|client| !is_internal_client(**client));
-        let mut waiters: Vec<_> = clients.map(|client| Waiter::Client(*client)).collect();
+        let mut waiters: Vec<_> = self.receivers.iter().filter_map(|it| it.client()).map(Waiter::Client).collect();
         match &self.stored {
             Some((Subscriptions::All, _)) => waiters.push(Waiter::Stored),
             Some((Subscriptions::Named(names), _)) => waiters.extend(names.iter().cloned().map(Waiter::Subscription)),
@@ -101,7 +111,12 @@ pub(crate) fn report(gap: Gap, cause: Cause, audience: Audience, cx: &mut Contex
             (None, _) => {}
         }
     }
-    cx.out.extend(audience.clients.into_iter().map(|client| Output::Gap { client, gap }));
+    for receiver in audience.receivers {
+        match receiver {
+            Receiver::Client(client) => cx.out.push(Output::Gap { client, gap }),
+            Receiver::Internal(subsystem) => cx.queues.push(subsystem, Received::Gap(gap, audience.crossing)),
+        }
+    }
     if let Some((subscriptions, journal)) = audience.stored {
         store(gap, delayed, subscriptions, journal, cx);
     }

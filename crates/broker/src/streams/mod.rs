@@ -84,5 +84,5 @@ pub(crate) use journal::{
     ExpiryKey, Journal, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps,
     retained_filter, retained_topic,
 };
-pub(crate) use replay::Selection;
+pub(crate) use replay::{Key, Namespace, ReplayOptions, ReplayRequest, Selection};
 pub(crate) use roster::check_key;

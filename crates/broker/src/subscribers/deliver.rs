@@ -2,7 +2,7 @@
 
 use super::{ANY_TIME, Clients, Subscription};
 use crate::capabilities::Capability;
-use crate::context::Context;
+use crate::context::{Context, Received, Receiver};
 use crate::envelope::{Stream, encode_copy_for_leaf};
 use crate::interest::Network;
 use crate::output::Output;
@@ -62,7 +62,7 @@ impl Clients {
         net: &mut Network,
     ) -> DeliveryCounts {
         net.interest.observe(event);
-        let (clients, leaves) = self.deliver(id, event, latest, &mut net.cx.out);
+        let (clients, leaves) = self.deliver(id, event, latest, &mut net.cx);
         let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
         if !leaves.is_empty() {
@@ -98,15 +98,21 @@ impl Clients {
         cx: &mut Context,
     ) -> usize {
         let (slots, _) = self.index.matches(event);
-        let (mut chosen, before) = (self.subscriptions_at(&slots), cx.out.len());
+        let (mut chosen, mut clients) = (self.subscriptions_at(&slots), 0);
         chosen.retain(|(client, subscription)| is_chosen(*client, subscription));
         for same in chosen.chunk_by(|a, b| a.0 == b.0) {
-            let subscriptions = same.iter().map(|(_, it)| it.name.text().clone()).collect();
-            let delivery = Delivery { id, event: event.as_bytes().clone(), subscriptions };
-            cx.out.push(Output::Deliver { client: same[0].0, delivery });
-            cx.counters.delivered += 1;
+            let event = event.as_bytes().clone();
+            match Receiver::of(same[0].0) {
+                Receiver::Client(client) => {
+                    let subscriptions = same.iter().map(|(_, it)| it.name.text().clone()).collect();
+                    cx.out.push(Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
+                }
+                Receiver::Internal(subsystem) => cx.queues.push(subsystem, Received::Copy { id, event }),
+            }
+            clients += 1;
         }
-        cx.out.len() - before
+        cx.counters.delivered += clients as u64;
+        clients
     }
 
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others

@@ -1,7 +1,7 @@
 //! One matcher for the subscriptions of clients and the filters of leaves.
 
 use super::insertions::DeferredMatcher;
-use super::owners::{Audience, Holder, Owners, Receiver};
+use super::owners::{Audience, Holder, Owners, Recipient};
 use crate::common::{Expense, MatchCache, PeerIndex};
 use crate::envelope::has_tests;
 use crate::interest::Subscribed;
@@ -89,11 +89,11 @@ pub(crate) struct SubscriptionIndex {
     pub(crate) matcher: DeferredMatcher,
     /// The filters of leaves that have expression tests. They are not in `matcher`, and their owners are links.
     leaf_tests: PeerIndex,
-    cache: MatchCache<Receiver>,
+    cache: MatchCache<Recipient>,
     /// A reusable buffer for the matcher's result.
     matching: Vec<SubscriptionId>,
     /// A reusable buffer for the recipients of an event.
-    receivers: Vec<Receiver>,
+    receivers: Vec<Recipient>,
 }
 
 impl Index<Slot> for SubscriptionIndex {
@@ -187,10 +187,10 @@ impl SubscriptionIndex {
         event: &Event,
         latest: Time,
         may_share: bool,
-        mut each: impl FnMut(Receiver, usize),
+        mut each: impl FnMut(Recipient, usize),
     ) -> Option<Audience> {
         for link in self.leaves_by_tests(event) {
-            each(Receiver::Leaf(link), 0);
+            each(Recipient::Leaf(link), 0);
         }
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => self.receivers = receivers,
@@ -208,7 +208,7 @@ impl SubscriptionIndex {
         }
         let count = self.receivers.len();
         for mut receiver in self.receivers.drain(..) {
-            if let Receiver::Handles(_, handles) = &mut receiver {
+            if let Recipient::Handles(_, handles) = &mut receiver {
                 self.owners.define(handles);
             }
             each(receiver, count);
@@ -314,8 +314,8 @@ mod tests {
         for end in [2_400, 2_400, 2_500] {
             let (mut clients, mut leaves) = (Vec::new(), Vec::new());
             index.receivers(&event, Time(end - 1), false, |receiver, _| match receiver {
-                Receiver::Client(client, names) => clients.push((client.0, names.to_vec())),
-                Receiver::Handles(client, handles) => {
+                Recipient::Client(client, names) => clients.push((client.0, names.to_vec())),
+                Recipient::Handles(client, handles) => {
                     for (handle, name) in handles.definitions {
                         assert_eq!(defined.insert(handle, name), None, "a handle is defined once");
                     }
@@ -323,7 +323,7 @@ mod tests {
                     names.sort();
                     clients.push((client.0, names));
                 }
-                Receiver::Leaf(link) => leaves.push(link),
+                Recipient::Leaf(link) => leaves.push(link),
             });
             let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..end).step_by(2).map(name)));
             assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);

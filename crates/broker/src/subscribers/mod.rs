@@ -13,8 +13,7 @@ pub(crate) use index::{ANY_TIME, Subscription};
 pub use insertions::Insertions;
 
 use crate::common::CleanupBudget;
-use crate::context::Context;
-use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::context::{Context, Received, Receiver};
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
 use crate::output::{Output, put};
@@ -24,7 +23,7 @@ use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
 use index::{Name, Slot, SubscriptionIndex};
 use names::Names;
-use owners::{Holder, Receiver};
+use owners::{Holder, Recipient};
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
@@ -118,10 +117,10 @@ impl Clients {
 
     /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the number
     /// of those clients, and the links of the matching leaves.
-    fn deliver(&mut self, id: EventId, event: &Event, latest: Time, out: &mut Vec<Output>) -> (usize, Vec<LinkId>) {
-        let (mut leaves, mut recipients, before) = (Vec::new(), Vec::new(), out.len());
-        // The core takes the deliveries for its own client out of the outputs again.
-        let shares = |client, count| self.uses_fan_out && count > 1 && client != RETAINED_CLIENT;
+    fn deliver(&mut self, id: EventId, event: &Event, latest: Time, cx: &mut Context) -> (usize, Vec<LinkId>) {
+        let Context { out, queues, .. } = cx;
+        let (mut leaves, mut recipients, before, mut internal) = (Vec::new(), Vec::new(), out.len(), 0);
+        let shares = |count| self.uses_fan_out && count > 1;
         let mut share = |recipient, count: usize| {
             recipients.reserve_exact(count - recipients.len());
             recipients.push(recipient);
@@ -132,27 +131,31 @@ impl Clients {
             self.uses_fan_out && self.departed.is_empty(),
             #[inline(always)]
             |receiver, count| match receiver {
-                Receiver::Client(client, _) | Receiver::Handles(client, _)
+                Recipient::Client(client, _) | Recipient::Handles(client, _)
                     if !self.departed.is_empty() && !self.clients.contains_key(&client) => {}
-                Receiver::Client(client, names) if shares(client, count) => {
+                Recipient::Client(client, _) if let Receiver::Internal(to) = Receiver::of(client) => {
+                    queues.push(to, Received::Copy { id, event: event.as_bytes().clone() });
+                    internal += 1;
+                }
+                Recipient::Client(client, names) if shares(count) => {
                     share((client, MatchedSubscriptions::Names(names)), count);
                 }
-                Receiver::Handles(client, handles) if shares(client, count) => {
+                Recipient::Handles(client, handles) if shares(count) => {
                     share((client, MatchedSubscriptions::Handles(Box::new(handles))), count);
                 }
-                Receiver::Client(client, subscriptions) => {
+                Recipient::Client(client, subscriptions) => {
                     let event = event.as_bytes().clone();
                     put(out, || Output::Deliver { client, delivery: Delivery { id, event, subscriptions } });
                 }
-                Receiver::Handles(client, handles) => {
+                Recipient::Handles(client, handles) => {
                     let event = event.as_bytes().clone();
                     put(out, || Output::DeliverByHandles { client, id, event, handles });
                 }
-                Receiver::Leaf(link) => leaves.push(link),
+                Recipient::Leaf(link) => leaves.push(link),
             },
         );
         let recipients = audience.unwrap_or(recipients);
-        let clients = out.len() - before + recipients.len();
+        let clients = out.len() - before + recipients.len() + internal;
         if !recipients.is_empty() {
             out.push(Output::FanOut { id, event: event.clone(), recipients });
         }
@@ -307,14 +310,18 @@ impl Clients {
     ) {
         let replaced = self.clients[&id].subscriptions.get(&name, &self.index);
         let replaced = replaced.map(|slot| self.index[slot].filter.clone());
+        let receiver = Receiver::of(id);
         if let Err(refusal) = self.admit_filter(id, &filter, replaced.as_ref(), &net.cx) {
-            return net.cx.refuse(id, request, refusal);
+            return match receiver {
+                Receiver::Client(client) => net.cx.refuse(client, request, refusal),
+                Receiver::Internal(subsystem) => net.cx.queues.push(subsystem, Received::Reply),
+            };
         }
         let filter = Arc::new(filter);
         let roots = self.insert_subscription(id, &name, &filter, net.cx.now, &mut net.interest);
         net.interest.clients_interest_changed(&roots, &mut net.router, &mut net.cx);
         net.interest.resync_if_partial(&mut net.cx);
-        net.interest.await_propagation(Requester::Client(id, request), filter, &net.router, &mut net.cx);
+        net.interest.await_propagation(Requester::of(receiver, request), filter, &net.router, &mut net.cx);
     }
 
     /// Removes a plain subscription. Returns false if the client has none of that name.
@@ -427,20 +434,21 @@ fn weight_of(filter: &Filter) -> usize {
 mod tests {
     use super::*;
     use crate::Config;
+    use crate::envelope::reserved::INTAKE_CLIENT;
 
     #[test]
-    fn a_fan_out_lists_all_clients_except_that_of_the_core() {
+    fn a_fan_out_lists_all_clients_except_the_intake() {
         let mut clients = Clients { uses_fan_out: true, ..Clients::default() };
         let mut net = Network::for_test("a", Config::default());
-        for client in [ClientId(1), ClientId(2), RETAINED_CLIENT] {
+        for client in [ClientId(1), ClientId(2), INTAKE_CLIENT] {
             clients.on_client_connected(client);
             clients.on_subscribe(client, RequestId(1), "all".into(), Filter::always(), &mut net);
         }
-        let (id, event, mut out) = (net.cx.next_event_id(), Event::builder().build().expect("an event"), Vec::new());
-        assert_eq!(clients.deliver(id, &event, ANY_TIME, &mut out).0, 3);
-        let [Output::Deliver { client: RETAINED_CLIENT, .. }, Output::FanOut { recipients, .. }] = &out[..] else {
-            panic!("{out:?}")
-        };
+        let (id, event) = (net.cx.next_event_id(), Event::builder().build().expect("an event"));
+        net.cx.out.clear();
+        assert_eq!(clients.deliver(id, &event, ANY_TIME, &mut net.cx).0, 3);
+        assert!(matches!(net.cx.queues.intake[..], [.., Received::Copy { .. }]), "{:?}", net.cx.queues);
+        let [Output::FanOut { recipients, .. }] = &net.cx.out[..] else { panic!("{:?}", net.cx.out) };
         assert_eq!(*recipients, [1, 2].map(|id| (ClientId(id), MatchedSubscriptions::Names(["all".into()].into()))));
     }
 
@@ -452,9 +460,10 @@ mod tests {
             clients.on_subscribe(client, RequestId(1), "all".into(), Filter::always(), &mut net);
         }
         assert!(clients.remove_client(ClientId(1), &mut net));
-        let (id, event, mut out) = (net.cx.next_event_id(), Event::builder().build().expect("an event"), Vec::new());
-        clients.deliver(id, &event, ANY_TIME, &mut out);
-        assert!(matches!(out[..], [Output::Deliver { client: ClientId(2), .. }]), "{out:?}");
+        let (id, event) = (net.cx.next_event_id(), Event::builder().build().expect("an event"));
+        net.cx.out.clear();
+        clients.deliver(id, &event, ANY_TIME, &mut net.cx);
+        assert!(matches!(net.cx.out[..], [Output::Deliver { client: ClientId(2), .. }]), "{:?}", net.cx.out);
         assert_eq!(clients.index.len(), 2);
         clients.collect_client_filters(&mut CleanupBudget::default(), &mut net);
         assert_eq!(clients.index.len(), 1);

@@ -6,7 +6,7 @@
 //! handle, or for a delivery that lists names.
 
 use super::index::{Slot, Subscription};
-use crate::envelope::reserved::RETAINED_CLIENT;
+use crate::context::Receiver;
 use crate::{ClientId, Handles, LinkId, MatchedSubscriptions, Time};
 use enroute_filter::RawText;
 use enroute_matcher::SubscriptionId;
@@ -28,7 +28,7 @@ const UNDEFINED: u32 = 1 << 31;
 const NO_KEY: Key = Key { subscriber: u32::MAX, handle: 0 };
 
 /// A recipient of an event.
-pub(crate) enum Receiver {
+pub(crate) enum Recipient {
     /// A client, with the sorted names of its matching subscriptions.
     Client(ClientId, Arc<[Arc<str>]>),
     /// A client, with the handles of its matching subscriptions.
@@ -226,22 +226,22 @@ impl Owners {
 
     /// The recipient of an event that matches only one subscription, which is the usual case.
     #[inline(always)]
-    pub(super) fn only_receiver(&self, matching: &[SubscriptionId], latest: Time) -> Option<Receiver> {
+    pub(super) fn only_receiver(&self, matching: &[SubscriptionId], latest: Time) -> Option<Recipient> {
         let [only] = matching else { return None };
         let slot = Slot::of(*only)?;
         let subscription = self.subscription(slot);
-        (subscription.created_at <= latest).then(|| Receiver::Client(self.client(slot), subscription.name.to_list()))
+        (subscription.created_at <= latest).then(|| Recipient::Client(self.client(slot), subscription.name.to_list()))
     }
 
     /// Appends the recipients for the matching ids. Each client occurs once and in order, with its subscriptions that
     /// existed at `latest`. Handles must pass through [`Owners::define`] before they are delivered.
-    pub(super) fn receivers(&self, matching: &[SubscriptionId], latest: Time, out: &mut Vec<Receiver>) {
+    pub(super) fn receivers(&self, matching: &[SubscriptionId], latest: Time, out: &mut Vec<Recipient>) {
         let keys = self.keys_of(matching, latest);
         let (mut runs, mut start) = (SmallVec::<[Run; INLINE_MATCHES]>::new(), 0);
         for keys in keys.chunk_by(|one, other| one.subscriber == other.subscriber) {
             let ids = &matching[start..start + keys.len()];
             if keys[0].subscriber == NO_KEY.subscriber {
-                out.extend(ids.iter().filter_map(|id| self.leaves.get(id)).map(|link| Receiver::Leaf(*link)));
+                out.extend(ids.iter().filter_map(|id| self.leaves.get(id)).map(|link| Recipient::Leaf(*link)));
             } else {
                 let subscriber = &self.subscribers[keys[0].subscriber];
                 if !subscriber.gets_handles(keys.len()) {
@@ -266,14 +266,14 @@ impl Owners {
                         *place = key.handle;
                     }
                 }
-                Receiver::Handles(subscriber.client, handles)
+                Recipient::Handles(subscriber.client, handles)
             } else if count == 1
                 && let Some(receiver) = self.only_receiver(&matching[runs[0].range()], latest)
             {
                 receiver
             } else {
                 let slots = runs.iter().flat_map(|run| &matching[run.range()]).filter_map(|id| Slot::of(*id));
-                Receiver::Client(subscriber.client, self.sorted_names(slots, count))
+                Recipient::Client(subscriber.client, self.sorted_names(slots, count))
             });
         }
     }
@@ -290,7 +290,7 @@ impl Owners {
             let mut receivers = Vec::new();
             self.receivers(matching, latest, &mut receivers);
             let sharing = receivers.into_iter().map(|receiver| match receiver {
-                Receiver::Client(client, names) if client != RETAINED_CLIENT => {
+                Recipient::Client(client, names) if Receiver::of(client).client().is_some() => {
                     Some((client, MatchedSubscriptions::Names(names)))
                 }
                 _ => None,

@@ -6,11 +6,11 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::journal::{IDLE_RECORD_INTERVAL, Step};
-use crate::streams::replay::{Key, Selection};
+use crate::streams::replay::{Key, Namespace, ReplayRequest};
 use crate::streams::statements::state_if_needed;
 use crate::{
-    BrokerId, ClientId, CommandExt, EventId, Portion, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt,
-    RequestId, Time,
+    BrokerId, ClientId, CommandExt, Portion, Position, Problem, Refusal, ReliableStatus, Reply, ReplyExt, RequestId,
+    Time,
 };
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +29,9 @@ impl Streams {
         net: &mut Network,
     ) {
         net.cx.check_delays_soon();
-        let is_here = self.replays.acknowledge_replay(&(client, name.clone()), upto, base!(self), net)
-            || local.groups.acknowledge_assignment(client, name, upto, &mut local.requests, net);
+        let is_here =
+            self.replays.acknowledge_replay(&(Namespace::of_client(client), name.clone()), upto, base!(self), net)
+                || local.groups.acknowledge_assignment(client, name, upto, &mut local.requests, net);
         if is_here {
             return net.cx.reply(client, request, Reply::Stored);
         }
@@ -107,8 +108,8 @@ impl Streams {
         self.readers.is_durable_source(broker, &self.sources, &self.journal, cx)
     }
 
-    pub(crate) fn on_replay(&mut self, key: Key, request: RequestId, selection: Selection, net: &mut Network) {
-        self.replays.on_replay(key, request, selection, base!(self), net);
+    pub(crate) fn on_replay(&mut self, request: ReplayRequest, id: RequestId, net: &mut Network) {
+        self.replays.on_replay(request, id, base!(self), net);
     }
 
     pub(crate) fn acknowledge_replay(&mut self, key: &Key, upto: Position, net: &mut Network) -> bool {
@@ -124,15 +125,15 @@ impl Streams {
     }
 
     pub(crate) fn end_replays(&mut self, client: ClientId, net: &mut Network) {
-        self.replays.end_replays(client, base!(self), net);
+        self.replays.end_replays(Namespace::of_client(client), base!(self), net);
     }
 
     pub(crate) fn client_replays(&self) -> impl Iterator<Item = (ClientId, &str, &Filter)> {
         self.replays.of_clients()
     }
 
-    pub(crate) fn replay_without_relay(&mut self, key: &Key, filter: Filter, after: Vec<EventId>, net: &mut Network) {
-        self.replays.replay_without_relay(key, filter, after, base!(self), net);
+    pub(crate) fn replay_without_relay(&mut self, request: ReplayRequest, net: &mut Network) {
+        self.replays.replay_without_relay(request, base!(self), net);
     }
 
     pub(crate) fn replay_positions(&self, key: &Key, cx: &Context) -> BTreeMap<BrokerId, Position> {
@@ -151,11 +152,10 @@ impl Streams {
         self.retrieval.on_path_lost(&mut self.replays, base!(self), net);
     }
 
-    /// Runs the retrieval on the outputs from index `first` on. Returns whether it has done anything.
+    /// Runs the retrieval if it is active. Returns whether it has done anything.
     #[inline]
-    pub(crate) fn run_retrieval(&mut self, first: usize, local: &mut Recipients, net: &mut Network) -> bool {
-        self.retrieval.is_active(&net.cx)
-            && self.retrieval.run(first, &mut local.clients, &mut self.replays, base!(self), net)
+    pub(crate) fn run_retrieval(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
+        self.retrieval.is_active(&net.cx) && self.retrieval.run(&mut local.clients, &mut self.replays, base!(self), net)
     }
 
     pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {
@@ -192,8 +192,8 @@ impl Streams {
         }
     }
 
-    pub(crate) fn take_backfill_outputs(&mut self, net: &mut Network) -> bool {
-        self.durables.take_backfill_outputs(lower!(self), net)
+    pub(crate) fn run_backfills(&mut self, net: &mut Network) -> bool {
+        self.durables.run_backfills(lower!(self), net)
     }
 
     pub(crate) fn on_claim_producer(

@@ -2,8 +2,7 @@
 
 use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
-use crate::context::Waiter;
-use crate::envelope::reserved::is_internal_client;
+use crate::context::{Receiver, Waiter};
 use crate::envelope::{
     Missed, Request, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, chain_of_copy, is_packed,
 };
@@ -13,11 +12,11 @@ use crate::streams::auditor::send_to_leaves;
 use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::leaf::Concerned;
-use crate::streams::replay::{Relayed, is_relay};
+use crate::streams::replay::{Namespace, Relayed, is_relay};
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
-use crate::{BrokerId, ClientId, EventFrame, LinkId, Position};
+use crate::{BrokerId, EventFrame, LinkId, Position};
 use enroute_filter::Event;
 
 impl Streams {
@@ -172,7 +171,7 @@ impl Streams {
             && missed.first != Position::default()
             && self.leaf_streams.narrow_audit(gap.after, latest, &local.clients, &mut self.pacer, net)
         {
-            others.retain(|client| is_internal_client(*client));
+            others.retain(|client| Receiver::of(*client).client().is_none());
         } else {
             gap.after = self.leaf_streams.start_of_gap(gap.after, net);
             self.leaf_streams.note_reported(stream, missed, net);
@@ -355,7 +354,7 @@ impl Streams {
         net.cx.delays.open.remove(&Waiter::Leaf(leaf, None));
         self.replays.end_standby(leaf);
         net.cx.statements.set(leaf, Capabilities::NONE);
-        self.replays.end_replays(ClientId(leaf.0), base!(self), net);
+        self.replays.end_replays(Namespace::of_leaf(leaf), base!(self), net);
         self.sources.forget_peer(leaf, &mut self.pacer);
         for stream in Stream::ALL {
             self.auditor.end_audit(leaf, stream, base!(self), net);

@@ -100,6 +100,7 @@ impl Streams {
     /// Checks the invariants of all owners, lowest first.
     pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
         ensure!(!self.has_loopback(), "a message has outlasted its input");
+        ensure!(net.cx.queues.is_empty(), "a result for a subsystem has outlasted its input");
         self.journal.check_invariants()?;
         self.pacer.check_invariants()?;
         self.sources.check_invariants()?;

@@ -282,8 +282,8 @@ impl Streams {
         let mut audience = self.durables.audience(gap, |_, _| is_news, &mut self.journal, &mut net.cx);
         if !is_from_log {
             self.auditor.queue_gap(origin.1, gap, now);
-            audience.clients.extend(local.clients.subscribed_by(now, |_| true));
-            audience.clients.extend(self.replays.begun_by(now, |_| origin.1 == Stream::Reliable));
+            audience.add(local.clients.subscribed_by(now, |_| true));
+            audience.add(self.replays.begun_by(now, |_| origin.1 == Stream::Reliable));
         }
         report(gap, Cause::Outage(origin.1), Audience { has_others, ..audience }, &mut net.cx);
         self.store_cursors_after_gap(&mut net.cx);
@@ -360,7 +360,7 @@ impl Streams {
             true => self.durables.audience_of_history(lost.is_none(), &mut self.journal),
             false => self.durables.audience(gap, |_, _| true, &mut self.journal, cx),
         };
-        audience.clients.extend(local.clients.subscribed_by(latest, |_| true));
+        audience.add(local.clients.subscribed_by(latest, |_| true));
         audience.has_others = self.replays.archive.covers(origin);
         report(gap, Cause::Loss, audience, cx);
         self.store_cursors_after_gap(cx);
@@ -381,8 +381,8 @@ impl Streams {
         let is_history = self.journal.is_only_history(latest, cx);
         let wants = |filter: &Filter, created| !is_history && created <= Some(latest) && may_match(filter);
         let mut audience = self.durables.audience(gap, wants, &mut self.journal, cx);
-        audience.clients.extend(local.clients.subscribed_by(latest, may_match));
-        audience.clients.extend(self.replays.begun_by(latest, may_match));
+        audience.add(local.clients.subscribed_by(latest, may_match));
+        audience.add(self.replays.begun_by(latest, may_match));
         report(gap, cause, audience, cx);
         self.store_cursors_after_gap(cx);
     }

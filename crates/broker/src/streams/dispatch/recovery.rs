@@ -13,7 +13,7 @@ use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::journal::DelayChange;
 use crate::streams::readers::Supply;
-use crate::streams::replay::Key;
+use crate::streams::replay::{Key, Namespace};
 use crate::streams::shared::core_of;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, EventId, Position, Refusal, Reply, ReplyExt, RequestId};
@@ -135,8 +135,8 @@ impl Streams {
 
     fn supply_of_subscription(&mut self, name: &Arc<str>, origin: Origin, net: &mut Network) -> Supply {
         let Some(subscription) = self.journal.ledger().subscriptions.get(name) else { return Supply::Complete };
-        match self.durables.backfill_client(name).filter(|_| origin.1 == Stream::Durable) {
-            Some(client) => self.supply_of_replay(&(client, name.clone()), origin.0, net),
+        match self.durables.backfill_key(name).filter(|_| origin.1 == Stream::Durable) {
+            Some(key) => self.supply_of_replay(&key, origin.0, net),
             None if subscription.details.backfill.is_some() => Supply::Delayed,
             None => self.supply_of_stored(origin, net),
         }
@@ -154,7 +154,7 @@ impl Streams {
         if origin.1 == Stream::Reliable {
             return self.supply_of_stream(origin, net);
         }
-        let replays: Vec<Key> = self.replays.replays_of(client).cloned().collect();
+        let replays: Vec<Key> = self.replays.replays_of(Namespace::of_client(client)).cloned().collect();
         let consumed = self.durables.consumed_by(client);
         let mut supply = Supply::Complete;
         if local.clients.has_subscriptions(client) || replays.is_empty() && consumed.is_empty() {

@@ -1,6 +1,6 @@
 //! Backfills: fetching the older durable events of other brokers for a subscription that starts in the past.
 //!
-//! A backfill is a replay whose client is the broker itself. Its outputs never reach the driver: each event is
+//! A backfill is a replay whose receiver is the broker itself. Each of its events is
 //! appended to the log for that one subscription. While it runs, the subscription gets other brokers' durable events
 //! only from the replay, which keeps each source in order. The ledger has the last event of each source, so a restart
 //! resumes there.
@@ -11,15 +11,14 @@
 use super::handover::Debts;
 use super::redelivery::ScheduledTask;
 use super::{Durables, Lower};
-use crate::context::Context;
+use crate::context::{Context, Crossing, Received, Receiver, Subsystem};
 use crate::envelope::{Stream, is_same_run};
 use crate::interest::Network;
-use crate::output::Output;
 use crate::streams::base::base;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::streams::replay::{BackfillGap, Selection};
+use crate::streams::replay::{AsksLeaves, Key, Namespace, ReplayOptions, ReplayRequest, Selection};
 use crate::streams::shared::event_id;
-use crate::{BrokerId, ClientId, EventId, Position, RequestId, Time};
+use crate::{BrokerId, EventId, Gap, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,8 +28,20 @@ use std::time::Duration;
 /// unreachable.
 const RESUME_DELAY: Duration = Duration::from_secs(5);
 
+/// A backfill stores only the events that come in order, and hands over by position in every source.
+const OPTIONS: ReplayOptions = ReplayOptions {
+    asks_leaves: AsksLeaves::Always,
+    adds_interest: true,
+    reads_archive: true,
+    reports_every_absence: true,
+    doubts_downtime: true,
+    ..ReplayOptions::MINIMAL
+};
+
 #[derive(Debug)]
 pub(super) struct Backfill {
+    /// Its number as a [`Subsystem`].
+    number: u64,
     pub(super) name: Arc<str>,
     /// The last position of the replay, if it has not been acknowledged because the disk is busy.
     unacknowledged: Option<Position>,
@@ -66,14 +77,8 @@ impl Backfill {
     }
 }
 
-fn client_of(output: &Output) -> Option<ClientId> {
-    match output {
-        Output::DeliverDurably { client, .. }
-        | Output::Gap { client, .. }
-        | Output::CaughtUp { client, .. }
-        | Output::Reply { client, .. } => Some(*client),
-        _ => None,
-    }
+fn namespace_of(number: u64) -> Namespace {
+    Namespace::of_subsystem(Subsystem::Backfill(number))
 }
 
 impl Durables {
@@ -84,13 +89,13 @@ impl Durables {
 
     /// Learns from the age of lost events that a source had published them before a backfill was requested. A new
     /// broker has no positions that would show this. A loss of the source must be reported however old it is.
-    fn learn_from_gap(&mut self, BackfillGap { client, until, latest, loss }: BackfillGap) {
-        let requested = self.backfills.get_mut(&client).and_then(|backfill| backfill.requested.as_mut());
+    fn learn_from_gap(&mut self, number: u64, gap: Gap, Crossing { resume, latest, is_damage }: Crossing) {
+        let requested = self.backfills.get_mut(&namespace_of(number)).and_then(|backfill| backfill.requested.as_mut());
         let Some(requested) = requested else { return };
-        requested.losses.extend(loss.map(|gap| gap.until));
+        requested.losses.extend(is_damage.then_some(gap.until));
         if latest < requested.at {
-            let position = requested.positions.entry(until.origin).or_default();
-            *position = Position::from(until).max(*position);
+            let position = requested.positions.entry(resume.origin).or_default();
+            *position = Position::from(resume).max(*position);
         }
     }
 
@@ -153,9 +158,9 @@ impl Durables {
         self.backfills.values().any(|backfill| *backfill.name == *name && !matches!(backfill.stage, Stage::Fetching))
     }
 
-    /// The client of the replay that fetches a subscription's history, while it runs.
-    pub(crate) fn backfill_client(&self, name: &str) -> Option<ClientId> {
-        self.backfills.iter().find(|(_, backfill)| *backfill.name == *name).map(|(client, _)| *client)
+    /// The key of the replay that fetches a subscription's history, while it runs.
+    pub(crate) fn backfill_key(&self, name: &str) -> Option<Key> {
+        self.backfills.iter().find(|(_, it)| *it.name == *name).map(|(namespace, it)| (*namespace, it.name.clone()))
     }
 
     /// Schedules the backfills that a restart has interrupted.
@@ -185,8 +190,10 @@ impl Durables {
         // The subscription reads this broker's own events straight from the log.
         after.extend(lower.journal.ledger().publishes.then(|| net.cx.own_id(lower.journal.last_stored())));
         let filter = Filter::clone(&subscription.filter);
-        let client = lower.replays.new_backfill_client();
+        let number = self.started_backfills;
+        self.started_backfills += 1;
         let backfill = Backfill {
+            number,
             name: name.clone(),
             unacknowledged: None,
             requested,
@@ -194,78 +201,81 @@ impl Durables {
             stage: Stage::Fetching,
             next_store: net.cx.now,
         };
-        self.backfills.insert(client, backfill);
+        self.backfills.insert(namespace_of(number), backfill);
         self.schedule_review(&mut net.cx);
-        lower.replays.on_replay(
-            (client, name.clone()),
-            RequestId(0),
-            Selection::after_events(filter, since, after),
-            base!(lower),
-            net,
-        );
+        let request = ReplayRequest {
+            receiver: Receiver::Internal(Subsystem::Backfill(number)),
+            name: name.clone(),
+            selection: Selection::after_events(filter, since, after),
+            options: OPTIONS,
+        };
+        lower.replays.on_replay(request, RequestId(0), base!(lower), net);
     }
 
     pub(super) fn stop_backfill(&mut self, name: &Arc<str>, lower: &mut Lower, net: &mut Network) {
         let stopped = self.backfills.extract_if(.., |_, backfill| backfill.name == *name).next();
-        if let Some((client, _)) = stopped {
-            net.interest.drop_waits_of_client(client, &mut net.cx);
-            lower.replays.end_replay(&(client, name.clone()), base!(lower), net);
-            net.cx.out.retain(|output| client_of(output) != Some(client));
+        if let Some((namespace, Backfill { number, .. })) = stopped {
+            net.interest.drop_waits_of_subsystem(Subsystem::Backfill(number), &mut net.cx);
+            lower.replays.end_replay(&(namespace, name.clone()), base!(lower), net);
+            net.cx.queues.backfills.retain(|(of, _)| *of != number);
         }
     }
 
-    /// Takes the outputs of the backfills' replays. Returns whether there were any, or a backfill has advanced.
-    pub(crate) fn take_backfill_outputs(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
-        for gap in lower.replays.take_backfill_gaps() {
-            self.learn_from_gap(gap);
-        }
-        let running = &self.backfills;
-        if running.is_empty() {
+    /// Takes the results of the backfills' replays. Returns whether there were any, or a backfill has advanced.
+    pub(crate) fn run_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
+        if !self.has_backfills() {
             return false;
         }
-        let is_ours = |output: &mut Output| client_of(output).is_some_and(|client| running.contains_key(&client));
-        let outputs: Vec<Output> = net.cx.out.extract_if(.., is_ours).collect();
-        let has_outputs = !outputs.is_empty();
-        for output in outputs {
-            let backfill = client_of(&output).and_then(|client| self.backfills.get_mut(&client));
-            let Some(backfill) = backfill else { continue };
-            let name = backfill.name.clone();
-            match output {
-                Output::DeliverDurably { at, delivery, durable, age, .. } => {
-                    backfill.unacknowledged = Some(at);
-                    let is_remote = durable && delivery.id.origin != net.cx.identity.id;
-                    if is_remote && let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
-                        self.note_restored_run(&name, delivery.id, lower);
-                        let record = LogRecord::Backfilled { name: name.clone(), id: delivery.id, age };
-                        self.append_for(vec![name], &record, (delivery.id, age), &event, lower.journal, &mut net.cx);
-                    }
-                }
-                // Each new relay repeats the report.
-                Output::Gap { gap, .. } if gap.is_unreachable() && !backfill.unreachable.insert(gap.until.origin) => {}
-                Output::Gap { gap, .. } => {
-                    let requested_at = backfill.position_at_request(gap.until.origin);
-                    let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
-                    let is_loss = backfill.requested.as_ref().is_some_and(|it| it.losses.contains(&gap.until));
-                    let details = lower.journal.ledger().subscriptions.get(&name).map(|it| &it.details);
-                    let is_from_start =
-                        details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
-                    // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
-                    let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old && !is_loss;
-                    // The subscription reads this broker's own log directly, and finds its gaps there.
-                    let is_own = gap.until.origin == net.cx.identity.id && !gap.is_unreachable();
-                    if !is_own && !is_before_start {
-                        self.record_gap(&name, gap, lower.journal, &mut net.cx);
-                    }
-                }
-                Output::CaughtUp { .. } => backfill.stage = Stage::CaughtUp,
-                _ => {}
+        let results = std::mem::take(&mut net.cx.queues.backfills);
+        // A later gap can show that an earlier one is old too.
+        for (number, received) in &results {
+            if let Received::Gap(gap, Some(crossing)) = received {
+                self.learn_from_gap(*number, *gap, *crossing);
             }
         }
+        let has_results = !results.is_empty();
+        for (number, received) in results {
+            self.on_backfill_result(number, received, lower, &mut net.cx);
+        }
         let has_changes = self.advance_backfills(lower, net);
-        if has_outputs {
+        if has_results {
             self.acknowledge_backfills(lower, net);
         }
-        has_outputs || has_changes
+        has_results || has_changes
+    }
+
+    fn on_backfill_result(&mut self, number: u64, received: Received, lower: &mut Lower, cx: &mut Context) {
+        let Some(backfill) = self.backfills.get_mut(&namespace_of(number)) else { return };
+        let name = backfill.name.clone();
+        match received {
+            Received::Event { at, id, event, is_durable, age } => {
+                backfill.unacknowledged = Some(at);
+                let is_remote = is_durable && id.origin != cx.identity.id;
+                if is_remote && let Ok(event) = Event::from_bytes(event, &cx.config.limits) {
+                    self.note_restored_run(&name, id, lower);
+                    let record = LogRecord::Backfilled { name: name.clone(), id, age };
+                    self.append_for(vec![name], &record, (id, age), &event, lower.journal, cx);
+                }
+            }
+            // Each new relay repeats the report.
+            Received::Gap(gap, _) if gap.is_unreachable() && !backfill.unreachable.insert(gap.until.origin) => {}
+            Received::Gap(gap, _) => {
+                let requested_at = backfill.position_at_request(gap.until.origin);
+                let is_old = requested_at.is_some_and(|at| Position::from(gap.until) <= *at);
+                let is_loss = backfill.requested.as_ref().is_some_and(|it| it.losses.contains(&gap.until));
+                let details = lower.journal.ledger().subscriptions.get(&name).map(|it| &it.details);
+                let is_from_start = details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
+                // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
+                let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old && !is_loss;
+                // The subscription reads this broker's own log directly, and finds its gaps there.
+                let is_own = gap.until.origin == cx.identity.id && !gap.is_unreachable();
+                if !is_own && !is_before_start {
+                    self.record_gap(&name, gap, lower.journal, cx);
+                }
+            }
+            Received::CaughtUp => backfill.stage = Stage::CaughtUp,
+            Received::Copy { .. } | Received::Reply => {}
+        }
     }
 
     /// Lets the replays continue, if the disk keeps up.
@@ -273,8 +283,9 @@ impl Durables {
         if !self.has_backfills() || lower.journal.is_disk_behind(&net.cx) {
             return;
         }
-        let due =
-            |(client, it): (&ClientId, &mut Backfill)| Some(((*client, it.name.clone()), it.unacknowledged.take()?));
+        let due = |(namespace, it): (&Namespace, &mut Backfill)| {
+            Some(((*namespace, it.name.clone()), it.unacknowledged.take()?))
+        };
         for (key, upto) in self.backfills.iter_mut().filter_map(due).collect::<Vec<_>>() {
             lower.replays.acknowledge_replay(&key, upto, base!(lower), net);
         }

@@ -84,8 +84,8 @@ impl Durables {
 
     /// Whether a backfill has yet to bring events that are available now.
     pub(super) fn is_backfill_behind(&self, name: &str, lower: &Lower, net: &Network) -> bool {
-        self.backfills.iter().filter(|(_, it)| *it.name == *name).any(|(client, backfill)| {
-            let key = (*client, backfill.name.clone());
+        self.backfills.iter().filter(|(_, it)| *it.name == *name).any(|(namespace, backfill)| {
+            let key = (*namespace, backfill.name.clone());
             let is_relay_behind = lower.replays.relay_of(&key).is_some_and(Relay::is_behind);
             let is_behind =
                 |(source, owed): (&BrokerId, &Owed)| reach(&key, *source, *owed, lower, net) == Reach::Behind;
@@ -96,7 +96,7 @@ impl Durables {
     /// Moves each backfill to its next stage if it is ready. Returns whether any was.
     pub(super) fn advance_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
         let mut has_changes = false;
-        for key in self.backfills.iter().map(|(client, it)| (*client, it.name.clone())).collect::<Vec<_>>() {
+        for key in self.backfills.iter().map(|(namespace, it)| (*namespace, it.name.clone())).collect::<Vec<_>>() {
             has_changes |= self.advance_backfill(&key, lower, net);
         }
         has_changes
@@ -185,8 +185,8 @@ impl Durables {
     /// Settles the debts behind the first open one, and repeats the relays that a core broker had no room for.
     pub(crate) fn review_backfills(&mut self, lower: &mut Lower, net: &mut Network) {
         // A position counts only when the events before it are in the log.
-        while self.take_backfill_outputs(lower, net) {}
-        let open = self.backfills.iter().map(|(client, it)| ((*client, it.name.clone()), it.stage.clone()));
+        while self.run_backfills(lower, net) {}
+        let open = self.backfills.iter().map(|(namespace, it)| ((*namespace, it.name.clone()), it.stage.clone()));
         for (key, stage) in open.collect::<Vec<_>>() {
             if lower.replays.relay_of(&key).is_some_and(|relay| relay.state() == RelayState::Refused) {
                 lower.replays.ask_relay_about(&key, [], net);

@@ -12,10 +12,10 @@ impl Durables {
             ensure!(subscriptions.contains_key(name), "the consumers of {name} have outlived their subscription");
             consumers.check_invariants().map_err(|violation| format!("{violation} in the subscription {name}"))?;
         }
-        for (client, backfill) in &self.backfills {
-            let name = &backfill.name;
-            ensure!(replays.has_replay(&(*client, name.clone())), "the backfill of {name} has lost its replay");
-            ensure!(self.backfill_client(name) == Some(*client), "{name} has two backfills");
+        for (namespace, backfill) in &self.backfills {
+            let (name, key) = (&backfill.name, (*namespace, backfill.name.clone()));
+            ensure!(replays.has_replay(&key), "the backfill of {name} has lost its replay");
+            ensure!(self.backfill_key(name) == Some(key), "{name} has two backfills");
             ensure!(
                 subscriptions.get(name).is_some_and(|it| it.details.backfill.is_some()),
                 "a restart would not resume the backfill of {name}"

@@ -44,7 +44,7 @@ use super::journal::{BackfillRange, Deferral, Journal, LogRecord, OnCommit, read
 use super::leaf::LeafStreams;
 use super::pacing::Pacer;
 use super::readers::Readers;
-use super::replay::Replays;
+use super::replay::{Namespace, Replays};
 use super::sources::Sources;
 use crate::common::{FilterIndex, PeerFilter};
 use crate::context::Context;
@@ -101,8 +101,9 @@ pub(crate) struct Durables {
     pub(crate) lookups: Lookups,
     counting: Counting,
     retention: Retention,
-    /// The backfills that run.
-    backfills: BTreeMap<ClientId, Backfill>,
+    /// The backfills that run, by the namespaces of their replays.
+    backfills: BTreeMap<Namespace, Backfill>,
+    started_backfills: u64,
     /// The subscriptions whose backfills a restart has interrupted, until they resume.
     interrupted_backfills: Vec<Arc<str>>,
     pub(crate) sessions: SessionStore,

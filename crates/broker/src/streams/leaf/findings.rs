@@ -11,7 +11,7 @@ use super::audit::MIN_TRANSIT_MARGIN;
 use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
-use crate::envelope::reserved::is_internal_client;
+use crate::context::Receiver;
 use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
@@ -43,7 +43,7 @@ pub(super) struct Continued {
 /// The filters of the clients that need gaps, in groups of similar age. Each has the time of its oldest subscription.
 fn plain_filters(clients: &Clients, latest: Time) -> Vec<(Time, Filter)> {
     let mut all: Vec<_> =
-        clients.filters_of(latest, |it| !is_internal_client(it) && !clients.retrieves_all(it)).collect();
+        clients.filters_of(latest, |it| Receiver::of(it).client().is_some() && !clients.retrieves_all(it)).collect();
     all.sort_by_key(|(created, _)| *created);
     let pause_before = |index: &usize| all[*index].0.since(all[index - 1].0);
     let mut cuts: Vec<usize> = (1..all.len()).filter(|it| pause_before(it) > MIN_TRANSIT_MARGIN).collect();

@@ -1,11 +1,11 @@
 //! Decides whether a replay has the events of a source that was unreachable.
 
-use super::{Barrier, Key, Replays};
+use super::{Barrier, Key, Namespace, Replays};
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::readers::Supply;
-use crate::{BrokerId, ClientId, Position, Time};
+use crate::{BrokerId, Position, Time};
 
 impl Replays {
     /// The state of a source for a replay, feed or relay of a core broker.
@@ -41,8 +41,9 @@ impl Replays {
 
     /// The replay that serves a feed or relay of a leaf, and the number of its last message.
     pub(crate) fn serving(&self, leaf: BrokerId, feed: Position) -> Option<(Key, u64)> {
-        let key =
-            self.replays_of(ClientId(leaf.0)).find(|key| self.replays[*key].target.leaf() == Some((leaf, feed)))?;
+        let key = self
+            .replays_of(Namespace::of_leaf(leaf))
+            .find(|key| self.replays[*key].target.leaf() == Some((leaf, feed)))?;
         Some((key.clone(), self.replays[key].delivered))
     }
 

@@ -1,6 +1,7 @@
 //! Decides when a replay has caught up, and which sources it has to report as missing first.
 
-use super::{Key, Progress, Replay, Replays, Target};
+use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
+use crate::context::{Received, Receiver};
 use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::output::Output;
@@ -42,7 +43,6 @@ impl Replays {
         if silent.iter().any(|(_, until)| net.cx.now < *until) {
             return self.check_replay_soon(key, &mut net.cx);
         }
-        let is_backfill = self.is_backfill(key.0);
         let Some(replay) = self.replays.get_mut(key) else { return };
         for (leaf, _) in silent {
             replay.sources.entry(leaf).or_insert(Progress::after(Position::default()));
@@ -51,7 +51,7 @@ impl Replays {
         let is_given_up =
             |source| base.readers.cursors().get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up());
         // So does a replay that starts now, which lacks no history.
-        let starts_now = replay.since.is_zero() && !is_backfill;
+        let starts_now = replay.since.is_zero() && !replay.options.reports_every_absence;
         let waits = |progress: &Progress| starts_now && progress.offset == Position::default();
         let lacks = |source: BrokerId, progress: &Progress| match base.journal.goodbye_of(source) {
             Some(goodbye) if goodbye.is_reached(Stream::Durable, progress.offset) => false,
@@ -71,14 +71,17 @@ impl Replays {
         if let Some(replay) = self.replays.get_mut(key) {
             replay.is_caught_up = true;
             if let Some(reading) = &mut replay.reading {
-                reading.asks_all &= is_backfill;
+                reading.asks_all &= replay.options.asks_leaves == AsksLeaves::Always;
             }
         }
         self.behind.remove(key);
         self.update_askers(key);
         self.send_bookmark(key, None, base, net);
         match target {
-            Target::Client => net.cx.out.push(Output::CaughtUp { client: key.0, name: key.1.clone() }),
+            Target::Local(Receiver::Client(client)) => {
+                net.cx.out.push(Output::CaughtUp { client, name: key.1.clone() })
+            }
+            Target::Local(Receiver::Internal(subsystem)) => net.cx.queues.push(subsystem, Received::CaughtUp),
             Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
             Target::Relay(..) => self.send_relay_status(key, true, net),
             Target::Archive | Target::Audit(_) | Target::RollCall => {}
@@ -103,8 +106,9 @@ impl Replays {
                 self.resume_replay(&key, base, net);
             }
             self.check_caught_up(&key, base, net);
-            let dropped = self.replays.get_mut(&key).map(|replay| std::mem::take(&mut replay.dropped));
-            self.report_replay_drops(key.0, dropped.unwrap_or(0), &mut net.cx);
+            if let Some(replay) = self.replays.get_mut(&key) {
+                report_drops(replay.target, std::mem::take(&mut replay.dropped), &mut net.cx);
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
 use super::fetch::START_MARGIN;
-use super::{Replays, Selection, Starts, Target};
+use super::{Key, Namespace, ReplayOptions, Replays, Selection, Starts, Target};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::reserved::DISPENSABLE;
@@ -12,9 +12,8 @@ use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
 use crate::streams::pacing::{Outgoing, Pacer};
 use crate::streams::shared::{drop_starts, event_id};
-use crate::{BrokerId, ClientId, EventId, LinkId, Position};
+use crate::{BrokerId, EventId, LinkId, Position};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The messages of a feed or relay are acknowledged in batches of this number or this size. The window of a replay
@@ -22,9 +21,9 @@ use std::time::Duration;
 pub(crate) const ACK_BATCH: u64 = 256;
 pub(crate) const ACK_BATCH_BYTES: usize = 1 << 20;
 
-/// The key of a leaf's feed among the replays. No client has such an id.
-fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
-    (ClientId(leaf.0), "".into())
+/// The key of a leaf's feed among the replays.
+fn feed_key(leaf: BrokerId) -> Key {
+    (Namespace::of_leaf(leaf), "".into())
 }
 
 impl Replays {
@@ -40,7 +39,9 @@ impl Replays {
         let key = feed_key(leaf);
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
-            self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, base, net);
+            // The leaf's own interest covers its feed, and has arrived before it.
+            let options = ReplayOptions::for_leaf(leaf, net);
+            self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, options, base, net);
             if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
                 replay.starts = starts;
                 // This message has no effect, but its arrival shows the leaf that the request was on time.
@@ -124,9 +125,8 @@ impl Replays {
 
     pub(crate) fn on_feed_ack(&mut self, leaf: BrokerId, upto: Position, base: &mut Base, net: &mut Network) {
         let key = feed_key(leaf);
-        let upto = Position { incarnation: key.0.0, ..upto };
         self.read_ahead.acknowledge(leaf, upto.number);
-        self.acknowledge_replay(&key, upto, base, net);
+        self.acknowledge_replay(&key, key.0.delivery(upto.number), base, net);
     }
 
     pub(crate) fn drop_read_ahead(&mut self, leaf: BrokerId, cx: &mut Context) {

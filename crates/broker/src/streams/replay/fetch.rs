@@ -116,7 +116,7 @@ impl Replays {
         };
         let window = replay.window_length(net.cx.now);
         let filter = replay.filter.clone();
-        let needs_barrier = proxy != source && replay.asks_leaves && !replay.is_caught_up;
+        let needs_barrier = proxy != source && replay.needs_barriers();
         let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         let number = base.readers.next_fetch_number();
@@ -204,11 +204,11 @@ impl Replays {
         else {
             return;
         };
-        let (key, source, is_backfill) = (key.clone(), *source, self.is_backfill(key.0));
+        let (key, source) = (key.clone(), *source);
         let Some(replay) = self.replays.get_mut(&key) else { return };
         // A source's clock may overstate its downtime. The limit bounds the older events that a true downtime adds.
-        let may_follow_request =
-            is_backfill && (part.age..=net.cx.config.stream_age).contains(&net.cx.now.since(replay.created));
+        let may_follow_request = replay.options.doubts_downtime
+            && (part.age..=net.cx.config.stream_age).contains(&net.cx.now.since(replay.created));
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         // A bookmark stands for the position of a covered source, unless the leaf waits to hear of that source.
@@ -268,8 +268,7 @@ impl Replays {
             if is_too_old {
                 // The event or the loss precedes the window.
             } else if part.status == FetchStatus::Gap && !is_known_loss {
-                let gap = *progress.last_gap.insert(gap_of(source, [before, part.at], part.lost));
-                self.note_backfill_gap(key.0, id, part.lost.map(|_| gap), part.age, &net.cx);
+                progress.last_gap = Some(gap_of(source, [before, part.at], part.lost));
                 self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
                 if !is_dispensable {

@@ -12,10 +12,13 @@
 
 mod archived;
 mod arrival;
+mod begin;
 mod catch_up;
 mod feed;
 mod fetch;
 mod invariants;
+mod key;
+mod options;
 mod read_ahead;
 mod relay;
 mod relaying;
@@ -29,25 +32,25 @@ mod tests;
 
 pub(crate) use archived::Finding;
 pub(crate) use feed::{ACK_BATCH, ACK_BATCH_BYTES};
+pub(crate) use key::{Key, Namespace};
+pub(crate) use options::{AsksLeaves, ReplayOptions, ReplayRequest, Selection};
 pub(crate) use relay::{Relay, RelayState, Relayed, is_relay};
-pub(crate) use resume::{BackfillGap, Reach};
+pub(crate) use resume::Reach;
 
 use super::archive::Archive;
 use super::base::Base;
 use super::gaps::{Audience, Cause, report};
 use super::pacing::{Flow, Outgoing};
-use super::shared::{FOREVER, event_id, gap_of};
+use super::shared::{event_id, gap_of};
 use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
-use crate::context::{Context, Timer};
-use crate::envelope::reserved::{ARCHIVE_CLIENT, BRIEF_FEED_BIT, LIVE_RELAY_BIT, RETAINED_CLIENT, is_internal_client};
-use crate::envelope::{
-    Age, ArchiveEntry, EntryKind, LostRange, Stream, StreamMessage, Trail, from_bookmark, is_bookmark, is_same_run,
-};
-use crate::interest::{Network, Requester};
+use crate::context::{Context, Crossing, Received, Receiver, Timer};
+use crate::envelope::reserved::BRIEF_FEED_BIT;
+use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Stream, StreamMessage, Trail};
+use crate::interest::Network;
 use crate::output::Output;
-use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, RequestId, Time};
+use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, Time};
 use archived::Reading;
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -62,24 +65,6 @@ use std::time::Duration;
 
 /// The interval at which waiting replays are checked and dropped events are reported.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A client, and its name for the replay.
-pub(super) type Key = (ClientId, Arc<str>);
-
-/// The events that a replay asks for.
-#[derive(Debug)]
-pub(crate) struct Selection {
-    pub(crate) filter: Filter,
-    /// The length of the time window, for the sources without a position.
-    pub(crate) since: Duration,
-    pub(crate) after: Vec<(BrokerId, Position)>,
-}
-
-impl Selection {
-    pub(crate) fn after_events(filter: Filter, since: Duration, after: Vec<EventId>) -> Selection {
-        Selection { filter, since, after: after.into_iter().map(|id| (id.origin, id.into())).collect() }
-    }
-}
 
 /// All replays of this broker.
 #[derive(Debug, Default)]
@@ -101,10 +86,6 @@ pub(crate) struct Replays {
     last_roll_call: Option<Time>,
     /// The leaves that have left a barrier unanswered, each with the time of its expiry.
     overdue: BTreeMap<BrokerId, Time>,
-    /// The number of backfills started. Their client ids count down from the highest, which no driver reaches.
-    backfills: u64,
-    /// The details of the gaps that have been output for backfills, until those take them.
-    backfill_gaps: Vec<BackfillGap>,
     pub(super) archive: Archive,
     /// The replays that may ask a source although the archive covers it.
     askers: BTreeSet<Key>,
@@ -120,7 +101,8 @@ pub(crate) struct Replays {
 /// The receiver of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    Client,
+    /// A client or a subsystem of this broker.
+    Local(Receiver),
     /// The durable subscriptions of a leaf broker, through this [feed].
     Feed(BrokerId, Position),
     /// A client of a leaf broker, through this [relay].
@@ -136,9 +118,20 @@ pub(super) enum Target {
 impl Target {
     fn leaf(self) -> Option<(BrokerId, Position)> {
         match self {
-            Target::Client | Target::Archive | Target::Audit(_) | Target::RollCall => None,
+            Target::Local(_) | Target::Archive | Target::Audit(_) | Target::RollCall => None,
             Target::Feed(leaf, feed) | Target::Relay(leaf, feed) => Some((leaf, feed)),
         }
+    }
+
+    fn receiver(self) -> Option<Receiver> {
+        match self {
+            Target::Local(receiver) => Some(receiver),
+            Target::Feed(..) | Target::Relay(..) | Target::Archive | Target::Audit(_) | Target::RollCall => None,
+        }
+    }
+
+    fn client(self) -> Option<ClientId> {
+        self.receiver()?.client()
     }
 
     fn is_brief(self) -> bool {
@@ -147,7 +140,7 @@ impl Target {
 
     /// Whether no client waits for the replay, which then adds no interest and ignores wall clocks.
     fn is_feed(self) -> bool {
-        !matches!(self, Target::Client | Target::Relay(..))
+        !matches!(self, Target::Local(_) | Target::Relay(..))
     }
 }
 
@@ -155,6 +148,7 @@ impl Target {
 #[derive(Debug)]
 pub(super) struct Replay {
     target: Target,
+    options: ReplayOptions,
     /// Set at a leaf broker.
     relay: Option<Relay>,
     /// The id under which its filter is part of this broker's interest.
@@ -168,8 +162,6 @@ pub(super) struct Replay {
     /// The length of its time window before the moment of its creation.
     since: Duration,
     created: Time,
-    /// Whether it waits for the events that leaves have not sent yet. Only a new replay of the past does.
-    asks_leaves: bool,
     /// The number of its question to the leaves on [standby], or 0 if it asks none.
     question: u64,
     /// The progress of delivery for each source.
@@ -193,6 +185,11 @@ impl Replay {
         self.leaf_filter.as_ref().map_or_else(|| self.filter.matches(event), |filter| filter.may_match(event))
     }
 
+    /// Whether its fetches from leaves have to begin with a barrier.
+    fn needs_barriers(&self) -> bool {
+        self.options.asks_leaves != AsksLeaves::Never && !self.is_caught_up
+    }
+
     /// The time from the start of the replay's window until now.
     pub(super) fn window_length(&self, now: Time) -> Duration {
         self.since + now.since(self.created)
@@ -212,7 +209,7 @@ impl Replay {
 
     fn number_delivery(&mut self, key: &Key) -> Position {
         self.delivered += 1;
-        Position { incarnation: key.0.0, number: self.delivered }
+        key.0.delivery(self.delivered)
     }
 }
 
@@ -253,6 +250,13 @@ enum Barrier {
     /// The first attempt was made, or the proxy last reported progress, at this time.
     Sent(Time),
     Done,
+}
+
+/// Reports the events that a replay has dropped. A subsystem needs no report, because those were only early deliveries.
+fn report_drops(target: Target, events: u64, cx: &mut Context) {
+    if let Some(client) = target.client().filter(|_| events > 0) {
+        cx.out.push(Output::Dropped { client, events });
+    }
 }
 
 impl Progress {
@@ -302,14 +306,14 @@ impl Replays {
                 .push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, age), Some(event.clone())));
         }
         let event = event.as_bytes().clone();
-        if replay.target != Target::Client {
+        let Some(receiver) = replay.target.receiver() else {
             if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
                 self.send_mark(key, event_id(id.origin, Position::default()), age.downtime);
             }
             let bytes = event.len();
             let message = |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event };
             return self.send_to_feed(key, id, bytes, message);
-        }
+        };
         if durable {
             let trail = replay.trails.entry(id.origin).or_default();
             if trail.has_passed(id.into()) {
@@ -322,8 +326,16 @@ impl Replays {
         }
         let at = if durable { replay.track_delivery(key, event.len()) } else { replay.number_delivery(key) };
         net.cx.counters.delivered += 1;
-        let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
-        net.cx.out.push(Output::DeliverDurably { client: key.0, at, delivery, durable, age: age.total(), tries: 0 });
+        let age = age.total();
+        match receiver {
+            Receiver::Client(client) => {
+                let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };
+                net.cx.out.push(Output::DeliverDurably { client, at, delivery, durable, age, tries: 0 });
+            }
+            Receiver::Internal(to) => {
+                net.cx.queues.push(to, Received::Event { at, id, event, is_durable: durable, age })
+            }
+        }
     }
 
     /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
@@ -343,7 +355,7 @@ impl Replays {
     /// Sends a leaf a message without an event: a position to continue after, or one of the special messages at
     /// position 0.0.
     fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
-        if key.0 == ARCHIVE_CLIENT {
+        if self.replays.get(key).is_some_and(|replay| replay.target == Target::Archive) {
             return self
                 .to_archive
                 .push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, Age::default()), None));
@@ -371,8 +383,8 @@ impl Replays {
 
     /// The clients with a replay that began by `latest`, and that `wants` selects. They are owed reliable events too.
     pub(super) fn begun_by(&self, latest: Time, wants: impl Fn(&Filter) -> bool) -> Vec<ClientId> {
-        let replays = self.replays.iter().filter(|(key, it)| it.target == Target::Client && !is_internal_client(key.0));
-        replays.filter(|(_, it)| it.created <= latest && wants(&it.filter)).map(|((client, _), _)| *client).collect()
+        let of_clients = self.replays.values().filter_map(|replay| Some((replay.target.client()?, replay)));
+        of_clients.filter(|(_, it)| it.created <= latest && wants(&it.filter)).map(|(client, _)| client).collect()
     }
 
     /// Reports a source that is given up to all replays that do not know yet. Returns whether a client or a leaf lacks it.
@@ -383,8 +395,8 @@ impl Replays {
             self.report_unreachable(&key, source, Cause::Outage(Stream::Durable), net);
         }
         let mut external =
-            self.replays.iter().filter(|(key, it)| it.target.leaf().is_some() || !is_internal_client(key.0));
-        external.any(|(_, replay)| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
+            self.replays.values().filter(|it| it.target.leaf().is_some() || it.target.client().is_some());
+        external.any(|replay| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
     }
 
     /// Reports an unreachable source to a replay, once per outage.
@@ -394,8 +406,8 @@ impl Replays {
         progress.is_reported = true;
         let (offset, nowhere) = (progress.offset, Position::default());
         match replay.target {
-            Target::Client => {
-                report(Gap::unreachable(event_id(source, offset)), cause, Audience::of([key.0]), &mut net.cx);
+            Target::Local(receiver) => {
+                report(Gap::unreachable(event_id(source, offset)), cause, Audience::only(receiver), &mut net.cx);
             }
             Target::Archive | Target::Audit(_) | Target::RollCall => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
@@ -439,128 +451,17 @@ impl Replays {
             let gap = |feed, number| StreamMessage::FeedGap { feed, number, after, age, lost };
             return self.send_to_feed(key, until, 0, gap);
         }
-        report(gap_of(until.origin, [after, until.into()], lost), Cause::Loss, Audience::of([key.0]), &mut net.cx);
+        if let Some(receiver) = replay.target.receiver() {
+            let crossing =
+                Crossing { resume: until, latest: net.cx.latest_publish_time(age), is_damage: lost.is_some() };
+            let audience = Audience { crossing: Some(crossing), ..Audience::only(receiver) };
+            report(gap_of(until.origin, [after, until.into()], lost), Cause::Loss, audience, &mut net.cx);
+        }
     }
 
-    pub(super) fn replays_of(&self, client: ClientId) -> impl Iterator<Item = &Key> {
-        let from_first = self.replays.range((client, "".into())..);
-        from_first.map(|(key, _)| key).take_while(move |key| key.0 == client)
-    }
-
-    /// Starts a client's replay, and confirms it when its filter has propagated.
-    pub(super) fn on_replay(
-        &mut self,
-        key: Key,
-        request: RequestId,
-        selection: Selection,
-        base: &mut Base,
-        net: &mut Network,
-    ) {
-        let filter = self.begin_replay(&key, Target::Client, selection, base, net);
-        net.interest.await_propagation(Requester::Client(key.0, request), filter, &net.router, &mut net.cx);
-        self.request_relay(&key, net);
-        self.resume_replay(&key, base, net);
-    }
-
-    /// Registers a replay, a feed or a relay, in place of any previous one with the same key.
-    fn begin_replay(
-        &mut self,
-        key: &Key,
-        target: Target,
-        Selection { filter, since, after }: Selection,
-        base: &mut Base,
-        net: &mut Network,
-    ) -> Arc<Filter> {
-        let asks_leaves = match target {
-            Target::Client => !since.is_zero() || !after.is_empty() || self.is_backfill(key.0),
-            Target::Feed(..) | Target::Archive | Target::Audit(_) => false,
-            Target::Relay(_, relay) => relay.number & LIVE_RELAY_BIT == 0,
-            Target::RollCall => true,
-        };
-        let filter = Arc::new(filter);
-        let id = net.cx.new_subscription_id();
-        let replaced = match target {
-            Target::Client | Target::Archive | Target::RollCall => self.index.insert(id, key.clone(), &filter),
-            Target::Feed(..) | Target::Relay(..) | Target::Audit(_) => {
-                self.index.insert_for_peer(id, key.clone(), &filter)
-            }
-        };
-        // A leaf's own interest covers its feed, and has arrived before it. A relay must not go live before the sources
-        // know its filter. A map that copies on demand replays only this log, and never ends that replay.
-        let is_on_demand = key.0 == RETAINED_CLIENT && net.cx.retains_on_demand();
-        let interest = (!target.is_feed() && !is_on_demand).then_some(id);
-        if interest.is_some() {
-            net.interest.replace_subscriptions(
-                &[(id, filter.clone())],
-                replaced.as_slice(),
-                &mut net.router,
-                &mut net.cx,
-            );
-        }
-        // A leaf passes bookmarks on to its hub.
-        let (marks, after): (Vec<_>, Vec<_>) =
-            after.into_iter().partition(|(_, at)| is_bookmark(*at) && !net.cx.config.leaf);
-        let bookmark = marks.into_iter().map(|(source, at)| from_bookmark(source, at)).collect();
-        let mut reading = self.begin_reading(key, target, bookmark, net).map(Box::new);
-        let mut sources = BTreeMap::new();
-        if let Some(reading) = &mut reading {
-            let is_relay = matches!(target, Target::Relay(..));
-            let named =
-                after.iter().filter(|(_, at)| is_relay || *at != Position::default()).map(|(source, _)| *source);
-            (reading.asks_all, reading.named) = (asks_leaves, named.collect());
-        } else if target != Target::Archive {
-            let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);
-            sources.extend(known.map(|source| (source, Progress::after(Position::default()))));
-        }
-        // A source's last position counts. Earlier ones name runs that the client has read and a restore may bring back.
-        let (mut trails, mut named) = (BTreeMap::<BrokerId, Trail>::new(), BTreeMap::new());
-        for &(source, at) in &after {
-            if let Some(earlier) = named.insert(source, at).filter(|earlier| !is_same_run(*earlier, at)) {
-                trails.entry(source).or_default().push(earlier);
-            }
-        }
-        sources.extend(named.into_iter().map(|(source, at)| (source, Progress::after(at))));
-        // A leaf broker already has its own events.
-        if let Some((leaf, _)) = target.leaf() {
-            sources.remove(&leaf);
-        }
-        let relay = net.interest.uplink.is_some().then(|| {
-            let others = sources.extract_if(.., |source, _| *source != net.cx.identity.id);
-            let positions = others.map(|(source, progress)| (source, progress.offset));
-            Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
-        });
-        let replay = Replay {
-            target,
-            relay,
-            reading,
-            interest,
-            filter: filter.clone(),
-            leaf_filter: (!matches!(target, Target::Client | Target::Archive)).then(|| PeerFilter::new(filter.clone())),
-            starts: Starts::default(),
-            since: since.min(FOREVER),
-            created: net.cx.now,
-            asks_leaves,
-            question: if asks_leaves { self.ask_standby_leaves(base.pacer, net) } else { 0 },
-            sources,
-            trails,
-            window: Window::default(),
-            delivered: 0,
-            is_caught_up: matches!(target, Target::Archive | Target::Audit(_)),
-            downtime: Duration::ZERO,
-            dropped: 0,
-        };
-        self.behind.extend((!replay.is_caught_up).then(|| key.clone()));
-        if let Some(replaced) = self.replays.insert(key.clone(), replay) {
-            self.discard_replay(key, replaced, base, net);
-        }
-        self.update_askers(key);
-        filter
-    }
-
-    fn report_replay_drops(&self, client: ClientId, events: u64, cx: &mut Context) {
-        if events > 0 && !self.is_backfill(client) {
-            cx.out.push(Output::Dropped { client, events });
-        }
+    pub(super) fn replays_of(&self, namespace: Namespace) -> impl Iterator<Item = &Key> {
+        let from_first = self.replays.range((namespace, "".into())..);
+        from_first.map(|(key, _)| key).take_while(move |key| key.0 == namespace)
     }
 
     /// Delivers a new event to the matching replays for which its source is live. Returns the number of matching
@@ -581,7 +482,7 @@ impl Replays {
             self.unarchived.insert(id.origin);
         }
         let takes = |target| match target {
-            Target::Client => true,
+            Target::Local(_) => true,
             Target::Feed(leaf, _) | Target::Relay(leaf, _) => is_durable && leaf != id.origin,
             Target::Archive => is_durable && self.archive.covers(id.origin),
             Target::Audit(_) | Target::RollCall => false,
@@ -590,7 +491,7 @@ impl Replays {
         if stream == Some(Stream::Reliable) {
             // A reliable event is not history. The client may have had an earlier one before it reconnected.
             let latest = net.cx.latest_publish_time(age.running);
-            keys.retain(|key| key.0 == RETAINED_CLIENT || replays[key].created <= latest);
+            keys.retain(|key| replays[key].options.takes_earlier_reliable || replays[key].created <= latest);
         }
         let (mut late, unsent_before) = (Vec::new(), self.unsent.len());
         for key in &keys {
@@ -657,15 +558,15 @@ impl Replays {
         if replay.interest.is_some() {
             net.interest.replace_subscriptions(&[], removed.as_slice(), &mut net.router, &mut net.cx);
         }
-        self.discard_replay(key, replay, base, net);
+        self.discard_replay(replay, base, net);
         self.askers.remove(key);
         self.behind.remove(key);
         true
     }
 
     /// Cancels the requests of a replay that has ended or has been replaced.
-    fn discard_replay(&mut self, key: &Key, replay: Replay, base: &mut Base, net: &mut Network) {
-        self.report_replay_drops(key.0, replay.dropped, &mut net.cx);
+    fn discard_replay(&mut self, replay: Replay, base: &mut Base, net: &mut Network) {
+        report_drops(replay.target, replay.dropped, &mut net.cx);
         if let Some(relay) = &replay.relay {
             self.end_relay(relay, net);
         }
@@ -681,8 +582,8 @@ impl Replays {
         }
     }
 
-    pub(super) fn end_replays(&mut self, client: ClientId, base: &mut Base, net: &mut Network) {
-        let keys: Vec<Key> = self.replays_of(client).cloned().collect();
+    pub(super) fn end_replays(&mut self, namespace: Namespace, base: &mut Base, net: &mut Network) {
+        let keys: Vec<Key> = self.replays_of(namespace).cloned().collect();
         for key in &keys {
             self.end_replay(key, base, net);
         }

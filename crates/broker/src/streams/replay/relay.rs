@@ -9,7 +9,7 @@
 //! unless the path cannot relay at all.
 
 use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
-use super::{Key, Reach, Replays};
+use super::{AsksLeaves, Key, Reach, Replays};
 use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::is_bookmark;
@@ -19,7 +19,7 @@ use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{FOREVER, core_of, event_id, gap_of};
+use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -262,15 +262,15 @@ impl Replays {
 
     /// Requests the relay for a replay, in place of the previous one.
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
-        let is_backfill = self.is_backfill(key.0);
         let Some(replay) = self.replays.get_mut(key) else { return };
         let window = replay.window_length(net.cx.now);
         let filter = Filter::clone(&replay.filter);
+        let is_live = !replay.needs_barriers() && replay.options.asks_leaves != AsksLeaves::Always;
         let Some(relay) = &mut replay.relay else { return };
         // The events that the margin adds are skipped here.
         relay.margin = relay.margin.max(request_timeout(net));
         let since = window + relay.margin;
-        let flag = if is_backfill || replay.asks_leaves && !replay.is_caught_up { 0 } else { LIVE_RELAY_BIT };
+        let flag = if is_live { LIVE_RELAY_BIT } else { 0 };
         let number = FIRST_RELAY_NUMBER + flag + self.relays.requests;
         self.relays.requests += 1;
         self.relays.keys.insert(number, key.clone());
@@ -354,15 +354,13 @@ impl Replays {
                 relay.answered.remove(&until.origin);
                 relay.reported.insert(until.origin);
                 let gap = relay.unreachable(until.origin);
-                report(gap, Cause::Absence, Audience::of([key.0]), &mut net.cx);
+                self.report_absences(&key, [gap], &mut net.cx);
             }
             Relayed::FeedGap { after, until, age, lost } => {
                 if !is_bookmark(after) {
                     relay.offset.insert(until.origin, until.into());
                 }
-                let gap = gap_of(until.origin, [after, until.into()], lost);
-                self.note_backfill_gap(key.0, until, lost.map(|_| gap), age, &net.cx);
-                report(gap, Cause::Loss, Audience::of([key.0]), &mut net.cx);
+                self.report_gap(&key, after, until, lost, age, net);
             }
             Relayed::Status { is_caught_up } => {
                 if is_caught_up {
@@ -470,11 +468,17 @@ impl Replays {
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
             missing.extend(relay.offset.iter().filter(|(_, at)| !is_bookmark(**at)).map(|(source, _)| source));
-            for source in missing {
-                report(relay.unreachable(source), Cause::Absence, Audience::of([key.0]), &mut net.cx);
-            }
+            let gaps: Vec<Gap> = missing.into_iter().map(|source| relay.unreachable(source)).collect();
+            self.report_absences(key, gaps, &mut net.cx);
         }
         self.release_held(key, net);
+    }
+
+    fn report_absences(&self, key: &Key, gaps: impl IntoIterator<Item = Gap>, cx: &mut Context) {
+        let Some(receiver) = self.replays.get(key).and_then(|replay| replay.target.receiver()) else { return };
+        for gap in gaps {
+            report(gap, Cause::Absence, Audience::only(receiver), cx);
+        }
     }
 
     /// Delivers those held events early that no longer wait for the relay.
@@ -518,11 +522,7 @@ impl Replays {
     /// Delivers an event ahead of its source's order. It is not marked as durable, because a client that resumed after
     /// it would miss older events.
     fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event, net: &mut Network) {
-        // A backfill stores only the events that come in order.
-        if self.is_backfill(key.0) {
-            return;
-        }
-        let Some(replay) = self.replays.get_mut(key) else { return };
+        let Some(replay) = self.replays.get_mut(key).filter(|it| it.options.delivers_early) else { return };
         let Some(relay) = &mut replay.relay else { return };
         if relay.offset.get(&id.origin).is_some_and(|offset| Position::from(id) <= *offset) {
             return;

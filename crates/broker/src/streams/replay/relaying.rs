@@ -1,13 +1,14 @@
 //! The core broker's side of a [relay](super::relay), which it serves as a replay.
 
-use super::{Key, Replays, Selection, Target};
+use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
+use crate::envelope::reserved::LIVE_RELAY_BIT;
 use crate::envelope::{FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::event_id;
-use crate::{BrokerId, ClientId, Position};
+use crate::{BrokerId, Position};
 use std::time::Duration;
 
 /// The most relays that a core broker runs for one leaf.
@@ -17,7 +18,7 @@ const INTEREST_DELAY: Duration = Duration::from_secs(2);
 
 /// The key of a relay among the core broker's replays.
 fn key_of(leaf: BrokerId, feed: Position) -> Key {
-    (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
+    (Namespace::of_leaf(leaf), format!("{}.{}", feed.incarnation, feed.number).into())
 }
 
 impl Replays {
@@ -33,7 +34,13 @@ impl Replays {
         {
             return;
         }
-        self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, base, net);
+        let options = ReplayOptions {
+            asks_leaves: AsksLeaves::until_caught_up_if(feed.number & LIVE_RELAY_BIT == 0),
+            // A relay must not go live before the sources know its filter.
+            adds_interest: true,
+            ..ReplayOptions::for_leaf(leaf, net)
+        };
+        self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, options, base, net);
         self.send_relay_status(&key, false, net);
         self.check_replay_soon(&key, &mut net.cx);
         self.resume_replay(&key, base, net);
@@ -42,7 +49,7 @@ impl Replays {
     /// Ends the relays of a leaf's earlier incarnations. Its new path can replace the old one before that has ended.
     pub(crate) fn end_earlier_relays(&mut self, leaf: BrokerId, incarnation: u64, base: &mut Base, net: &mut Network) {
         let is_earlier = |key: &&Key| matches!(self.replays[*key].target, Target::Relay(_, relay) if relay.incarnation < incarnation);
-        for key in self.replays_of(ClientId(leaf.0)).filter(is_earlier).cloned().collect::<Vec<_>>() {
+        for key in self.replays_of(Namespace::of_leaf(leaf)).filter(is_earlier).cloned().collect::<Vec<_>>() {
             self.end_replay(&key, base, net);
         }
     }
@@ -111,6 +118,6 @@ impl Replays {
         net: &mut Network,
     ) {
         let key = key_of(leaf, feed);
-        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number }, base, net);
+        self.acknowledge_replay(&key, key.0.delivery(number), base, net);
     }
 }

@@ -1,16 +1,15 @@
 //! A **roll call** is a replay without events. Its [barriers](crate::streams::sources::barrier) show that each leaf has
 //! uploaded its earlier events, which a cursor cannot show: it has caught up as soon as it has all that the proxy has.
 
-use super::{Key, Replays, Selection, Target};
-use crate::envelope::reserved::SESSIONS_CLIENT;
+use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
+use crate::Time;
 use crate::interest::Network;
 use crate::streams::base::Base;
-use crate::{ClientId, Time};
 use enroute_filter::Filter;
 use std::time::Duration;
 
 fn key() -> Key {
-    (ClientId(SESSIONS_CLIENT), "".into())
+    (Namespace::ROLL_CALL, "".into())
 }
 
 impl Replays {
@@ -27,7 +26,8 @@ impl Replays {
         let is_answered = self.last_roll_call >= Some(since);
         if !is_answered {
             let nothing = Selection { filter: Filter::never(), since: Duration::ZERO, after: Vec::new() };
-            self.begin_replay(&key(), Target::RollCall, nothing, base, net);
+            let options = ReplayOptions { asks_leaves: AsksLeaves::UntilCaughtUp, ..ReplayOptions::MINIMAL };
+            self.begin_replay(&key(), Target::RollCall, nothing, options, base, net);
             self.resume_replay(&key(), base, net);
             net.cx.check_delays_soon();
         }

@@ -1,14 +1,12 @@
 //! The replays that the status and traces count as subscriptions.
 
-use super::{Replays, Target};
+use super::Replays;
 use crate::ClientId;
-use crate::envelope::reserved::is_internal_client;
 use enroute_filter::Filter;
 
 impl Replays {
     /// The replays of connected clients, each with its name and filter.
     pub(crate) fn of_clients(&self) -> impl Iterator<Item = (ClientId, &str, &Filter)> {
-        let own = self.replays.iter().filter(|(key, it)| it.target == Target::Client && !is_internal_client(key.0));
-        own.map(|((client, name), replay)| (*client, &**name, &*replay.filter))
+        self.replays.iter().filter_map(|((_, name), it)| Some((it.target.client()?, &**name, &*it.filter)))
     }
 }

@@ -1,15 +1,18 @@
 use super::*;
+use crate::RequestId;
+use crate::context::Subsystem;
 use crate::streams::base::{OwnedBase, base};
 use crate::streams::fixtures::{PEER, at, event, network};
+use crate::streams::shared::FOREVER;
 
-fn key() -> Key {
-    (ClientId(1), "history".into())
-}
+const CLIENT: Receiver = Receiver::Client(ClientId(1));
 
 /// Starts a replay, and lets it wait until no further source can be discovered.
-fn replay(filter: &str, after: Vec<EventId>, base: &mut Base, net: &mut Network) -> Replays {
+fn replay(receiver: Receiver, filter: &str, after: Vec<EventId>, base: &mut Base, net: &mut Network) -> Replays {
     let (mut replays, filter) = (Replays::default(), Filter::parse(filter).unwrap());
-    replays.on_replay(key(), RequestId(1), Selection::after_events(filter, FOREVER, after), base, net);
+    let selection = Selection::after_events(filter, FOREVER, after);
+    let options = ReplayOptions::for_client(&selection);
+    replays.on_replay(ReplayRequest { receiver, name: "history".into(), selection, options }, RequestId(1), base, net);
     net.cx.now = net.cx.now + net.cx.config.subscribe_wait;
     replays.on_replays_due(base, net);
     replays
@@ -29,7 +32,7 @@ fn take_outputs(net: &mut Network) -> Vec<String> {
 fn a_replay_delivers_the_past_and_then_each_new_event_once() {
     let net = &mut network();
     let mut lower = OwnedBase::with_events(3, &mut Replays::default(), net);
-    let mut replays = replay("n > 1", Vec::new(), base!(lower), net);
+    let mut replays = replay(CLIENT, "n > 1", Vec::new(), base!(lower), net);
     for id in [3, 4, 4].map(|number| net.cx.own_id(at(number))) {
         replays.deliver_to_replays(id, Some(Stream::Durable), &event(9), Age::default(), base!(lower), net);
     }
@@ -39,17 +42,21 @@ fn a_replay_delivers_the_past_and_then_each_new_event_once() {
 #[test]
 fn an_unreachable_source_is_reported_once_before_the_replay_catches_up() {
     let (mut lower, net) = (OwnedBase::default(), &mut network());
-    let mut replays = replay("n > 1", vec![event_id(PEER, at(5))], base!(lower), net);
+    let mut replays = replay(CLIENT, "n > 1", vec![event_id(PEER, at(5))], base!(lower), net);
     replays.report_given_up(PEER, at(5), net);
     assert_eq!(take_outputs(net), ["gap after 5", "caught up"]);
 }
 
 #[test]
-fn the_details_of_a_gap_are_kept_only_for_backfills() {
-    let (mut replays, net) = (Replays::default(), network());
-    let backfill = replays.new_backfill_client();
-    for client in [key().0, backfill] {
-        replays.note_backfill_gap(client, event_id(PEER, at(5)), None, Duration::ZERO, &net.cx);
-    }
-    assert_eq!(replays.take_backfill_gaps().iter().map(|gap| gap.client).collect::<Vec<_>>(), [backfill]);
+fn a_subsystem_gets_its_results_in_its_queue_and_is_no_audience_of_a_gap() {
+    let (mut lower, net) = (OwnedBase::default(), &mut network());
+    let receiver = Receiver::Internal(Subsystem::Retrieval);
+    let mut replays = replay(receiver, "n > 1", Vec::new(), base!(lower), net);
+    let (key, resume) = ((Namespace::of(receiver), "history".into()), event_id(PEER, at(5)));
+    replays.report_gap(&key, at(2), resume, None, Duration::ZERO, net);
+    let [.., Received::CaughtUp, Received::Gap(gap, Some(crossing))] = net.cx.queues.retrieval[..] else {
+        panic!("{:?}", net.cx.queues)
+    };
+    assert_eq!((gap.after.sequence, crossing.resume, crossing.is_damage), (2, resume, false));
+    assert_eq!((take_outputs(net).len(), net.cx.counters.gaps), (0, 0));
 }

@@ -20,10 +20,9 @@ mod replay;
 use super::base::Base;
 use super::invariants::{Checked, ensure};
 use super::journal::{retained_topic, stated_time};
-use super::replay::{Key, Replays};
+use super::replay::{Key, Namespace, Replays};
 use super::shared::{before, core_of, event_id};
-use crate::context::{Context, Timer};
-use crate::envelope::reserved::RETRIEVAL_CLIENT;
+use crate::context::{Context, Subsystem, Timer};
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::interest::Network;
 use crate::subscribers::{Clients, Passage};
@@ -95,7 +94,7 @@ struct Path {
 }
 
 fn key() -> Key {
-    (RETRIEVAL_CLIENT, "missed messages".into())
+    (Namespace::of_subsystem(Subsystem::Retrieval), "missed messages".into())
 }
 
 /// Whether a durable event is retrieved. A retained message with QoS 0 is durable only for the map.
@@ -155,6 +154,9 @@ impl Retrieval {
         replays.end_replay(&key(), base, net);
         net.cx.timers.set(Timer::CheckRetrieval, None);
         self.phase = if self.is_complete() { Phase::Idle } else { Phase::Due };
+        if self.phase == Phase::Idle {
+            net.cx.queues.retrieval.clear();
+        }
     }
 
     /// Handles a new path. `unaudited` is the start of the outage, if it awaits an audit.

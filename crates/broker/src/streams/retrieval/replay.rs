@@ -3,15 +3,13 @@
 use super::{CHECK_INTERVAL, Finding, Phase, RECOVERY_TIME, Retrieval, is_retrievable, key, local_time, retrievable};
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
-use crate::context::{Context, Timer};
-use crate::envelope::reserved::RETRIEVAL_CLIENT;
+use crate::context::{Context, Received, Receiver, Subsystem, Timer};
 use crate::interest::Network;
-use crate::output::Output;
 use crate::streams::auditor::MAX_AWAITED_AGE;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{Journal, before, stated_time};
-use crate::streams::replay::{Relay, RelayState, Replays, Selection};
+use crate::streams::replay::{AsksLeaves, Relay, RelayState, ReplayOptions, ReplayRequest, Replays, Selection};
 use crate::streams::shared::{core_of, event_id};
 use crate::subscribers::Clients;
 use crate::{BrokerId, ClientId, EventId, Gap, Time};
@@ -40,16 +38,6 @@ pub(super) struct Request {
     active_at: Time,
 }
 
-fn is_for_retrieval(output: &Output) -> bool {
-    matches!(
-        output,
-        Output::DeliverDurably { client: RETRIEVAL_CLIENT, .. }
-            | Output::Gap { client: RETRIEVAL_CLIENT, .. }
-            | Output::Dropped { client: RETRIEVAL_CLIENT, .. }
-            | Output::CaughtUp { client: RETRIEVAL_CLIENT, .. }
-    )
-}
-
 impl Retrieval {
     /// Notes a subscription that begins to retrieve.
     pub(in crate::streams) fn on_subscribed(&mut self, filter: &Filter, now: Time) {
@@ -59,16 +47,15 @@ impl Retrieval {
         }
     }
 
-    /// Takes the replay's outputs from index `first` on, and starts or ends it. Returns whether it has done anything.
+    /// Takes the replay's results, and starts or ends it. Returns whether it has done anything.
     pub(in crate::streams) fn run(
         &mut self,
-        first: usize,
         clients: &mut Clients,
         replays: &mut Replays,
         base: &mut Base,
         net: &mut Network,
     ) -> bool {
-        if self.take_outputs(first, clients, replays, base, net) {
+        if self.take_results(clients, replays, base, net) {
             return true;
         }
         match (self.phase, replays.relay_of(&key()).map(Relay::state)) {
@@ -96,34 +83,37 @@ impl Retrieval {
         true
     }
 
-    fn take_outputs(
+    fn take_results(
         &mut self,
-        first: usize,
         clients: &mut Clients,
         replays: &mut Replays,
         base: &mut Base,
         net: &mut Network,
     ) -> bool {
-        let outputs: Vec<Output> = net.cx.out.extract_if(first.., |output| is_for_retrieval(output)).collect();
-        let (has_outputs, mut upto) = (!outputs.is_empty(), None);
-        for output in outputs {
-            match output {
-                Output::DeliverDurably { at, delivery, durable: true, age, .. } => {
+        let results = std::mem::take(&mut net.cx.queues.retrieval);
+        let (has_results, mut upto) = (!results.is_empty(), None);
+        for received in results {
+            match received {
+                Received::Event { at, id, event, is_durable: true, age } => {
                     upto = Some(at);
-                    if let Ok(event) = Event::from_bytes(delivery.event, &net.cx.config.limits) {
-                        self.on_replayed(delivery.id, &event, age, clients, &mut net.cx);
+                    if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                        self.on_replayed(id, &event, age, clients, &mut net.cx);
                     }
                 }
-                Output::Gap { gap, .. } if !gap.is_unreachable() && gap.until.origin != net.cx.identity.id => {
+                Received::Gap(gap, _) if !gap.is_unreachable() && gap.until.origin != net.cx.identity.id => {
                     self.note_loss(&mut net.cx)
                 }
-                _ => {}
+                Received::Event { .. }
+                | Received::Gap(..)
+                | Received::Copy { .. }
+                | Received::CaughtUp
+                | Received::Reply => {}
             }
         }
         if let Some(upto) = upto {
             replays.acknowledge_replay(&key(), upto, base, net);
         }
-        has_outputs
+        has_results
     }
 
     /// Starts a replay in place of the previous one.
@@ -169,7 +159,12 @@ impl Retrieval {
         });
         self.phase = Phase::Fetching;
         let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
-        replays.replay_only_relay(&key(), selection, asks_leaves, base, net);
+        let options = ReplayOptions {
+            asks_leaves: AsksLeaves::until_caught_up_if(asks_leaves),
+            ..ReplayOptions::for_client(&selection)
+        };
+        let (receiver, (_, name)) = (Receiver::Internal(Subsystem::Retrieval), key());
+        replays.replay_only_relay(ReplayRequest { receiver, name, selection, options }, base, net);
     }
 
     fn on_replayed(&mut self, id: EventId, event: &Event, age: Duration, clients: &mut Clients, cx: &mut Context) {
@@ -305,7 +300,7 @@ impl Retrieval {
     fn end(&mut self, clients: &mut Clients, replays: &mut Replays, base: &mut Base, net: &mut Network) {
         replays.end_replay(&key(), base, net);
         let cx = &mut net.cx;
-        cx.out.retain(|output| !is_for_retrieval(output));
+        cx.queues.retrieval.clear();
         for (source, _) in self.inbox.stalled().collect::<Vec<_>>() {
             self.give_up(source, clients, cx);
         }

@@ -1,18 +1,18 @@
 //! The replay that fills the archive from this hub's own leaves, and the classification of sources.
 
-use crate::envelope::reserved::{ARCHIVE_CLIENT, PARTIAL_STREAM_BIT};
+use crate::envelope::reserved::PARTIAL_STREAM_BIT;
 use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Stream};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::journal::OPEN_END;
-use crate::streams::replay::{Key, Progress, Replays, Selection, Target};
+use crate::streams::replay::{Key, Namespace, Progress, ReplayOptions, Replays, Selection, Target};
 use crate::streams::shared::FOREVER;
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Filter;
 use std::time::Duration;
 
 fn key() -> Key {
-    (ARCHIVE_CLIENT, "".into())
+    (Namespace::ARCHIVE, "".into())
 }
 
 impl Replays {
@@ -22,7 +22,7 @@ impl Replays {
         self.end_replay(&key(), base, net);
         if is_active {
             let all = Selection { filter: Filter::always(), since: FOREVER, after: Vec::new() };
-            self.begin_replay(&key(), Target::Archive, all, base, net);
+            self.begin_replay(&key(), Target::Archive, all, ReplayOptions::MINIMAL, base, net);
         }
     }
 
@@ -131,7 +131,7 @@ impl Replays {
             }
         }
         if self.archive.is_active() && !base.journal.is_disk_behind(&net.cx) {
-            self.acknowledge_replay(&key(), Position { incarnation: ARCHIVE_CLIENT.0, number: u64::MAX }, base, net);
+            self.acknowledge_replay(&key(), Namespace::ARCHIVE.delivery(u64::MAX), base, net);
         }
     }
 

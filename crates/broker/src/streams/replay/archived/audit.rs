@@ -1,10 +1,10 @@
 //! Searches the archive for the sources that an audit has to ask, so that it need not ask every leaf.
 
+use crate::BrokerId;
 use crate::envelope::FeedRequest;
 use crate::interest::Network;
 use crate::streams::base::Base;
-use crate::streams::replay::{Key, Replays, Selection, Target};
-use crate::{BrokerId, ClientId};
+use crate::streams::replay::{Key, Namespace, ReplayOptions, Replays, Selection, Target};
 use std::time::Duration;
 
 /// An event counts as older than the request unless it is clearly younger. Its age omits its time in transit.
@@ -21,9 +21,10 @@ pub(crate) enum Finding {
 impl Replays {
     /// Starts the search for a leaf, in place of its previous one.
     pub(crate) fn search_archive(&mut self, leaf: BrokerId, request: &FeedRequest, base: &mut Base, net: &mut Network) {
-        let key: Key = (ClientId(leaf.0), "audit".into());
+        let key: Key = (Namespace::of_leaf(leaf), "audit".into());
         let selection = Selection { filter: request.filter.clone(), since: request.since, after: Vec::new() };
-        self.begin_replay(&key, Target::Audit(leaf), selection, base, net);
+        let options = ReplayOptions { reads_archive: true, ..ReplayOptions::MINIMAL };
+        self.begin_replay(&key, Target::Audit(leaf), selection, options, base, net);
         self.scan_archive(&key, base, net);
     }
 

@@ -28,7 +28,7 @@ impl Replays {
     pub(super) fn mark_before(&mut self, key: &Key, source: BrokerId, base: &Base, net: &mut Network) {
         let Some(Replay { reading: Some(reading), target, .. }) = self.replays.get_mut(key) else { return };
         let (last, events) = reading.unmarked.unwrap_or((source, 0));
-        let is_due = events >= MAX_UNMARKED_EVENTS || *target == Target::Client && last != source;
+        let is_due = events >= MAX_UNMARKED_EVENTS || target.client().is_some() && last != source;
         reading.unmarked = Some((source, if is_due { 1 } else { events + 1 }));
         if is_due {
             self.send_bookmark(key, Some(last), base, net);
@@ -70,12 +70,13 @@ impl Replays {
         base: &Base,
         net: &mut Network,
     ) {
-        let is_backfill = self.is_backfill(key.0);
-        let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
+        let Some(Replay { reading: Some(reading), sources, target, options, .. }) = self.replays.get_mut(key) else {
+            return;
+        };
         let (is_live, own) = (reading.phase == Phase::Live, net.cx.identity.id);
         let is_complete = reading.detached.keys().all(|it| base.readers.is_source_retired(*it, base.journal, &net.cx));
         let at = if is_live { Some(self.archive.last()) } else { reading.at.filter(|_| reading.phase != Phase::New) };
-        let Some(at) = at.filter(|_| is_complete && !is_backfill && !matches!(target, Target::Audit(_))) else {
+        let Some(at) = at.filter(|_| is_complete && options.sends_bookmarks) else {
             return;
         };
         let mut ids = Vec::new();
@@ -89,18 +90,20 @@ impl Replays {
         let offset = |source: &BrokerId| sources.get(source).map_or_else(Position::default, |it| it.offset);
         let is_passed =
             |it: &BrokerId| self.archive.covers(*it) && offset(it) <= self.archive.stored_head(*it, base.journal);
-        let tells_all = *target == Target::Client || target.is_feed() && reading.named.len() > MAX_NAMED_POSITIONS;
+        let tells_all = target.client().is_some() || target.is_feed() && reading.named.len() > MAX_NAMED_POSITIONS;
         let covered: Vec<BrokerId> = match last {
             None if is_live && tells_all => reading.named.extract_if(.., is_passed).collect(),
-            _ => last.into_iter().filter(|it| *target == Target::Client && is_passed(it)).collect(),
+            _ => last.into_iter().filter(|it| target.client().is_some() && is_passed(it)).collect(),
         };
-        if *target != Target::Client {
+        if let Some(client) = target.client() {
+            if !(ids.is_empty() && covered.is_empty()) {
+                net.cx.reply_ext(client, RequestId(0), ReplyExt::Bookmark { name: key.1.clone(), ids, covered });
+            }
+        } else {
             let dispensable: Vec<_> = covered.iter().map(|it| (event_id(*it, offset(it)), DISPENSABLE)).collect();
             for (id, age) in ids.into_iter().map(|id| (id, Duration::ZERO)).chain(dispensable) {
                 self.send_mark(key, id, age);
             }
-        } else if !(ids.is_empty() && covered.is_empty()) {
-            net.cx.reply_ext(key.0, RequestId(0), ReplyExt::Bookmark { name: key.1.clone(), ids, covered });
         }
     }
 }

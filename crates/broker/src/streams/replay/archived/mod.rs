@@ -17,14 +17,12 @@ mod scan;
 pub(crate) use audit::Finding;
 
 use super::{Key, Progress, Replay, Replays, Target};
-use crate::capabilities::Capability;
 use crate::common::is_expired;
-use crate::envelope::reserved::RETAINED_CLIENT;
 use crate::envelope::{ArchiveEntry, EntryKind, LostRange, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
-use crate::streams::shared::{event_id, gap_of};
+use crate::streams::shared::event_id;
 use crate::{BrokerId, Position};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -99,16 +97,10 @@ impl Replay {
 }
 
 impl Replays {
-    /// The state of a new replay, if it reads the archive. A bookmark stays valid after the archive is turned off.
-    pub(super) fn begin_reading(&self, key: &Key, target: Target, given: Bookmark, net: &Network) -> Option<Reading> {
-        let is_able = match target {
-            Target::Client => key.0 != RETAINED_CLIENT,
-            Target::Feed(leaf, _) | Target::Relay(leaf, _) => net.supports(leaf, Capability::Bookmarks),
-            Target::Audit(_) => true,
-            Target::Archive | Target::RollCall => false,
-        };
+    /// The state of a new replay, if there is an archive to read. A bookmark stays valid after the archive is turned off.
+    pub(super) fn begin_reading(&self, given: Bookmark, net: &Network) -> Option<Reading> {
         let is_useful = self.archive.is_active() || given.contains_key(&net.cx.identity.id);
-        (is_able && is_useful).then(|| Reading { sent: given.clone(), given, ..Reading::default() })
+        is_useful.then(|| Reading { sent: given.clone(), given, ..Reading::default() })
     }
 
     /// The replays that may ask a source.
@@ -279,9 +271,7 @@ impl Replays {
             // A subscription from the start ignores a source's retention, but this source may still have the events.
             let may_remain = detachment == Some(Detachment::Incomplete) && !base.journal.is_retired(source);
             let lost = may_remain.then_some(LostRange { after: progress.offset, until: previous });
-            let until = event_id(source, previous);
-            self.note_backfill_gap(key.0, until, lost.map(|it| it.to_gap(source)), age.running, &net.cx);
-            self.report_gap(key, progress.offset, until, lost, age.running, net);
+            self.report_gap(key, progress.offset, event_id(source, previous), lost, age.running, net);
         }
         let (before, id) = (progress.offset.max(previous), event_id(source, at));
         (progress.offset, progress.is_before_window) = (at, false);
@@ -290,16 +280,7 @@ impl Replays {
             replay.sources.insert(source, progress);
         }
         match (kind, &item.event) {
-            (EntryKind::Gap(lost), _) => {
-                self.note_backfill_gap(
-                    key.0,
-                    id,
-                    lost.map(|_| gap_of(source, [before, at], lost)),
-                    age.running,
-                    &net.cx,
-                );
-                self.report_gap(key, before, id, lost, age.running, net);
-            }
+            (EntryKind::Gap(lost), _) => self.report_gap(key, before, id, lost, age.running, net),
             (EntryKind::Unreachable, _) => {
                 self.send_mark(key, id, Duration::ZERO);
                 self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);

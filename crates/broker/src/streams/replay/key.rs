@@ -1,0 +1,45 @@
+//! The keys of replays.
+
+use crate::context::{Receiver, Subsystem};
+use crate::{BrokerId, ClientId, Position};
+use std::sync::Arc;
+
+/// The name of a replay, after the namespace in which it is unique.
+pub(crate) type Key = (Namespace, Arc<str>);
+
+/// The replays of one client, leaf or subsystem. Replays are served in the order of these numbers, which have no other
+/// meaning. Drivers count their clients from 0, so they never reach the fixed ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Namespace(u64);
+
+impl Namespace {
+    pub(super) const ARCHIVE: Namespace = Namespace(0xa7c4 << 48);
+    pub(super) const ROLL_CALL: Namespace = Namespace(0xe5 << 56);
+
+    pub(crate) fn of(receiver: Receiver) -> Namespace {
+        Namespace(match receiver {
+            Receiver::Client(client) => client.0,
+            Receiver::Internal(Subsystem::Intake) => 0x7e7a << 48,
+            Receiver::Internal(Subsystem::Retrieval) => 0x7e7b << 48,
+            Receiver::Internal(Subsystem::Backfill(number)) => u64::MAX - number,
+        })
+    }
+
+    pub(crate) fn of_client(client: ClientId) -> Namespace {
+        Namespace::of(Receiver::Client(client))
+    }
+
+    pub(crate) fn of_subsystem(subsystem: Subsystem) -> Namespace {
+        Namespace::of(Receiver::Internal(subsystem))
+    }
+
+    /// The namespace of a leaf's feed, its relays and its audit.
+    pub(crate) fn of_leaf(leaf: BrokerId) -> Namespace {
+        Namespace(leaf.0)
+    }
+
+    /// The position with which the receiver acknowledges the delivery with this number.
+    pub(super) fn delivery(self, number: u64) -> Position {
+        Position { incarnation: self.0, number }
+    }
+}

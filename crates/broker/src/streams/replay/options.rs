@@ -1,0 +1,100 @@
+//! The request for a replay: its events, and the options in which its callers differ.
+
+use crate::capabilities::Capability;
+use crate::context::Receiver;
+use crate::interest::Network;
+use crate::{BrokerId, EventId, Position};
+use enroute_filter::Filter;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The request for a replay whose receiver is at this broker.
+#[derive(Debug)]
+pub(crate) struct ReplayRequest {
+    pub(crate) receiver: Receiver,
+    pub(crate) name: Arc<str>,
+    pub(crate) selection: Selection,
+    pub(crate) options: ReplayOptions,
+}
+
+/// The events that a replay asks for.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    pub(crate) filter: Filter,
+    /// The length of the time window, for the sources without a position.
+    pub(crate) since: Duration,
+    pub(crate) after: Vec<(BrokerId, Position)>,
+}
+
+impl Selection {
+    pub(crate) fn after_events(filter: Filter, since: Duration, after: Vec<EventId>) -> Selection {
+        Selection { filter, since, after: after.into_iter().map(|id| (id.origin, id.into())).collect() }
+    }
+}
+
+/// The period in which a replay waits for the events that leaves have not sent yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AsksLeaves {
+    Never,
+    UntilCaughtUp,
+    /// It also keeps asking the sources that the archive covers, and each of its later relays asks the leaves.
+    Always,
+}
+
+impl AsksLeaves {
+    pub(crate) fn until_caught_up_if(is_needed: bool) -> AsksLeaves {
+        if is_needed { AsksLeaves::UntilCaughtUp } else { AsksLeaves::Never }
+    }
+}
+
+/// The behaviour of a replay.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplayOptions {
+    pub(crate) asks_leaves: AsksLeaves,
+    /// Whether its filter becomes part of this broker's interest.
+    pub(crate) adds_interest: bool,
+    /// Whether it reads the archive, if there is one.
+    pub(crate) reads_archive: bool,
+    /// Whether its receiver gets the positions in that archive.
+    pub(crate) sends_bookmarks: bool,
+    /// Whether it gets the events of a leaf's site ahead of their order while its relay is unavailable.
+    pub(crate) delivers_early: bool,
+    /// Whether it gets the reliable events that were published before it began, but arrive later.
+    pub(crate) takes_earlier_reliable: bool,
+    /// Whether it reports an unreachable source even if it starts at the present.
+    pub(crate) reports_every_absence: bool,
+    /// Whether it gets an event that only its source's downtime puts before the window, if that event may follow the request.
+    pub(crate) doubts_downtime: bool,
+}
+
+impl ReplayOptions {
+    /// The options of a replay that only fetches and delivers. Callers add what they need.
+    pub(crate) const MINIMAL: ReplayOptions = ReplayOptions {
+        asks_leaves: AsksLeaves::Never,
+        adds_interest: false,
+        reads_archive: false,
+        sends_bookmarks: false,
+        delivers_early: false,
+        takes_earlier_reliable: false,
+        reports_every_absence: false,
+        doubts_downtime: false,
+    };
+
+    /// The options that the feed and the relays of a leaf share.
+    pub(super) fn for_leaf(leaf: BrokerId, net: &Network) -> ReplayOptions {
+        let reads_archive = net.supports(leaf, Capability::Bookmarks);
+        ReplayOptions { reads_archive, sends_bookmarks: true, ..ReplayOptions::MINIMAL }
+    }
+
+    /// The options of a client's replay. It asks the leaves unless it starts at the present.
+    pub(crate) fn for_client(selection: &Selection) -> ReplayOptions {
+        ReplayOptions {
+            asks_leaves: AsksLeaves::until_caught_up_if(!selection.since.is_zero() || !selection.after.is_empty()),
+            adds_interest: true,
+            reads_archive: true,
+            sends_bookmarks: true,
+            delivers_early: true,
+            ..ReplayOptions::MINIMAL
+        }
+    }
+}
