@@ -69,10 +69,15 @@ pub(crate) enum ArchiveMessage {
     Chunk { round: Position, offset: usize, is_last: bool, bytes: Bytes },
 }
 
+/// The source that the bookmarks of a hub name. Applied to that source, it returns the hub.
+pub(crate) fn bookmark_source(hub: BrokerId) -> BrokerId {
+    BrokerId(!hub.0)
+}
+
 /// The position in a hub's archive, in the form of an event id of a source that does not exist. Feeds and resume
 /// tokens carry it like any other position.
 pub(crate) fn to_bookmark(hub: BrokerId, at: Position) -> EventId {
-    EventId { origin: BrokerId(!hub.0), incarnation: at.incarnation | BOOKMARK_BIT, sequence: at.number }
+    EventId { origin: bookmark_source(hub), incarnation: at.incarnation | BOOKMARK_BIT, sequence: at.number }
 }
 
 pub(crate) fn is_bookmark(at: Position) -> bool {
@@ -81,5 +86,5 @@ pub(crate) fn is_bookmark(at: Position) -> bool {
 
 /// The inverse of [`to_bookmark`].
 pub(crate) fn from_bookmark(source: BrokerId, at: Position) -> (BrokerId, Position) {
-    (BrokerId(!source.0), Position { incarnation: at.incarnation & !BOOKMARK_BIT, ..at })
+    (bookmark_source(source), Position { incarnation: at.incarnation & !BOOKMARK_BIT, ..at })
 }

@@ -3,9 +3,36 @@
 //! The body is the control marker, the kind, the lookup's number in eight bytes, and then the name or one byte of
 //! answer.
 
-use super::reserved::CONTROL_MARKER;
 use super::reserved::lookup_kind::{ANSWER, QUERY};
+use super::reserved::{CONTROL_MARKER, DELETED_BIT, HOME_BIT};
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+const HASH_BITS: u64 = DELETED_BIT - 1;
+
+/// A lookup with which a broker states whether it has a subscription. Its number has one of the two top bits set, and the
+/// name's hash in the rest. Release 0.1.1 answers it like any other lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    pub(crate) name_hash: u64,
+    /// Whether its sender has the subscription. Otherwise it has deleted it.
+    pub(crate) is_home: bool,
+}
+
+pub(crate) fn name_hash(name: &str) -> u64 {
+    xxh3_64(name.as_bytes()) & HASH_BITS
+}
+
+impl Announcement {
+    /// Decodes the number of a lookup. Returns `None` for an ordinary query.
+    pub(crate) fn of(number: u64) -> Option<Announcement> {
+        (number > HASH_BITS).then_some(Announcement { name_hash: number & HASH_BITS, is_home: number & HOME_BIT != 0 })
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        self.name_hash | if self.is_home { HOME_BIT } else { DELETED_BIT }
+    }
+}
 
 /// A message of the lookup protocol.
 #[derive(Debug, PartialEq, Eq)]

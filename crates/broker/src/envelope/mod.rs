@@ -6,10 +6,12 @@
 
 mod archive;
 pub(crate) mod content;
+mod feed;
 mod group;
 mod lane;
 mod lookup;
 mod marker;
+mod numbers;
 mod reply;
 pub(crate) mod reserved;
 mod retained;
@@ -21,17 +23,21 @@ mod stream;
 mod test_marks;
 mod trail;
 
-pub(crate) use archive::{ArchiveEntry, ArchiveMessage, EntryKind, Page, from_bookmark, is_bookmark, to_bookmark};
+pub(crate) use archive::{
+    ArchiveEntry, ArchiveMessage, EntryKind, Page, bookmark_source, from_bookmark, is_bookmark, to_bookmark,
+};
+pub(crate) use feed::{FeedGap, FeedItem, FeedKind};
 pub use group::group_event_of;
 pub(crate) use group::{
     Assignment, AssignmentKind, GroupMessage, MAX_UNWANTED, Probe, Run, Ticket, max_group_event_bytes,
 };
 pub use lane::{Lane, is_recoverable};
-pub(crate) use lookup::{Location, LookupMessage};
+pub(crate) use lookup::{Announcement, Location, LookupMessage, name_hash};
 pub(crate) use marker::{
     GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,
     uses_reserved_attribute, without_marker,
 };
+pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier};
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;
@@ -179,7 +185,8 @@ mod tests {
             ),
             (StreamMessage::ReplayResponse(part(FetchStatus::CaughtUp)), 27, &seven, b"e"),
             (StreamMessage::Offer { prompt: a, head: b, scope: None }, 29, &[1, 2, 3, 4], b""),
-            (StreamMessage::ProxyEnded { prompt: a }, 30, &[1, 2], b""),
+            (StreamMessage::ProxyEnded { prompt: Some(a) }, 30, &[1, 2], b""),
+            (StreamMessage::ProxyEnded { prompt: None }, 30, &[0, 0], b""),
             (StreamMessage::Feed(request.clone()), 88, &[1, 2, 9, 1, 7, 3, 4], &all),
             (StreamMessage::FeedEvent { feed: a, number: 8, age, event: event.clone() }, 89, &[1, 2, 8, 9], b"e"),
             (

@@ -1,7 +1,8 @@
 //! Every reserved byte, name, number and bit of the core.
 //!
 //! These values let new kinds of data pass through older brokers, which forward them without decoding them. They are on
-//! the wire or in the log, so none of them may change or be reused.
+//! the wire or in the log, so none of them may change or be reused. Those that are private to `envelope` reach the
+//! rest of the core only as named values.
 //!
 //! # Control messages in event frames
 //!
@@ -27,7 +28,7 @@
 //! | prompt 0.0 | a [signal](signal_kind) |
 //! | an echo of probe 0 | a statement of [capabilities](crate::capabilities) |
 //! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
-//! | position 0.0 | downtime, or an unreachable source; see the [stream messages](super::stream) |
+//! | position 0.0 | downtime in a response, a further [item of a feed](super::FeedItem), or no position |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | incarnations with [`BOOKMARK_BIT`] | a position in a hub's archive |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |
@@ -106,6 +107,8 @@ pub(super) mod signal_kind {
     pub(crate) const OUTCOME: u64 = 41;
     /// No probe has this number, so release 0.1.2 ignores its echo. That echo states capabilities.
     pub(crate) const NO_PROBE: u64 = 0;
+    /// The number of an announcement of standby that answers no question.
+    pub(crate) const UNASKED: u64 = 0;
 }
 
 /// Kinds of group message.
@@ -152,28 +155,28 @@ pub(super) mod reply_kind {
 }
 
 /// Marks the offer of a stream whose unwanted events the leaf broker keeps to itself.
-pub(crate) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
+pub(super) const PARTIAL_STREAM_BIT: u64 = 1 << 31;
 /// The incarnation of a barrier's position. No stream has it.
-pub(crate) const BARRIER_INCARNATION: u64 = u64::MAX;
+pub(super) const BARRIER_INCARNATION: u64 = u64::MAX;
 /// Marks the incarnation of a position in a hub's archive. No clock reaches it.
-pub(crate) const BOOKMARK_BIT: u64 = 1 << 49;
+pub(super) const BOOKMARK_BIT: u64 = 1 << 49;
 /// Relays are numbered from here, and feeds from 1.
-pub(crate) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
+pub(super) const FIRST_RELAY_NUMBER: u64 = 1 << 63;
 /// Marks the relay of a replay that starts now or has caught up.
-pub(crate) const LIVE_RELAY_BIT: u64 = 1 << 62;
+pub(super) const LIVE_RELAY_BIT: u64 = 1 << 62;
 /// Marks a feed whose request omits the dispensable positions.
-pub(crate) const BRIEF_FEED_BIT: u64 = 1 << 62;
+pub(super) const BRIEF_FEED_BIT: u64 = 1 << 62;
 /// The age of a position that a leaf's later requests may omit. Other positions have none.
-pub(crate) const DISPENSABLE: std::time::Duration = std::time::Duration::from_micros(1);
+pub(super) const DISPENSABLE: std::time::Duration = std::time::Duration::from_micros(1);
 /// The bits of a lease request's number from here up are the wanted duration in seconds, or 0 for the default.
-pub(crate) const LEASE_SECONDS_SHIFT: u32 = 32;
+pub(super) const LEASE_SECONDS_SHIFT: u32 = 32;
 /// Marks the lease requests of a leaf that accepts a match-all filter in place of filters that cost too much. A stated
 /// capability would not do, because it can arrive after the scope, which the parent answers with all filters.
-pub(crate) const MATCH_ALL_BIT: u64 = 1 << 31;
+pub(super) const MATCH_ALL_BIT: u64 = 1 << 31;
 /// Marks a lookup by a broker that has the durable subscription.
-pub(crate) const HOME_BIT: u64 = 1 << 63;
+pub(super) const HOME_BIT: u64 = 1 << 63;
 /// Marks a lookup by a broker that has deleted the durable subscription.
-pub(crate) const DELETED_BIT: u64 = 1 << 62;
+pub(super) const DELETED_BIT: u64 = 1 << 62;
 /// The subscriber of the intake of retained messages at a leaf. No driver counts this far.
 pub(crate) const INTAKE_CLIENT: ClientId = ClientId(0x7e7a << 48);
 /// The key of a hidden value of a session that began with a clean start. The value is the stamp of that claim.

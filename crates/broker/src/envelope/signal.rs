@@ -49,15 +49,17 @@ pub(crate) struct Missed {
     pub(crate) source: BrokerId,
     pub(crate) after: Position,
     pub(crate) until: Position,
-    /// The first matching event in the range, or 0.0 if it is unknown.
-    pub(crate) first: Position,
+    /// The first matching event in the range, if it is known.
+    pub(crate) first: Option<Position>,
     /// The least age of the events.
     pub(crate) age: Duration,
 }
 
 impl Missed {
     fn numbers(self) -> impl Iterator<Item = u64> {
-        let positions = [self.after, self.until, self.first].into_iter().flat_map(|at| [at.incarnation, at.number]);
+        let positions = [self.after, self.until, self.first.unwrap_or_default()]
+            .into_iter()
+            .flat_map(|at| [at.incarnation, at.number]);
         [self.source.0].into_iter().chain(positions).chain([micros(self.age)])
     }
 
@@ -66,7 +68,7 @@ impl Missed {
             source: BrokerId(numbers.number()?),
             after: numbers.position()?,
             until: numbers.position()?,
-            first: numbers.position()?,
+            first: numbers.optional_position()?,
             age: numbers.duration()?,
         })
     }
@@ -137,8 +139,7 @@ impl Inquiry {
     }
 
     fn read(numbers: &mut Numbers) -> Option<Inquiry> {
-        let (source, feed) = (BrokerId(numbers.number()?), numbers.position()?);
-        Some(Inquiry { source, feed: (feed != Position::default()).then_some(feed) })
+        Some(Inquiry { source: BrokerId(numbers.number()?), feed: numbers.optional_position()? })
     }
 }
 
@@ -180,7 +181,8 @@ pub(crate) enum Signal {
     /// The audit with this id has reported everything, this long after its request arrived.
     Audited(Position, Option<Duration>),
     /// A leaf broker has a log but has offered no durable stream, or its core broker asks whether that still holds.
-    Standby(u64),
+    /// A question and its answer have a number, and the leaf's first announcement has none.
+    Standby(Option<u64>),
     /// The capabilities of the path between a leaf broker and its core broker, up to the hop that sent this.
     Capabilities {
         hop: BrokerId,
@@ -222,7 +224,7 @@ impl Signal {
             Signal::Verdict(verdict) => (VERDICT, verdict.numbers().collect()),
             Signal::Archive(_) => (ARCHIVE, SmallVec::new()),
             Signal::Roster(_) => (ROSTER, SmallVec::new()),
-            Signal::Standby(number) => (STANDBY, smallvec![*number]),
+            Signal::Standby(number) => (STANDBY, smallvec![number.unwrap_or(UNASKED)]),
             Signal::Query(request) => (QUERY, request.numbers().into_iter().collect()),
             Signal::Ended(request) => (ENDED, request.numbers().into_iter().collect()),
             Signal::Cancel(request) => (CANCEL, request.numbers().into_iter().collect()),
@@ -258,7 +260,7 @@ impl Signal {
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
             ROSTER => Signal::Roster(content::decode(&numbers.rest)?),
             ARCHIVE => Signal::Archive(content::decode(&numbers.rest)?),
-            STANDBY => Signal::Standby(numbers.number()?),
+            STANDBY => Signal::Standby(Some(numbers.number()?).filter(|number| *number != UNASKED)),
             QUERY => Signal::Query(Request::read(&mut numbers)?),
             ENDED => Signal::Ended(Request::read(&mut numbers)?),
             CANCEL => Signal::Cancel(Request::read(&mut numbers)?),

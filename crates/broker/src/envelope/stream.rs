@@ -34,14 +34,8 @@
 //! A response message that a leaf sends upstream unasked says how long its next events, up to that message's position,
 //! have waited at the leaf.
 //!
-//! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores:
-//!
-//! | message at 0.0 | meaning |
-//! | --- | --- |
-//! | response "continues" | The microseconds are the source's downtime since the following events of the response. |
-//! | feed event, from another broker | The same, for the following events of the feed. |
-//! | feed event, from the leaf itself | The leaf has been sent a position for every reachable source. |
-//! | feed gap | The source is unreachable. |
+//! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores: a response
+//! [announces downtime](FetchResponse::downtime), and a feed has its [further items](super::FeedItem).
 
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
@@ -345,9 +339,10 @@ pub(crate) enum StreamMessage {
         head: Position,
         scope: Option<Arc<RunScope>>,
     },
-    /// The sender of this prompt is no longer the leaf broker's proxy. The leaf itself then repeats its offers.
+    /// The sender of this prompt is no longer the leaf broker's proxy.
     ProxyEnded {
-        prompt: Position,
+        /// `None` between leaves and their parents, where the leaf's path has ended. The leaf then repeats its offers.
+        prompt: Option<Position>,
     },
     /// A leaf broker requests a feed for its durable subscriptions.
     Feed(FeedRequest),
@@ -452,7 +447,7 @@ impl StreamMessage {
             StreamMessage::Offer { prompt, head: upto, scope } => {
                 head.write(OFFER, &[*prompt, *upto], [], &RunScope::write(scope.as_deref()))
             }
-            StreamMessage::ProxyEnded { prompt } => head.write(PROXY_ENDED, &[*prompt], [], &[]),
+            StreamMessage::ProxyEnded { prompt } => head.write(PROXY_ENDED, &[prompt.unwrap_or_default()], [], &[]),
             StreamMessage::Feed(request) => head.write_request(FEED, request),
             StreamMessage::Relay(request) => head.write_request(RELAY, request),
             StreamMessage::RelayAck { feed, number } => head.write(RELAY_ACK, &[*feed], [*number], &[]),
@@ -524,7 +519,7 @@ impl StreamMessage {
                 head: numbers.position()?,
                 scope: RunScope::read(&numbers.rest),
             },
-            PROXY_ENDED => StreamMessage::ProxyEnded { prompt: numbers.position()? },
+            PROXY_ENDED => StreamMessage::ProxyEnded { prompt: numbers.optional_position()? },
             FEED => StreamMessage::Feed(FeedRequest::read(numbers)?),
             RELAY => StreamMessage::Relay(FeedRequest::read(numbers)?),
             FEED_EVENT => StreamMessage::FeedEvent {
@@ -580,6 +575,11 @@ impl Numbers {
 
     pub(super) fn position(&mut self) -> Option<Position> {
         Some(Position { incarnation: self.number()?, number: self.number()? })
+    }
+
+    /// Reads a position for which 0.0 stands for none.
+    pub(super) fn optional_position(&mut self) -> Option<Option<Position>> {
+        self.position().map(|at| (at != Position::default()).then_some(at))
     }
 
     pub(super) fn duration(&mut self) -> Option<Duration> {

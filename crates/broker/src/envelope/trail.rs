@@ -80,6 +80,13 @@ pub(crate) struct LostRange {
 }
 
 impl LostRange {
+    /// The end of a loss whose last incarnation is unknown.
+    pub(crate) const OPEN_END: Position = Position { incarnation: Gap::OPEN_INCARNATION, number: 0 };
+
+    pub(crate) fn is_open(self) -> bool {
+        self.until == LostRange::OPEN_END
+    }
+
     pub(crate) fn to_gap(self, origin: BrokerId) -> Gap {
         let id = |at: Position| EventId { origin, incarnation: at.incarnation, sequence: at.number };
         Gap { after: id(self.after), until: id(self.until) }
@@ -147,8 +154,7 @@ impl Verdict {
 
     pub(super) fn read(numbers: &mut Numbers) -> Option<Verdict> {
         let (reader, prompt, at) = (BrokerId(numbers.number()?), numbers.position()?, numbers.position()?);
-        let [resume, lost_until] =
-            [numbers.position()?, numbers.position()?].map(|at| Some(at).filter(|at| *at != Position::default()));
+        let (resume, lost_until) = (numbers.optional_position()?, numbers.optional_position()?);
         Some(Verdict { reader, prompt, at, resume, lost_until })
     }
 }

@@ -20,9 +20,6 @@ const CREDIT_STEP: u64 = MAX_RESPONSE_SIZE / 4;
 /// A response that has begun is queried after at least this long without a message.
 pub(super) const RESPONSE_SILENCE: Duration = Duration::from_secs(2);
 
-/// The number of a leaf's first announcement of standby, which answers no question.
-pub(super) const UNASKED: u64 = 0;
-
 /// The credit that an event needs. The minimum limits a response to 4,096 events.
 pub(super) fn size_of_event(bytes: usize) -> u64 {
     bytes.max(256) as u64
@@ -61,7 +58,7 @@ impl Incoming {
     }
 }
 
-pub(super) fn send_standby(to: BrokerId, question: u64, pacer: &mut Pacer, net: &mut Network) {
+pub(super) fn send_standby(to: BrokerId, question: Option<u64>, pacer: &mut Pacer, net: &mut Network) {
     let message = StreamMessage::Signal(Signal::Standby(question));
     pacer.send_message(to, net.cx.own_stream(Stream::Durable), &message, net);
 }

@@ -31,7 +31,7 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
         filter: Arc::new(Filter::always()),
     });
     messages.push(StreamMessage::Offer { prompt: a, head: b, scope: None });
-    messages.push(StreamMessage::ProxyEnded { prompt: a });
+    messages.push(StreamMessage::ProxyEnded { prompt: Some(a) });
     messages.push(StreamMessage::FeedEvent { feed: a, number: 5, age: span, event: Bytes::from_static(b"event") });
     messages.push(StreamMessage::SharedFeedEvent {
         feed: a,
@@ -65,9 +65,9 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             starts: vec![FeedStart { age: span, filter: request.filter.clone() }],
             ..Recheck::after(a, BrokerId(1), b)
         })),
-        Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }),
+        Signal::NarrowMissed(Missed { source: BrokerId(1), after: a, until: c, first: Some(b), age: span }),
         Signal::Audit(request),
-        Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: b, age: span }, None),
+        Signal::Missed(Missed { source: BrokerId(1), after: a, until: c, first: Some(b), age: span }, None),
         Signal::Inquiry(crate::envelope::Inquiry { source: BrokerId(1), feed: None }),
         Signal::Outcome {
             inquiry: crate::envelope::Inquiry { source: BrokerId(1), feed: Some(a) },
@@ -75,7 +75,8 @@ fn messages_round_trip_and_truncated_ones_are_rejected() {
             is_lost: true,
         },
         Signal::Audited(a, None),
-        Signal::Standby(3),
+        Signal::Standby(Some(3)),
+        Signal::Standby(None),
         Signal::Capabilities { hop: BrokerId(1), capabilities: stated },
         Signal::Witness(Witness { reader: BrokerId(1), prompt: a, at: b, trail: [c, a].into_iter().collect() }),
         Signal::Verdict(Verdict { reader: BrokerId(1), prompt: a, at: b, resume: Some(c), lost_until: None }),

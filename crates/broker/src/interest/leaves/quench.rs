@@ -12,8 +12,7 @@ use super::budget::{Budget, step_size};
 use super::{Leaf, Leaves};
 use crate::capabilities::Capabilities;
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, MATCH_ALL_BIT};
-use crate::envelope::{has_group_marker, without_marker};
+use crate::envelope::{LeaseRequest, has_group_marker, without_marker};
 use crate::interest::deadlines::ResponseDeadlines;
 use crate::interest::sync::receiver::FilterSet;
 use crate::interest::sync::sender::InterestSender;
@@ -36,7 +35,7 @@ const MAX_ACK_DELAY: Duration = Duration::from_secs(20);
 
 /// The duration that a lease request asks for.
 pub(crate) fn requested_lease(number: u64, config: &Config) -> Duration {
-    Duration::from_secs(number >> LEASE_SECONDS_SHIFT).min(MAX_LEASE).max(config.lease)
+    Duration::from_secs(LeaseRequest::of(number).seconds).min(MAX_LEASE).max(config.lease)
 }
 
 /// The time for which a parent honours a lease of this duration. Clock rates differ by far less than 1 %.
@@ -418,7 +417,7 @@ impl Interests {
     }
 
     pub(crate) fn on_renew(&mut self, link: LinkId, number: u64, router: &Router, cx: &mut Context) {
-        let (now, accepts_match_all) = (cx.now, number & MATCH_ALL_BIT != 0);
+        let (now, accepts_match_all) = (cx.now, LeaseRequest::of(number).accepts_match_all);
         self.leaves.set_budget(link, accepts_match_all, cx);
         if !accepts_match_all {
             self.require_real_filters(cx);

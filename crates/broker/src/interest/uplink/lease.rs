@@ -6,7 +6,8 @@
 //! an old parent repeats without reading it.
 
 use crate::context::{Context, MAX_ROUND_TRIP, Timer};
-use crate::envelope::reserved::{LEASE_SECONDS_SHIFT, MATCH_ALL_BIT, PARENT};
+use crate::envelope::LeaseRequest;
+use crate::envelope::reserved::PARENT;
 use crate::interest::Interests;
 use crate::interest::leaves::{DeferredAck, MAX_LEASE, honoured, requested_lease};
 use crate::interest::sync::receiver::Progress;
@@ -120,7 +121,8 @@ impl Interests {
             && let Some(uplink) = &mut self.uplink
             && !std::mem::replace(&mut uplink.lease.accepts_match_all, true)
         {
-            self.send_up(LeafMessage::Renew { number: MATCH_ALL_BIT }, cx);
+            let number = LeaseRequest { accepts_match_all: true, ..LeaseRequest::default() }.number();
+            self.send_up(LeafMessage::Renew { number }, cx);
         }
     }
 
@@ -140,10 +142,9 @@ impl Interests {
         let lease = &mut uplink.lease;
         let wanted = lease.wanted(self.leaves.longest_lease_request(), cx);
         let seconds = if wanted > cx.config.lease { wanted.as_millis().div_ceil(1_000) as u64 } else { 0 };
-        lease.last_request = (lease.last_request + 1) % MATCH_ALL_BIT as u32;
+        lease.last_request = (lease.last_request + 1) % LeaseRequest::COUNT_LIMIT;
         lease.accepts_match_all = accepts_match_all;
-        let flag = if accepts_match_all { MATCH_ALL_BIT } else { 0 };
-        let number = seconds << LEASE_SECONDS_SHIFT | flag | u64::from(lease.last_request);
+        let number = LeaseRequest { seconds, accepts_match_all, count: lease.last_request }.number();
         lease.requested_at = cx.now;
         lease.requests.push_back((number, cx.now));
         if lease.requests.len() > MAX_LEASE_REQUESTS {

@@ -273,8 +273,8 @@ impl Auditor {
             }
             _ => base.sources.head(origin),
         };
-        let (first, age) = (first.unwrap_or_default(), net.cx.now.since(requested_at));
-        let until = until.max(first).max(lost_until).max(loss.unwrap_or_default());
+        let age = net.cx.now.since(requested_at);
+        let until = until.max(first.unwrap_or_default()).max(lost_until).max(loss.unwrap_or_default());
         let missed = Missed { source: origin.0, after, until, first, age };
         let signal = match fetch.narrow {
             Some(_) => Signal::NarrowMissed(missed),

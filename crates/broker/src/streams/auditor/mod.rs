@@ -340,7 +340,7 @@ impl Auditor {
     pub(super) fn send_gaps_to_leaves(&mut self, sources: &Sources, net: &mut Network) {
         for (stream, gap, latest) in std::mem::take(&mut self.gaps) {
             let (source, after, until) = (gap.until.origin, gap.after.into(), gap.until.into());
-            let missed = Missed { source, after, until, first: Position::default(), age: net.cx.now.since(latest) };
+            let missed = Missed { source, after, until, first: None, age: net.cx.now.since(latest) };
             send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), net);
         }
     }
@@ -349,8 +349,7 @@ impl Auditor {
 /// Repeats the gap of a source that was given up, if rule 7 makes that a delay.
 fn report_delay(audit: &Audit, (source, stream): Origin, pacer: &mut Pacer, net: &mut Network) {
     if audit.reports_delays {
-        let (after, first) = Default::default();
-        let missed = Missed { source, after, until: ENDLESS, first, age: Duration::ZERO };
+        let missed = Missed { source, after: Position::default(), until: ENDLESS, first: None, age: Duration::ZERO };
         pacer.send_signal(audit.leaf, (audit.leaf, stream), Signal::Missed(missed, None), net);
     }
 }

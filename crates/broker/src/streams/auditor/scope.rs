@@ -21,8 +21,8 @@ pub(super) fn of_finding(
     }
     let scope = if origin.0 == net.cx.identity.id {
         base.journal.run_scope(base.sources.head(origin))?
-    } else if missed.first != Position::default() {
-        return of_retained_events(origin, missed.first, base, net);
+    } else if let Some(first) = missed.first {
+        return of_retained_events(origin, first, base, net);
     } else {
         RunScope::clone(&*base.sources.run_scopes.get(origin)?)
     };

@@ -46,7 +46,7 @@ fn audit(filter: &str) -> Vec<Signal> {
 #[test]
 fn an_audit_ends_at_the_first_missed_event() {
     let [Signal::Missed(missed, _), Signal::Audited(..)] = audit("n >= 4")[..] else { panic!("no single report") };
-    assert_eq!([missed.after, missed.first, missed.until], [3, 4, 5].map(at));
+    assert_eq!((missed.after, missed.first, missed.until), (at(3), Some(at(4)), at(5)));
 }
 
 #[test]

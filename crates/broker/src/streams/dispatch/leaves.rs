@@ -4,7 +4,8 @@ use super::{Streams, lower, outlets};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Receiver, Waiter};
 use crate::envelope::{
-    Missed, Request, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage, chain_of_copy, is_packed,
+    FeedGap, FeedItem, FeedKind, Missed, Request, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage,
+    bookmark_source, chain_of_copy, is_packed,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -12,7 +13,7 @@ use crate::streams::auditor::send_to_leaves;
 use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::leaf::Concerned;
-use crate::streams::replay::{Namespace, Relayed, is_relay};
+use crate::streams::replay::{Namespace, Relayed};
 use crate::streams::shared::core_of;
 use crate::streams::sources::Response;
 use crate::streams::statements::{on_statement_from_leaf, state_capabilities};
@@ -81,36 +82,17 @@ impl Streams {
             StreamMessage::Live { event, previous } if named.is_none() => {
                 self.on_copy_from_parent(stream, frame.id, event, chain_of_copy(previous), local, net)
             }
-            StreamMessage::FeedEvent { feed, number, age, event } if is_relay(feed) => {
-                self.replays.on_relayed(
-                    feed,
-                    number,
-                    Relayed::FeedEvent { id: frame.id, age, event },
-                    base!(self),
-                    net,
-                );
+            StreamMessage::FeedEvent { feed, number, age, event } => {
+                let item = FeedItem::of_event(FeedKind::of(feed), net.cx.identity.id, frame.id, age, event);
+                self.on_feed_item(feed, number, item, net)
             }
-            StreamMessage::FeedGap { feed, number, after, age, lost } if is_relay(feed) => {
-                self.replays.on_relayed(
-                    feed,
-                    number,
-                    Relayed::FeedGap { after, until: frame.id, age, lost },
-                    base!(self),
-                    net,
-                );
+            StreamMessage::FeedGap { feed, number, after, age, lost } => {
+                self.on_feed_item(feed, number, FeedItem::of_gap(FeedGap { after, until: frame.id, age, lost }), net)
             }
             StreamMessage::RelayStatus { feed, number, is_caught_up } => {
                 self.replays.on_relayed(feed, number, Relayed::Status { is_caught_up }, base!(self), net);
             }
-            StreamMessage::FeedEvent { feed, number, age, event } => {
-                self.durables.on_feed_event(frame.id, (feed, number), age, event, lower!(self), net);
-            }
-            StreamMessage::FeedGap { feed, number, after, age, lost } => {
-                self.durables.on_feed_gap((feed, number), (after, frame.id), age, lost, lower!(self), net)
-            }
-            StreamMessage::ProxyEnded { prompt }
-                if prompt == Position::default() && net.interest.has_path_to_core() =>
-            {
+            StreamMessage::ProxyEnded { prompt: None } if net.interest.has_path_to_core() => {
                 self.on_new_path(net);
                 self.request_audits(local, net);
             }
@@ -140,6 +122,13 @@ impl Streams {
         }
     }
 
+    fn on_feed_item(&mut self, feed: Position, number: u64, item: FeedItem, net: &mut Network) {
+        match FeedKind::of(feed).is_relay() {
+            true => self.replays.on_relayed(feed, number, Relayed::Item(item), base!(self), net),
+            false => self.durables.on_feed_item(feed, number, item, lower!(self), net),
+        }
+    }
+
     /// Handles the finding of an audit.
     pub(super) fn on_missed(
         &mut self,
@@ -153,7 +142,7 @@ impl Streams {
         else {
             // This path cannot continue an audit after an event that has arrived, so only a replay finds the later ones.
             if stream == Stream::Durable && !net.supports(core_of(net), Capability::Lineage) {
-                self.retrieval.on_missed(missed.source, Position::default(), false, &mut net.cx);
+                self.retrieval.on_missed(missed.source, None, false, &mut net.cx);
             }
             return;
         };
@@ -163,12 +152,12 @@ impl Streams {
             return self.report_reliable_gap(gap, Cause::Loss, latest, local, &mut net.cx);
         }
         self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
-        let is_retrievable = missed.first != Position::default() || gap.is_unreachable();
+        let is_retrievable = missed.first.is_some() || gap.is_unreachable();
         let clients = local.clients.subscribed_by(latest, |_| true).into_iter();
         let (retrieving, mut others): (Vec<_>, Vec<_>) =
             clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
         if concerned == Concerned::Any
-            && missed.first != Position::default()
+            && missed.first.is_some()
             && self.leaf_streams.narrow_audit(gap.after, latest, &local.clients, &mut self.pacer, net)
         {
             others.retain(|client| Receiver::of(*client).client().is_none());
@@ -210,8 +199,7 @@ impl Streams {
         net.cx.check_delays_soon();
         let is_core =
             |id| id == net.cx.identity.id || net.interest.uplink.is_none() && net.router.topology().route(id).is_some();
-        // The complement of a hub's id is the source of its bookmarks.
-        let of_core = is_core(leaf) || is_core(BrokerId(!leaf.0));
+        let of_core = is_core(leaf) || is_core(bookmark_source(leaf));
         let StreamEnvelope { stream, named, message } = envelope;
         // The limit keeps forged leaf ids from using up memory.
         let links = &net.interest.leaves.sources;
@@ -342,7 +330,7 @@ impl Streams {
     pub(crate) fn end_leaf_streams(&mut self, link: LinkId, net: &mut Network) {
         for leaf in net.interest.leaves.sources.leaves_on(link) {
             self.stop_proxy(leaf, net);
-            let away = StreamMessage::ProxyEnded { prompt: Position::default() };
+            let away = StreamMessage::ProxyEnded { prompt: None };
             net.interest.send_stream_message_up(away.to_bytes(Stream::Durable, Some(leaf)), &mut net.cx);
         }
     }
@@ -377,7 +365,7 @@ fn refuse_relay(link: LinkId, leaf: BrokerId, relay: Request, net: &mut Network)
 fn renew_path(leaf: BrokerId, link: Option<LinkId>, net: &mut Network) {
     let leaves = &net.interest.leaves;
     if let Some(link) = link.filter(|link| leaves.capabilities(*link).supports(Capability::Signals)) {
-        let body = StreamMessage::ProxyEnded { prompt: Position::default() }.to_bytes(Stream::Durable, Some(leaf));
+        let body = StreamMessage::ProxyEnded { prompt: None }.to_bytes(Stream::Durable, Some(leaf));
         leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
 }

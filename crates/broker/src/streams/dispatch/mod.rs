@@ -187,7 +187,7 @@ impl Streams {
         );
         if is_request && named.is_some() && !self.sources.serves(requested) {
             if let StreamMessage::Fetch { prompt, .. } = message {
-                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { prompt }, net);
+                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { prompt: Some(prompt) }, net);
             }
             return;
         }
@@ -228,7 +228,7 @@ impl Streams {
                 Fetchers(&mut self.replays, &mut self.auditor).on_response(part, base!(self), net)
             }
             StreamMessage::ProxyEnded { prompt } => {
-                if self.readers.on_proxy_ended(theirs, prompt, net) {
+                if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {
                     self.replays.archive_last_position(theirs.0, &base!(owned self));
                     self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);

@@ -3,15 +3,14 @@
 use super::intake::Arrival;
 use super::sets::SetClock;
 use super::{Durables, Lower};
-use crate::envelope::is_bookmark;
-use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{LostRange, Stream};
+use crate::context::Context;
+use crate::envelope::{FeedGap, FeedItem, Stream, is_bookmark};
 use crate::interest::Network;
 use crate::streams::gaps::{Cause, report};
 use crate::streams::journal::Journal;
 use crate::streams::leaf::{FeedOrder, Wanted};
 use crate::streams::shared::{event_id, gap_of};
-use crate::{EventId, Gap, Position, Time};
+use crate::{BrokerId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use enroute_covering::overlaps;
 use enroute_filter::{Event, Filter};
@@ -64,101 +63,95 @@ impl Durables {
         lower.leaf_streams.request_feed(&wanted, lower.readers, lower.journal, net);
     }
 
-    /// Whether a message is the next one of the current feed. If an earlier one is missing, a new feed is requested.
-    fn is_next(&self, feed: Position, number: u64, lower: &mut Lower, net: &mut Network) -> bool {
-        let order = lower.leaf_streams.accept_in_feed(feed, number, &net.cx);
-        if order == FeedOrder::Broken {
-            self.restart_feed(lower, net);
-        }
-        order == FeedOrder::Next
-    }
-
-    /// Handles a feed message with an event or a position.
-    pub(crate) fn on_feed_event(
+    /// Handles a message of the feed. If it shows that an earlier one or a position is missing, a new feed is requested.
+    pub(crate) fn on_feed_item(
         &mut self,
-        id: EventId,
-        (feed, number): (Position, u64),
-        age: Duration,
-        event: Bytes,
+        feed: Position,
+        number: u64,
+        item: FeedItem,
         lower: &mut Lower,
         net: &mut Network,
     ) {
-        if !self.is_next(feed, number, lower, net) {
-            return;
+        match lower.leaf_streams.accept_in_feed(feed, number, &net.cx) {
+            FeedOrder::Stale => return,
+            FeedOrder::Next if !lower.leaf_streams.revoke_brief_request(&item, lower.readers) => {}
+            FeedOrder::Next | FeedOrder::Broken => return self.restart_feed(lower, net),
         }
-        let (at, cursor) = (Position::from(id), lower.readers.cursors().get(&(id.origin, Stream::Durable)));
-        let is_passed = cursor.is_some_and(|it| at < it.offset() || at == it.offset() && !event.is_empty());
-        let needs_position = if at == Position::default() { age == DISPENSABLE } else { is_passed };
-        if lower.leaf_streams.revoke_brief_request(id.origin, needs_position) {
-            return self.restart_feed(lower, net);
+        let cx = &mut net.cx;
+        let has_moved = lower.leaf_streams.apply_feed_item(&item, lower.readers, lower.journal, cx);
+        match item {
+            FeedItem::Event { id, age, event } if has_moved => {
+                self.store_feed_event(id, age, event, lower, cx);
+                self.store_first_position(id, lower.journal, cx);
+            }
+            FeedItem::Position(id) | FeedItem::Dispensable(id) if has_moved => {
+                self.store_first_position(id, lower.journal, cx)
+            }
+            FeedItem::Gap(gap) => self.on_feed_gap(gap, lower, cx),
+            FeedItem::Unreachable(source) => self.on_feed_absence(source, lower, cx),
+            FeedItem::Event { .. }
+            | FeedItem::Position(_)
+            | FeedItem::Dispensable(_)
+            | FeedItem::Required(_)
+            | FeedItem::Downtime { .. }
+            | FeedItem::CaughtUp => {}
         }
-        if let Some(total_age) =
-            lower.leaf_streams.apply_feed_event(id, age, event.len(), lower.readers, lower.journal, &mut net.cx)
+        lower.leaf_streams.acknowledge_feed(lower.journal, net);
+    }
+
+    fn store_feed_event(&mut self, id: EventId, age: Duration, event: Bytes, lower: &mut Lower, cx: &mut Context) {
+        // A restored source can lead the feed back too far.
+        if !lower.readers.cursors()[&(id.origin, Stream::Durable)].is_rereading()
+            && let Ok(event) = Event::from_bytes(event, &cx.config.limits)
         {
-            let origin = (id.origin, Stream::Durable);
-            // A message without an event carries only a position. A restored source can lead the feed back too far.
-            if !lower.readers.cursors()[&origin].is_rereading()
-                && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
-            {
-                let latest = net.cx.latest_publish_time(age);
-                let arrival = Arrival {
-                    id,
-                    stream: Some(Stream::Durable),
-                    event: &event,
-                    latest,
-                    least_age: age,
-                    age: total_age,
-                };
-                self.store_for_durable(arrival, lower.journal, &mut net.cx);
-            }
-            if self.has_durable_subscriptions() {
-                lower.journal.store_new_stream(origin, id.into(), &mut net.cx);
-            }
+            let arrival = Arrival {
+                id,
+                stream: Some(Stream::Durable),
+                event: &event,
+                latest: cx.latest_publish_time(age),
+                least_age: age,
+                age: lower.leaf_streams.total_age(age),
+            };
+            self.store_for_durable(arrival, lower.journal, cx);
         }
-        lower.leaf_streams.acknowledge_feed(lower.journal, net);
     }
 
-    /// Handles a feed message that reports lost events or an unreachable source.
-    pub(crate) fn on_feed_gap(
-        &mut self,
-        (feed, number): (Position, u64),
-        (after, until): (Position, EventId),
-        age: Duration,
-        lost: Option<LostRange>,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) {
-        if !self.is_next(feed, number, lower, net) {
-            return;
+    fn store_first_position(&self, id: EventId, journal: &mut Journal, cx: &mut Context) {
+        if self.has_durable_subscriptions() {
+            journal.store_new_stream((id.origin, Stream::Durable), id.into(), cx);
         }
-        if lower.leaf_streams.revoke_brief_request(until.origin, true) {
-            return self.restart_feed(lower, net);
+    }
+
+    fn on_feed_absence(&mut self, source: BrokerId, lower: &mut Lower, cx: &mut Context) {
+        let offset = lower.readers.cursors().get(&(source, Stream::Durable)).map(|cursor| cursor.offset());
+        let gap = Gap::unreachable(event_id(source, offset.unwrap_or_default()));
+        // Every new feed repeats the report.
+        if self.has_durable_subscriptions() && !lower.journal.log_history().was_unreachable(gap.after) {
+            self.record_gap_for_all(gap, lower.journal, cx);
+            lower.readers.store_cursors(lower.journal, cx);
         }
-        let (origin, resume) = ((until.origin, Stream::Durable), Position::from(until));
-        let gap = if resume == Position::default() {
-            let offset = lower.readers.cursors().get(&origin).map(|cursor| cursor.offset());
-            let gap = Gap::unreachable(event_id(origin.0, offset.unwrap_or_default()));
-            // Every new feed repeats the report.
-            Some(gap).filter(|gap| !lower.journal.log_history().was_unreachable(gap.after))
-        } else if is_bookmark(resume) {
-            Some(gap_of(origin.0, [after, resume], None))
+    }
+
+    fn on_feed_gap(&mut self, FeedGap { after, until, age, lost }: FeedGap, lower: &mut Lower, cx: &mut Context) {
+        let (source, resume) = (until.origin, Position::from(until));
+        let is_new = if is_bookmark(resume) {
+            true
         } else if resume < after {
-            lower.readers.move_feed_cursor(origin, resume, lower.journal, &mut net.cx);
-            let current_run = self.restored_runs.remove(&origin.0).unwrap_or(resume);
-            self.note_rewind(origin.0, [after, resume], current_run, lower.journal, &mut net.cx);
-            Some(gap_of(origin.0, [after, resume], lost))
+            lower.readers.move_feed_cursor((source, Stream::Durable), resume, lower.journal, cx);
+            let current_run = self.restored_runs.remove(&source).unwrap_or(resume);
+            self.note_rewind(source, [after, resume], current_run, lower.journal, cx);
+            true
         } else {
-            let is_new = lower.readers.advance(origin, resume, lower.journal, &mut net.cx);
-            is_new.then(|| gap_of(origin.0, [after, resume], lost))
+            lower.readers.advance((source, Stream::Durable), resume, lower.journal, cx)
         };
-        if let Some(gap) = gap.filter(|_| self.has_durable_subscriptions()) {
-            if after == Position::default() && lower.journal.is_only_history(net.cx.latest_publish_time(age), &net.cx) {
-                report(gap, Cause::Loss, self.audience_of_history(lost.is_none(), lower.journal), &mut net.cx);
+        if is_new && self.has_durable_subscriptions() {
+            let gap = gap_of(source, [after, resume], lost);
+            if after == Position::default() && lower.journal.is_only_history(cx.latest_publish_time(age), cx) {
+                report(gap, Cause::Loss, self.audience_of_history(lost.is_none(), lower.journal), cx);
             } else {
-                self.record_gap_for_all(gap, lower.journal, &mut net.cx);
+                self.record_gap_for_all(gap, lower.journal, cx);
             }
-            lower.readers.store_cursors(lower.journal, &mut net.cx);
+            lower.readers.store_cursors(lower.journal, cx);
         }
-        lower.leaf_streams.acknowledge_feed(lower.journal, net);
     }
 }

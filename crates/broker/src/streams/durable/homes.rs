@@ -4,25 +4,20 @@
 //! reachable. The others remember the hashes in memory. That lets them refuse to create a second subscription while the
 //! home is unreachable, and lets two homes of one name find each other.
 //!
-//! An announcement is an ordinary [lookup](super::lookup) whose number has one of the two top bits set, and the name's
-//! hash in the rest. Release 0.1.1 answers it like any other lookup.
+//! An [`Announcement`] travels as a [lookup](super::lookup).
 
 use super::lookup::send_query;
 use super::redelivery::ScheduledTask;
 use super::{Durables, Lower};
 use crate::BrokerId;
 use crate::context::{Context, Timer};
-use crate::envelope::Stream;
-use crate::envelope::reserved::{DELETED_BIT, HOME_BIT};
+use crate::envelope::{Announcement, Stream, name_hash};
 use crate::interest::Network;
 use crate::streams::journal::{CONTACT_INTERVAL, Journal, Ledger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
-use xxhash_rust::xxh3::xxh3_64;
-
-const HASH_BITS: u64 = DELETED_BIT - 1;
 
 /// The name under which a broker announces that its stored sessions have subscriptions.
 pub(crate) const SESSIONS_NAME: &str = crate::envelope::reserved::SESSION_NAME_PREFIX;
@@ -41,24 +36,14 @@ pub(super) struct Homes {
     progress: BTreeMap<BrokerId, Option<Arc<str>>>,
 }
 
-pub(super) fn hash_of(name: &str) -> u64 {
-    xxh3_64(name.as_bytes()) & HASH_BITS
-}
-
-/// Whether the number of a lookup marks an announcement.
-pub(super) fn is_announcement(number: u64) -> bool {
-    number > HASH_BITS
-}
-
-/// Whether an announcement says that its sender has the subscription.
-pub(super) fn is_claim(number: u64) -> bool {
-    number & HOME_BIT != 0
+fn announce(name: &str, is_home: bool, to: &BTreeSet<BrokerId>, net: &mut Network) {
+    send_query(Announcement { name_hash: name_hash(name), is_home }.number(), name, to, net);
 }
 
 impl Homes {
     /// The other brokers that are known to have a subscription.
     pub(super) fn of(&self, name: &str) -> impl Iterator<Item = BrokerId> {
-        let hash = hash_of(name);
+        let hash = name_hash(name);
         self.known.range((hash, BrokerId(0))..=(hash, BrokerId(u64::MAX))).map(|(_, broker)| *broker)
     }
 
@@ -68,12 +53,11 @@ impl Homes {
 
     /// Records whether a broker has a subscription.
     pub(super) fn learn(&mut self, name: &str, broker: BrokerId, is_home: bool) {
-        self.set(hash_of(name), broker, is_home);
+        self.set(name_hash(name), broker, is_home);
     }
 
-    /// Applies an announcement, or the answer to one if `answer` is set.
-    pub(super) fn on_announcement(&mut self, number: u64, broker: BrokerId, answer: Option<bool>) {
-        self.set(number & HASH_BITS, broker, answer.unwrap_or(is_claim(number)));
+    pub(super) fn on_announcement(&mut self, announcement: Announcement, broker: BrokerId) {
+        self.set(announcement.name_hash, broker, announcement.is_home);
     }
 
     fn set(&mut self, hash: u64, broker: BrokerId, is_home: bool) {
@@ -103,13 +87,13 @@ impl Durables {
                 continue;
             }
             if last.is_none() && self.sessions.has_filters() {
-                send_query(HOME_BIT | hash_of(SESSIONS_NAME), SESSIONS_NAME, &[broker].into(), net);
+                announce(SESSIONS_NAME, true, &[broker].into(), net);
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
             let names = journal.ledger().subscriptions.range::<Arc<str>, _>(rest).map(|(name, _)| name.clone());
             let mut names: Vec<Arc<str>> = names.take(BATCH_SIZE).collect();
             for name in &names {
-                send_query(HOME_BIT | hash_of(name), name, &[broker].into(), net);
+                announce(name, true, &[broker].into(), net);
             }
             if names.len() == BATCH_SIZE {
                 self.lookups.homes.progress.insert(broker, names.pop());
@@ -154,5 +138,5 @@ impl Durables {
 /// Tells all reachable brokers that a subscription exists here, or has been deleted.
 pub(crate) fn announce_home(name: &str, exists: bool, net: &mut Network) {
     let others = net.router.topology().reachable().filter(|broker| net.router.supports_streams(*broker)).collect();
-    send_query(if exists { HOME_BIT } else { DELETED_BIT } | hash_of(name), name, &others, net);
+    announce(name, exists, &others, net);
 }

@@ -10,10 +10,10 @@
 //! starts without links, and waits as long for the homes that its log remembers. The successor also does not know
 //! which names its clients were about to create, so the other brokers remember the old leader's queries for it.
 
-use super::homes::{Homes, SESSIONS_NAME, hash_of, is_announcement, is_claim};
+use super::homes::{Homes, SESSIONS_NAME};
 use super::sessions::SessionStore;
 use crate::context::{Context, Timer};
-use crate::envelope::{Location, LookupMessage};
+use crate::envelope::{Announcement, Location, LookupMessage, name_hash};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::streams::journal::{Journal, OnCommit};
@@ -81,12 +81,12 @@ impl Lookups {
         }
         // A failover may begin some time after the query, and a lookup may then wait for it.
         let (incarnation, until) = (net.router.topology().incarnation(asker), net.cx.now + 2 * FAILOVER_TIMEOUT);
-        self.queries.push_back(RememberedQuery { asker, incarnation, name_hash: hash_of(name), until });
+        self.queries.push_back(RememberedQuery { asker, incarnation, name_hash: name_hash(name), until });
     }
 
     /// Whether an earlier leader of a replicated broker has just looked up a name.
     fn has_predecessor_asked(&self, broker: BrokerId, name: &str, net: &Network) -> bool {
-        let (incarnation, name_hash) = (net.router.topology().incarnation(broker), hash_of(name));
+        let (incarnation, name_hash) = (net.router.topology().incarnation(broker), name_hash(name));
         let mut recent = self.queries.iter().rev().take_while(|query| net.cx.now < query.until);
         recent.any(|it| (it.asker, it.name_hash) == (broker, name_hash) && it.incarnation < incarnation)
     }
@@ -182,25 +182,24 @@ impl Lookups {
         net: &mut Network,
     ) {
         match message {
-            LookupMessage::Query { number, name } => {
-                if is_announcement(number) {
-                    self.homes.on_announcement(number, from, None);
-                }
-                if !is_announcement(number) && net.router.is_replicated(from) {
-                    self.remember_query(from, &name, net);
-                }
-                if is_claim(number) {
+            LookupMessage::Query { number, name } if let Some(announcement) = Announcement::of(number) => {
+                self.homes.on_announcement(announcement, from);
+                if announcement.is_home {
                     journal.note_remote_home(from, &mut net.cx);
                     journal.note_home_in_contact(from, &mut net.cx);
                 }
-                if is_announcement(number)
-                    || journal.defer(OnCommit::Lookup(from, number, name.clone()), &mut net.cx).is_some()
-                {
+                self.answer_lookup(from, number, &name, sessions, journal, net);
+            }
+            LookupMessage::Query { number, name } => {
+                if net.router.is_replicated(from) {
+                    self.remember_query(from, &name, net);
+                }
+                if journal.defer(OnCommit::Lookup(from, number, name.clone()), &mut net.cx).is_some() {
                     self.answer_lookup(from, number, &name, sessions, journal, net);
                 }
             }
-            LookupMessage::Answer { number, location } if is_announcement(number) => {
-                self.homes.on_announcement(number, from, Some(location == Location::Here))
+            LookupMessage::Answer { number, location } if let Some(announcement) = Announcement::of(number) => {
+                self.homes.on_announcement(Announcement { is_home: location == Location::Here, ..announcement }, from)
             }
             LookupMessage::Answer { number, location } => self.on_location(from, number, location, journal, net),
         }

@@ -7,7 +7,7 @@ use crate::envelope::{LostRange, Trail};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::gaps::{Cause, Subscriptions, report};
-use crate::streams::journal::{Branch, Journal, LogRecord, OPEN_END, OnCommit};
+use crate::streams::journal::{Branch, Journal, LogRecord, OnCommit};
 
 impl Durables {
     /// Records the branch that another copy of this log has taken, if there is one.
@@ -48,7 +48,7 @@ impl Durables {
             let mut range = lower.journal.positions(&net.cx).loss(after, until).range;
             // An empty log has no record of this start yet.
             if until == net.cx.own_position(0) && net.cx.config_ext.run.is_some_and(|run| run.is_clock_behind) {
-                range.until = OPEN_END;
+                range.until = LostRange::OPEN_END;
             }
             self.report_own_loss(range, lower.journal, &mut net.cx);
             lower.journal.append(&LogRecord::Lost { after, until }, None, OnCommit::Nothing, &mut net.cx);

@@ -7,15 +7,13 @@
 use super::history::History;
 use super::segments::LastEntries;
 use crate::envelope::{LostRange, Trail, is_same_run};
-use crate::{BrokerId, Gap, Position};
+use crate::{BrokerId, Position};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The most runs, and the most branches, that are remembered.
 const MAX_RECORDS: usize = 1_024;
-/// The end of a loss whose last incarnation is unknown.
-pub(crate) const OPEN_END: Position = Position { incarnation: Gap::OPEN_INCARNATION, number: 0 };
 
 /// One incarnation that has written to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +109,7 @@ impl Positions<'_> {
             until.number == 0 && self.lineage.runs.get(&until.incarnation).is_some_and(|it| it.is_clock_behind);
         let range = match self.lineage.branches.get(&until) {
             Some(&Branch { fork, until: Some(until), .. }) => LostRange { after: fork, until },
-            _ => LostRange { after, until: if is_open { OPEN_END } else { until } },
+            _ => LostRange { after, until: if is_open { LostRange::OPEN_END } else { until } },
         };
         Loss { after, until, range }
     }
@@ -175,7 +173,7 @@ impl Positions<'_> {
     pub(crate) fn end_of_branch(self, fork: Position, at: Position) -> Position {
         let is_plausible =
             |start: &Position| !self.lineage.runs.get(&start.incarnation).is_some_and(|it| it.is_clock_behind);
-        self.next_start(fork).filter(|start| at < *start).filter(is_plausible).unwrap_or(OPEN_END)
+        self.next_start(fork).filter(|start| at < *start).filter(is_plausible).unwrap_or(LostRange::OPEN_END)
     }
 
     /// Whether this log has a run, or the rest of one, after `after` and up to `until`.
@@ -235,9 +233,8 @@ impl Positions<'_> {
         };
         // With a slow clock, a lost range can also hold the runs of a copy that had left this log before the range began.
         let has_left_earlier = |position: Position, latest: Option<Position>| {
-            let loss = self
-                .next_loss(position)
-                .filter(|it| it.range.until == OPEN_END && it.after.incarnation < position.incarnation);
+            let loss =
+                self.next_loss(position).filter(|it| it.range.is_open() && it.after.incarnation < position.incarnation);
             loss.zip(latest).is_some_and(|(loss, latest)| latest.incarnation < loss.after.incarnation)
         };
         for position in trail
@@ -319,7 +316,9 @@ mod tests {
     #[test]
     fn a_reader_of_an_abandoned_branch_returns_to_the_fork_whatever_the_order_of_incarnations() {
         let (log, lineage) = (history(&[at(10, 5), at(20, 9), at(40, 3)]), Lineage::default());
-        for (abandoned, end) in [(at(15, 7), at(20, 0)), (at(30, 7), OPEN_END), (at(50, 7), OPEN_END)] {
+        for (abandoned, end) in
+            [(at(15, 7), at(20, 0)), (at(30, 7), LostRange::OPEN_END), (at(50, 7), LostRange::OPEN_END)]
+        {
             let branch = Branch { fork: at(10, 5), seen: vec![at(10, 8), abandoned], until: Some(end) };
             let expected = Findings { branches: vec![branch], resume: Some(at(10, 5)), lost_until: Some(end) };
             assert_eq!(examine(&log, &lineage, &[at(10, 8)], abandoned), expected);
@@ -331,7 +330,7 @@ mod tests {
         let (base, mut lineage) = (random_base(7), Lineage::default());
         lineage.note_run(20, Run { id: 7, predecessor: at(10, 5), base, is_clock_behind: true });
         let findings = examine(&history(&[at(10, 5), at(20, base + 9)]), &lineage, &[at(10, 5)], at(20, 4));
-        assert_eq!((findings.resume, findings.lost_until), (Some(at(10, 5)), Some(OPEN_END)));
+        assert_eq!((findings.resume, findings.lost_until), (Some(at(10, 5)), Some(LostRange::OPEN_END)));
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings
 pub(crate) use filter_table::{FilterTable, row_size};
 pub(crate) use keys::KeyRecord;
 pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
-pub(crate) use lineage::{Branch, Loss, OPEN_END};
+pub(crate) use lineage::{Branch, Loss};
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use retained::{

@@ -21,9 +21,7 @@
 use super::{LeafStreams, Wanted};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
-use crate::envelope::is_bookmark;
-use crate::envelope::reserved::{BRIEF_FEED_BIT, DISPENSABLE};
-use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
+use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage, is_bookmark};
 use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
@@ -101,6 +99,16 @@ pub(crate) enum FeedOrder {
     Broken,
 }
 
+/// Moves a cursor or a bookmark. Returns whether a source's position is new.
+fn advance(id: EventId, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) -> bool {
+    let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
+    if is_bookmark(at) {
+        readers.set_bookmark(origin, at);
+        return false;
+    }
+    readers.advance(origin, at, journal, cx)
+}
+
 impl LeafStreams {
     pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
         let feed = &self.feed;
@@ -114,7 +122,8 @@ impl LeafStreams {
     }
 
     fn feed(&self, cx: &Context) -> Position {
-        cx.own_position(self.feed.number | if self.feed.is_brief { BRIEF_FEED_BIT } else { 0 })
+        let kind = if self.feed.is_brief { FeedKind::BriefFeed } else { FeedKind::Feed };
+        cx.own_position(kind.number(self.feed.number))
     }
 
     /// The id of the feed, and the number of messages that it has brought.
@@ -283,53 +292,64 @@ impl LeafStreams {
         }
     }
 
-    /// Whether an accepted message about a source calls for a full request. That is so if it `needs_position`, and the
-    /// request may have omitted it.
-    pub(crate) fn revoke_brief_request(&mut self, source: BrokerId, needs_position: bool) -> bool {
-        let is_revoked = needs_position && self.feed.is_brief && self.dispensable.contains(&source);
+    /// Whether an accepted item calls for a full request, because it needs a position that the request may have omitted.
+    pub(crate) fn revoke_brief_request(&mut self, item: &FeedItem, readers: &Readers) -> bool {
+        let offset = |id: &EventId| readers.cursors().get(&(id.origin, Stream::Durable)).map(|it| it.offset());
+        let needed = match item {
+            FeedItem::Event { id, .. } => (Some(Position::from(*id)) <= offset(id)).then_some(id.origin),
+            FeedItem::Position(id) | FeedItem::Dispensable(id) => {
+                (Some(Position::from(*id)) < offset(id)).then_some(id.origin)
+            }
+            FeedItem::Required(source) | FeedItem::Unreachable(source) => Some(*source),
+            FeedItem::Gap(gap) => Some(gap.until.origin),
+            FeedItem::Downtime { .. } | FeedItem::CaughtUp => None,
+        };
+        let is_revoked = self.feed.is_brief && needed.is_some_and(|source| self.dispensable.contains(&source));
         if is_revoked {
             self.dispensable.clear();
         }
         is_revoked
     }
 
-    /// Applies an accepted message with a position, and with an event of this size. If it is new for its source, the
-    /// result is its age including the source's downtime.
-    pub(crate) fn apply_feed_event(
+    /// Applies an accepted item, unless it is a gap. Returns whether it has moved the cursor in a source's stream.
+    pub(crate) fn apply_feed_item(
         &mut self,
-        id: EventId,
-        age: Duration,
-        bytes: usize,
+        item: &FeedItem,
         readers: &mut Readers,
         journal: &mut Journal,
         cx: &mut Context,
-    ) -> Option<Duration> {
-        self.feed.bytes += bytes;
-        let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
-        let is_dispensable = bytes == 0 && age == DISPENSABLE;
-        match at == Position::default() {
-            true if is_dispensable => return None,
-            true => {}
-            false if is_dispensable => _ = self.dispensable.insert(id.origin),
-            false => _ = self.dispensable.remove(&id.origin),
-        }
-        if id.origin == cx.identity.id {
-            self.feed.is_caught_up = true;
-            (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
-            readers.advance(origin, at, journal, cx);
-            readers.store_cursors(journal, cx);
-            if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage(cx)
-            {
-                journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
+    ) -> bool {
+        self.feed.bytes += item.bytes();
+        match *item {
+            FeedItem::Event { id, .. } | FeedItem::Position(id) => {
+                self.dispensable.remove(&id.origin);
+                return advance(id, readers, journal, cx);
             }
-        } else if is_bookmark(at) {
-            readers.set_bookmark(origin, at);
-        } else if at == Position::default() {
-            self.feed.downtime = age;
-        } else if readers.advance(origin, at, journal, cx) {
-            return Some(age.saturating_add(self.feed.downtime));
+            FeedItem::Dispensable(id) => {
+                self.dispensable.insert(id.origin);
+                return advance(id, readers, journal, cx);
+            }
+            FeedItem::Downtime { downtime, .. } => self.feed.downtime = downtime,
+            FeedItem::CaughtUp => self.on_feed_caught_up(readers, journal, cx),
+            FeedItem::Required(_) | FeedItem::Gap(_) | FeedItem::Unreachable(_) => {}
         }
-        None
+        false
+    }
+
+    /// The age of an event of the feed, including its source's downtime.
+    pub(crate) fn total_age(&self, running: Duration) -> Duration {
+        running.saturating_add(self.feed.downtime)
+    }
+
+    fn on_feed_caught_up(&mut self, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) {
+        self.feed.is_caught_up = true;
+        (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
+        // A cursor in its own stream records that this leaf has had a position for every source.
+        readers.advance(cx.own_stream(Stream::Durable), Position::default(), journal, cx);
+        readers.store_cursors(journal, cx);
+        if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage(cx) {
+            journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
+        }
     }
 
     /// Lets the proxy send more, if the disk keeps up and a batch is complete.

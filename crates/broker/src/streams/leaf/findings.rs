@@ -71,9 +71,10 @@ impl LeafStreams {
     ) -> Option<(Gap, Time)> {
         let Missed { source, after, until, first, age } = missed;
         let origin = (source, stream);
-        let is_delivered = first != Position::default() && self.has_delivered(event_id(source, first), stream, &net.cx);
-        let received = self.audits.arrivals.get(&origin).and_then(|it| it.end_of_span(first));
-        let received = received.or(is_delivered.then_some(first));
+        let received = first.and_then(|first| {
+            let end = self.audits.arrivals.get(&origin).and_then(|it| it.end_of_span(first));
+            end.or(self.has_delivered(event_id(source, first), stream, &net.cx).then_some(first))
+        });
         if source == net.cx.identity.id
             || received.is_some_and(|last| self.check_after(origin, [last, until], concerned, pacer, net))
         {
@@ -104,7 +105,7 @@ impl LeafStreams {
 
     /// Records that the clients have been given the gap of a finding.
     pub(crate) fn note_reported(&mut self, stream: Stream, missed: Missed, net: &Network) {
-        if missed.first != Position::default() {
+        if missed.first.is_some() {
             self.audits
                 .arrivals_of((missed.source, stream), &net.cx)
                 .note_gap([missed.after, missed.until], net.cx.now);

@@ -2,17 +2,15 @@
 
 use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
 use crate::context::{Received, Receiver};
-use crate::envelope::Stream;
+use crate::envelope::{FeedItem, Stream};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::streams::base::Base;
 use crate::streams::journal::Journal;
 use crate::streams::readers::Readers;
-use crate::streams::shared::event_id;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position, Time};
-use std::time::Duration;
 
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
@@ -82,7 +80,7 @@ impl Replays {
                 net.cx.out.push(Output::CaughtUp { client, name: key.1.clone() })
             }
             Target::Local(Receiver::Internal(subsystem)) => net.cx.queues.push(subsystem, Received::CaughtUp),
-            Target::Feed(leaf, _) => self.send_mark(key, event_id(leaf, Position::default()), Duration::ZERO),
+            Target::Feed(..) => self.send_item(key, FeedItem::CaughtUp),
             Target::Relay(..) => self.send_relay_status(key, true, net),
             Target::Archive | Target::Audit(_) | Target::RollCall => {}
         }

@@ -4,8 +4,7 @@ use super::fetch::START_MARGIN;
 use super::{Key, Namespace, ReplayOptions, Replays, Selection, Starts, Target};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
+use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::Base;
@@ -45,14 +44,14 @@ impl Replays {
             if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
                 replay.starts = starts;
                 // This message has no effect, but its arrival shows the leaf that the request was on time.
-                self.send_mark(&key, net.cx.own_id(Position::default()), Duration::ZERO);
+                self.send_item(&key, FeedItem::Downtime { source: net.cx.identity.id, downtime: Duration::ZERO });
             }
             if Target::Feed(leaf, feed).is_brief() {
                 // Only its position shows whether the leaf lacks events of a retired source.
                 for source in
                     base.journal.recently_retired(&net.cx).filter(|it| !self.archive.covers(*it)).collect::<Vec<_>>()
                 {
-                    self.send_mark(&key, event_id(source, Position::default()), DISPENSABLE);
+                    self.send_item(&key, FeedItem::Required(source));
                 }
             }
             self.resend_read_ahead(&key, leaf, net);
@@ -114,7 +113,7 @@ impl Replays {
         let open = open.filter_map(|(key, replay)| Some((key.clone(), replay.target, *replay.sources.get(&source)?)));
         for (key, target, progress) in open.collect::<Vec<_>>() {
             match progress.is_live {
-                true if target.is_feed() => self.send_mark(&key, event_id(source, head), Duration::ZERO),
+                true if target.is_feed() => self.send_position(&key, event_id(source, head)),
                 false if !goodbye.is_reached(Stream::Durable, progress.offset) => {
                     self.report_unreachable(&key, source, Cause::Absence, net);
                 }

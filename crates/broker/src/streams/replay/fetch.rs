@@ -5,15 +5,14 @@ use super::{Barrier, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage, barrier};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher};
 use crate::streams::gaps::Cause;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
 use crate::streams::signals::Incoming;
-use crate::streams::sources::{Response, barrier};
+use crate::streams::sources::Response;
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
@@ -272,7 +271,7 @@ impl Replays {
                 self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
                 if !is_dispensable {
-                    self.send_mark(&key, id, Duration::ZERO);
+                    self.send_position(&key, id);
                 }
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(
@@ -290,18 +289,18 @@ impl Replays {
             }
         }
         if is_dispensable && !(is_brief && before == Position::default()) {
-            self.send_mark(&key, event_id(source, part.at.max(before)), DISPENSABLE);
+            self.send_item(&key, FeedItem::Dispensable(event_id(source, part.at.max(before))));
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
             // The leaf has no other way to learn that a source without new events is reachable.
-            self.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO);
+            self.send_position(&key, event_id(source, part.at.max(before)));
         }
         if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
             if let Some((_, progress)) = self.progress_of(number)
                 && std::mem::take(&mut progress.needs_mark)
             {
                 let id = event_id(source, progress.offset);
-                self.send_mark(&key, id, Duration::ZERO);
+                self.send_position(&key, id);
             }
             self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, base, net);
         } else if let Some(size) = credit {
@@ -355,7 +354,7 @@ impl Replays {
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
             self.report_gap(&key, read, event_id(source, until), None, Duration::ZERO, net);
-            self.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
+            self.send_position(&key, event_id(source, offset.max(until)));
         }
         self.suspend_live_replays(source, read);
         self.fetch_for_replays(source, base, net);

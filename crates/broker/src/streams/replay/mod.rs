@@ -8,7 +8,7 @@
 //! source that is unreachable at that moment is first reported as a gap, unless the replay asks for none of its past.
 //! After a start or a failover, such a source first gets time to return. At a leaf broker, a [relay] brings
 //! the events of other sources. For a replay of the past, a source that is a leaf broker must first answer a
-//! [barrier](super::sources::barrier).
+//! [barrier](crate::envelope::barrier).
 
 mod archived;
 mod arrival;
@@ -34,7 +34,7 @@ pub(crate) use archived::Finding;
 pub(crate) use feed::{ACK_BATCH, ACK_BATCH_BYTES};
 pub(crate) use key::{Key, Namespace};
 pub(crate) use options::{AsksLeaves, ReplayOptions, ReplayRequest, Selection};
-pub(crate) use relay::{Relay, RelayState, Relayed, is_relay};
+pub(crate) use relay::{Relay, RelayState, Relayed};
 pub(crate) use resume::Reach;
 
 use super::archive::Archive;
@@ -46,13 +46,13 @@ use super::signals::Incoming;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
-use crate::envelope::reserved::BRIEF_FEED_BIT;
-use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Stream, StreamMessage, Trail};
+use crate::envelope::{
+    Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, LostRange, Stream, StreamMessage, Trail,
+};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::{BrokerId, ClientId, Delivery, EventId, Gap, Position, Time};
 use archived::Reading;
-use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
 use read_ahead::ReadAhead;
@@ -135,7 +135,7 @@ impl Target {
     }
 
     fn is_brief(self) -> bool {
-        matches!(self, Target::Feed(_, feed) if feed.number & BRIEF_FEED_BIT != 0)
+        matches!(self, Target::Feed(_, feed) if FeedKind::of(feed) == FeedKind::BriefFeed)
     }
 
     /// Whether no client waits for the replay, which then adds no interest and ignores wall clocks.
@@ -242,7 +242,7 @@ struct Progress {
     needs_mark: bool,
 }
 
-/// The state of the [barrier](super::sources::barrier) that precedes the first fetch from a leaf broker's stream.
+/// The state of the [barrier](crate::envelope::barrier) that precedes the first fetch from a leaf broker's stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Barrier {
     #[default]
@@ -308,11 +308,9 @@ impl Replays {
         let event = event.as_bytes().clone();
         let Some(receiver) = replay.target.receiver() else {
             if std::mem::replace(&mut replay.downtime, age.downtime) != age.downtime {
-                self.send_mark(key, event_id(id.origin, Position::default()), age.downtime);
+                self.send_item(key, FeedItem::Downtime { source: id.origin, downtime: age.downtime });
             }
-            let bytes = event.len();
-            let message = |feed, number| StreamMessage::FeedEvent { feed, number, age: age.running, event };
-            return self.send_to_feed(key, id, bytes, message);
+            return self.send_item(key, FeedItem::Event { id, age: age.running, event });
         };
         if durable {
             let trail = replay.trails.entry(id.origin).or_default();
@@ -338,34 +336,31 @@ impl Replays {
         }
     }
 
-    /// Sends the next numbered message of a feed or relay. Does nothing for the replay of a client.
-    fn send_to_feed(
+    /// Sends the next numbered message of a feed or relay, which `encode` makes from the leaf, the feed and that number.
+    /// Does nothing for any other replay.
+    fn send_numbered(
         &mut self,
         key: &Key,
-        id: EventId,
         bytes: usize,
-        message: impl FnOnce(Position, u64) -> StreamMessage,
+        encode: impl FnOnce(BrokerId, Position, u64) -> (EventId, StreamMessage),
     ) {
         let Some(replay) = self.replays.get_mut(key) else { return };
         let Some((leaf, feed)) = replay.target.leaf() else { return };
-        let message = message(feed, replay.track_delivery(key, bytes).number);
+        let (id, message) = encode(leaf, feed, replay.track_delivery(key, bytes).number);
         self.unsent.push(Outgoing { to: leaf, origin: (leaf, Stream::Durable), flow: Flow::Feed(feed), id, message });
     }
 
-    /// Sends a leaf a message without an event: a position to continue after, or one of the special messages at
-    /// position 0.0.
-    fn send_mark(&mut self, key: &Key, id: EventId, age: Duration) {
+    fn send_item(&mut self, key: &Key, item: FeedItem) {
+        self.send_numbered(key, item.bytes(), |leaf, feed, number| item.into_message(leaf, feed, number));
+    }
+
+    /// Gives a leaf or the archive a position to continue after.
+    fn send_position(&mut self, key: &Key, id: EventId) {
         if self.replays.get(key).is_some_and(|replay| replay.target == Target::Archive) {
-            return self
-                .to_archive
-                .push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, Age::default()), None));
+            self.to_archive.push((ArchiveEntry::new(id.origin, id.into(), EntryKind::Step, Age::default()), None));
+        } else {
+            self.send_item(key, FeedItem::Position(id));
         }
-        self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedEvent {
-            feed,
-            number,
-            age,
-            event: Bytes::new(),
-        });
     }
 
     /// Ends the live phase of a source in all replays. Each has been offered the events that this broker has `read`.
@@ -404,25 +399,15 @@ impl Replays {
         let Some(replay) = self.replays.get_mut(key) else { return };
         let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return };
         progress.is_reported = true;
-        let (offset, nowhere) = (progress.offset, Position::default());
+        let offset = progress.offset;
         match replay.target {
             Target::Local(receiver) => {
                 report(Gap::unreachable(event_id(source, offset)), cause, Audience::only(receiver), &mut net.cx);
             }
             Target::Archive | Target::Audit(_) | Target::RollCall => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(leaf, _) if offset == nowhere && !net.supports(leaf, Capability::Roster) => {}
-            Target::Feed(..) | Target::Relay(..) => {
-                let id = event_id(source, nowhere);
-                let (after, age) = (nowhere, Duration::ZERO);
-                self.send_to_feed(key, id, 0, |feed, number| StreamMessage::FeedGap {
-                    feed,
-                    number,
-                    after,
-                    age,
-                    lost: None,
-                });
-            }
+            Target::Feed(leaf, _) if offset == Position::default() && !net.supports(leaf, Capability::Roster) => {}
+            Target::Feed(..) | Target::Relay(..) => self.send_item(key, FeedItem::Unreachable(source)),
         }
     }
 
@@ -448,8 +433,7 @@ impl Replays {
         }
         if let Some((leaf, _)) = replay.target.leaf() {
             let lost = lost.filter(|_| net.supports(leaf, Capability::Lineage));
-            let gap = |feed, number| StreamMessage::FeedGap { feed, number, after, age, lost };
-            return self.send_to_feed(key, until, 0, gap);
+            return self.send_item(key, FeedItem::Gap(FeedGap { after, until, age, lost }));
         }
         if let Some(receiver) = replay.target.receiver() {
             let crossing =

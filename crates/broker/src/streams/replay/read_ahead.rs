@@ -12,7 +12,6 @@ use crate::{BrokerId, EventId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The most bytes that are kept for all leaves together. Further events are fetched again after an outage.
 const MAX_BYTES: usize = 64 << 20;
@@ -106,7 +105,7 @@ impl Replays {
             let event = event.filter(|(event, age)| !is_expired(event, age.total()));
             match &event {
                 Some((event, age)) => self.deliver(key, id, event, true, *age, net),
-                None => self.send_mark(key, id, Duration::ZERO),
+                None => self.send_position(key, id),
             }
             self.keep_read_ahead(key, previous, id, event, &mut net.cx);
         }

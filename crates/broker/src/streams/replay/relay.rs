@@ -12,16 +12,15 @@ use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::{AsksLeaves, Key, Reach, Replays};
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::is_bookmark;
-use crate::envelope::reserved::{FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
-use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Age, FeedGap, FeedItem, FeedKind, FeedRequest, Request, Signal, Stream, StreamMessage, is_bookmark,
+};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
-use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -101,18 +100,28 @@ struct Held {
 
 /// A message of a relay.
 pub(crate) enum Relayed {
-    /// See [`StreamMessage::FeedEvent`].
-    FeedEvent { id: EventId, age: Duration, event: Bytes },
-    /// See [`StreamMessage::FeedGap`].
-    FeedGap { after: Position, until: EventId, age: Duration, lost: Option<LostRange> },
+    Item(FeedItem),
     /// See [`StreamMessage::RelayStatus`].
-    Status { is_caught_up: bool },
+    Status {
+        is_caught_up: bool,
+    },
 }
 
 impl Relay {
     /// A relay that continues after these positions.
     pub(super) fn after(offset: BTreeMap<BrokerId, Position>) -> Relay {
         Relay { in_window: offset.keys().copied().collect(), offset, ..Relay::default() }
+    }
+
+    /// Moves to a position in a source, and returns whether an event there is to be delivered. An event that `is_recent`
+    /// lies within the time window.
+    fn advance(&mut self, id: EventId, is_recent: bool) -> bool {
+        self.offset.insert(id.origin, id.into());
+        self.answered.insert(id.origin);
+        if self.state == RelayState::CaughtUp || is_recent {
+            self.in_window.insert(id.origin);
+        }
+        !self.delivered_early.remove(&id) && self.in_window.contains(&id.origin)
     }
 
     fn unreachable(&self, source: BrokerId) -> Gap {
@@ -179,11 +188,6 @@ impl Relay {
             Reach::Behind
         }
     }
-}
-
-/// Whether a message belongs to a relay, and not to the feed.
-pub(crate) fn is_relay(feed: Position) -> bool {
-    feed.number >= FIRST_RELAY_NUMBER
 }
 
 /// The time after which a request for a relay counts as unanswered. Other events may be queued before the answer.
@@ -270,8 +274,7 @@ impl Replays {
         // The events that the margin adds are skipped here.
         relay.margin = relay.margin.max(request_timeout(net));
         let since = window + relay.margin;
-        let flag = if is_live { LIVE_RELAY_BIT } else { 0 };
-        let number = FIRST_RELAY_NUMBER + flag + self.relays.requests;
+        let number = if is_live { FeedKind::LiveRelay } else { FeedKind::Relay }.number(self.relays.requests);
         self.relays.requests += 1;
         self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
@@ -329,39 +332,7 @@ impl Replays {
         }
         relay.held = Held::default();
         match message {
-            Relayed::FeedEvent { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
-            Relayed::FeedEvent { id, age, event } => {
-                relay.bytes += event.len();
-                relay.offset.insert(id.origin, id.into());
-                relay.answered.insert(id.origin);
-                let age = Age { running: age, downtime: relay.downtime };
-                if relay.state == RelayState::CaughtUp || (!event.is_empty() && age.total() <= window) {
-                    relay.in_window.insert(id.origin);
-                }
-                if !relay.delivered_early.remove(&id)
-                    && relay.in_window.contains(&id.origin)
-                    && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
-                    && self.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
-                {
-                    self.deliver(&key, id, &event, true, age, net);
-                }
-            }
-            // A hub of an earlier release takes a bookmark for a source.
-            Relayed::FeedGap { until, .. }
-                if Position::from(until) == Position::default()
-                    && relay.offset.get(&until.origin).is_some_and(|at| is_bookmark(*at)) => {}
-            Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
-                relay.answered.remove(&until.origin);
-                relay.reported.insert(until.origin);
-                let gap = relay.unreachable(until.origin);
-                self.report_absences(&key, [gap], &mut net.cx);
-            }
-            Relayed::FeedGap { after, until, age, lost } => {
-                if !is_bookmark(after) {
-                    relay.offset.insert(until.origin, until.into());
-                }
-                self.report_gap(&key, after, until, lost, age, net);
-            }
+            Relayed::Item(item) => self.on_relayed_item(&key, item, window, net),
             Relayed::Status { is_caught_up } => {
                 if is_caught_up {
                     (relay.state, relay.is_done, relay.margin) = (RelayState::CaughtUp, true, Duration::ZERO);
@@ -370,6 +341,41 @@ impl Replays {
             }
         }
         self.acknowledge_relay(&key, net);
+    }
+
+    /// Handles the next item of a relay, whose replay has a time window of this length.
+    fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, net: &mut Network) {
+        let Some(relay) = self.relay(key) else { return };
+        relay.bytes += item.bytes();
+        match item {
+            FeedItem::Event { id, age, event } => {
+                let age = Age { running: age, downtime: relay.downtime };
+                if relay.advance(id, age.total() <= window)
+                    && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
+                    && self.replays.get(key).is_some_and(|replay| replay.accepts(&event))
+                {
+                    self.deliver(key, id, &event, true, age, net);
+                }
+            }
+            FeedItem::Position(id) => _ = relay.advance(id, false),
+            FeedItem::Downtime { downtime, .. } => relay.downtime = downtime,
+            // A hub of an earlier release takes a bookmark for a source.
+            FeedItem::Unreachable(source) if is_bookmark(relay.position(source)) => {}
+            FeedItem::Unreachable(source) => {
+                relay.answered.remove(&source);
+                relay.reported.insert(source);
+                let gap = relay.unreachable(source);
+                self.report_absences(key, [gap], &mut net.cx);
+            }
+            FeedItem::Gap(FeedGap { after, until, age, lost }) => {
+                if !is_bookmark(after) {
+                    relay.offset.insert(until.origin, until.into());
+                }
+                self.report_gap(key, after, until, lost, age, net);
+            }
+            // Only a feed has these.
+            FeedItem::Dispensable(_) | FeedItem::Required(_) | FeedItem::CaughtUp => {}
+        }
     }
 
     /// Lets the core broker send more, if the client has room and a batch is complete.

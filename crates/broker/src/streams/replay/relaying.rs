@@ -1,8 +1,7 @@
 //! The core broker's side of a [relay](super::relay), which it serves as a replay.
 
 use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
-use crate::envelope::reserved::LIVE_RELAY_BIT;
-use crate::envelope::{FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
+use crate::envelope::{FeedKind, FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::journal::Journal;
@@ -35,7 +34,7 @@ impl Replays {
             return;
         }
         let options = ReplayOptions {
-            asks_leaves: AsksLeaves::until_caught_up_if(feed.number & LIVE_RELAY_BIT == 0),
+            asks_leaves: AsksLeaves::until_caught_up_if(FeedKind::of(feed) != FeedKind::LiveRelay),
             // A relay must not go live before the sources know its filter.
             adds_interest: true,
             ..ReplayOptions::for_leaf(leaf, net)
@@ -69,7 +68,7 @@ impl Replays {
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
         let id = net.cx.next_control_id();
-        self.send_to_feed(key, id, 0, |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up });
+        self.send_numbered(key, 0, |_, feed, number| (id, StreamMessage::RelayStatus { feed, number, is_caught_up }));
     }
 
     /// Tells the leaf how far the archive has brought a relay in the sources that its request has named, unless those
@@ -87,7 +86,7 @@ impl Replays {
             (at != Position::default()).then(|| event_id(source, at))
         });
         for id in absent.collect::<Vec<_>>() {
-            self.send_mark(key, id, Duration::ZERO);
+            self.send_position(key, id);
         }
     }
 

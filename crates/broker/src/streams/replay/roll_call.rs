@@ -1,4 +1,4 @@
-//! A **roll call** is a replay without events. Its [barriers](crate::streams::sources::barrier) show that each leaf has
+//! A **roll call** is a replay without events. Its [barriers](crate::envelope::barrier) show that each leaf has
 //! uploaded its earlier events, which a cursor cannot show: it has caught up as soon as it has all that the proxy has.
 
 use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};

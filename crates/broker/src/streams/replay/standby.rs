@@ -10,7 +10,7 @@ use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::request_prompt;
-use crate::streams::signals::{UNASKED, send_standby};
+use crate::streams::signals::send_standby;
 use crate::{BrokerId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,20 +60,20 @@ impl Replays {
         self.standby.last_question += 1;
         for leaf in self.standby.answered.keys().copied().collect::<Vec<_>>() {
             self.standby.silent_since.entry(leaf).or_insert(net.cx.now);
-            send_standby(leaf, self.standby.last_question, pacer, net);
+            send_standby(leaf, Some(self.standby.last_question), pacer, net);
         }
         self.standby.last_question
     }
 
     /// Handles a leaf's announcement or answer.
-    pub(crate) fn on_standby(&mut self, leaf: BrokerId, question: u64, base: &mut Base, net: &mut Network) {
+    pub(crate) fn on_standby(&mut self, leaf: BrokerId, question: Option<u64>, base: &mut Base, net: &mut Network) {
         self.standby.silent_since.remove(&leaf);
-        if question == UNASKED {
+        if question.is_none() {
             self.standby.answered.insert(leaf, self.standby.last_question);
             if net.supports(leaf, Capability::Lineage) && base.readers.knows_stream_of(leaf, base.journal, &net.cx) {
                 request_prompt(leaf, base.pacer, net);
             }
-        } else if let Some(answered) = self.standby.answered.get_mut(&leaf) {
+        } else if let Some((question, answered)) = question.zip(self.standby.answered.get_mut(&leaf)) {
             *answered = question;
             self.check_waiting_replays(base, net);
         }

@@ -179,15 +179,17 @@ impl Retrieval {
         self.start = self.start.min(start);
     }
 
-    /// Handles an audit's finding. `first` is the first missed event, or 0.0 if the audit could not name one.
+    /// Handles an audit's finding. `first` is the first missed event, if the audit could name one.
     /// A source that `is_absent` is asked for all messages of the outage when it returns.
-    pub(super) fn on_missed(&mut self, source: BrokerId, first: Position, is_absent: bool, cx: &mut Context) {
+    pub(super) fn on_missed(&mut self, source: BrokerId, first: Option<Position>, is_absent: bool, cx: &mut Context) {
         if self.path.joined.contains(&source)
-            && (first == Position::default() || self.inbox.has_passed(event_id(source, first)))
+            && first.is_none_or(|first| self.inbox.has_passed(event_id(source, first)))
         {
             return;
         }
-        if (is_absent || first != Position::default()) && self.findings.get(&source).is_none_or(|it| first < it.first) {
+        if let Some(first) = first.or(is_absent.then(Position::default))
+            && self.findings.get(&source).is_none_or(|it| first < it.first)
+        {
             self.findings.insert(source, Finding { first, found_at: cx.now, is_requested: false });
         }
         self.wake(cx);

@@ -18,7 +18,6 @@ use super::outlets::Outlets;
 use super::source::{ReaderState, Source};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
-use crate::envelope::reserved::BARRIER_INCARNATION;
 use crate::envelope::{Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
@@ -26,16 +25,6 @@ use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
-
-/// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
-/// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
-/// transit or wait for a lease.
-///
-/// No stream has this position, so the fetch is forwarded to the leaf. Release 0.1.1 responds immediately, without
-/// events. The number keeps a barrier from sharing the response to an earlier one.
-pub(crate) fn barrier(number: u64) -> Position {
-    Position { incarnation: BARRIER_INCARNATION, number }
-}
 
 impl Sources {
     /// Becomes the proxy for a stream that a leaf broker offers.
@@ -117,7 +106,7 @@ impl Sources {
         let readers = self.streams[origin].readers.iter();
         let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.prompt)).collect();
         for (broker, prompt) in readers {
-            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { prompt }, net);
+            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { prompt: Some(prompt) }, net);
         }
         self.remove_readers_of(origin);
         net.cx.timers.set(Timer::EvictEvents(origin), None);

@@ -72,7 +72,7 @@ impl Sources {
         if origin == net.cx.own_stream(Stream::Durable) {
             self.resume_own_stream(pacer, journal, net);
         } else if !self.serves(origin) {
-            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { prompt: verdict.prompt }, net);
+            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { prompt: Some(verdict.prompt) }, net);
         }
     }
 

@@ -5,8 +5,7 @@
 
 use crate::BrokerId;
 use crate::common::PeerFilter;
-use crate::envelope::FeedRequest;
-use crate::envelope::reserved::FIRST_RELAY_NUMBER;
+use crate::envelope::{FeedKind, FeedRequest};
 use crate::streams::shared::drop_starts;
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -30,8 +29,8 @@ impl LowerReaders {
     /// Records a request. One that matches nothing is a cancellation.
     pub(super) fn note(&mut self, leaf: BrokerId, mut request: FeedRequest) {
         drop_starts(&mut request);
-        let number = request.feed.number;
-        let key = (leaf, if number < FIRST_RELAY_NUMBER { Request::Feed } else { Request::Relay(number) });
+        let feed = request.feed;
+        let key = (leaf, if FeedKind::of(feed).is_relay() { Request::Relay(feed.number) } else { Request::Feed });
         self.0.remove(&key);
         if !request.filter.conjunctions().is_empty() {
             let has_room = self.0.len() < MAX_REQUESTS;

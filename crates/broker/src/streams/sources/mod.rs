@@ -22,7 +22,6 @@ mod unconfirmed;
 mod upstream;
 mod waiting;
 
-pub(crate) use leaf_proxy::barrier;
 pub(crate) use outlets::{LocalRequester, Outlets};
 pub(crate) use response::Response;
 pub(crate) use upstream::is_same_offer;

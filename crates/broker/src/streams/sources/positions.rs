@@ -15,7 +15,7 @@ use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{Age, FetchStatus, LostRange, Stream};
 use crate::interest::Network;
-use crate::streams::journal::{Journal, Loss, OPEN_END, READ_BYTES, ReadResult};
+use crate::streams::journal::{Journal, Loss, READ_BYTES, ReadResult};
 use crate::{After, Position};
 
 /// A check of whether a lost range directly precedes the first entry of a time window, and so may reach into it.
@@ -84,7 +84,7 @@ impl Sources {
         }
         // A start with a slow clock does not bound the branch. An empty log has no record of this start yet.
         let is_behind = next == own_start && net.cx.config_ext.run.is_some_and(|run| run.is_clock_behind);
-        let is_open = can_go_back && at < next && (is_behind || positions.end_of_branch(at, at) == OPEN_END);
+        let is_open = can_go_back && at < next && (is_behind || positions.end_of_branch(at, at) == LostRange::OPEN_END);
         let is_foreign = can_go_back && at < next && positions.shared_part(at).is_none();
         if let Some(end) = end_of_run_beside(at.incarnation, next.incarnation, outlets.journal, &net.cx) {
             // The reader has followed a clone, and may lack any event that this broker published meanwhile.
@@ -92,7 +92,8 @@ impl Sources {
         }
         // A reader of a run that this log never had may have left it at any point.
         let after = if is_foreign { Position::default() } else { response.at };
-        let lost = (is_open || is_foreign).then_some(LostRange { after, until: if is_open { OPEN_END } else { next } });
+        let lost = (is_open || is_foreign)
+            .then_some(LostRange { after, until: if is_open { LostRange::OPEN_END } else { next } });
         self.respond_with_loss(response, next, lost, Age::default(), outlets, net);
     }
 

@@ -5,7 +5,6 @@
 //! ends if they have all left before more credit arrives, and the reader then fetches again.
 
 use super::Sources;
-use super::leaf_proxy::barrier;
 use super::outlets::Outlets;
 use super::positions::Probe;
 use super::source::{ReaderState, Retained};
@@ -13,7 +12,9 @@ use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, is_barrier,
+};
 use crate::interest::Network;
 use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
@@ -131,7 +132,7 @@ impl Response {
     }
 
     pub(super) fn is_barrier(&self) -> bool {
-        self.at == barrier(self.at.number)
+        is_barrier(self.at)
     }
 
     /// Whether both responses need the same page.

@@ -1,8 +1,7 @@
 //! The state of one stream at its source: the retained events, and the progress of each reader.
 
 use crate::common::Backoff;
-use crate::envelope::reserved::PARTIAL_STREAM_BIT;
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, Pushes, Stream};
 use crate::{BrokerId, Position, ReliableStatus, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, VecDeque};
@@ -134,7 +133,7 @@ impl Source {
     /// A proxy's copy of a leaf broker's stream, which has events up to `head`.
     pub(super) fn of_leaf(prompt: Position, head: (Position, Time)) -> Source {
         let Position { incarnation, number } = prompt;
-        let is_partial = number & PARTIAL_STREAM_BIT != 0;
+        let is_partial = Pushes::of(prompt) == Pushes::Wanted;
         Source {
             evicted: Some(head),
             leaf_incarnation: Some(incarnation),

@@ -13,14 +13,15 @@ use super::source::Retained;
 use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::PARTIAL_STREAM_BIT;
-use crate::envelope::{FeedRequest, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Request, Stream, StreamMessage};
+use crate::envelope::{
+    FeedRequest, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Pushes, Request, Stream, StreamMessage,
+};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::journal::{Journal, hidden_from_maps};
 use crate::streams::pacing::{Destination, Pacer};
 use crate::streams::shared::core_of;
-use crate::streams::signals::{UNASKED, send_standby};
+use crate::streams::signals::send_standby;
 use crate::{BrokerId, EventId, Position, Problem, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -53,7 +54,7 @@ pub(super) struct Upstream {
     barriers: Vec<WaitingBarrier>,
 }
 
-/// A [barrier](super::leaf_proxy::barrier) that is answered when the events up to `head` have been pushed.
+/// A [barrier](crate::envelope::barrier) that is answered when the events up to `head` have been pushed.
 #[derive(Debug)]
 struct WaitingBarrier {
     response: Response,
@@ -216,7 +217,8 @@ impl Sources {
         self.extend_hold(stream, net);
         self.offers += 1;
         let number = (self.offers << OFFER_SHIFT) + net.cx.ids.base;
-        let prompt = net.cx.own_position(number | if is_partial(stream, net) { PARTIAL_STREAM_BIT } else { 0 });
+        let pushes = if is_partial(stream, net) { Pushes::Wanted } else { Pushes::All };
+        let prompt = pushes.mark(net.cx.own_position(number));
         let offer = StreamMessage::Offer { prompt, head, scope: self.run_scopes.get(net.cx.own_stream(stream)) };
         net.interest.send_stream_message_up(offer.to_bytes(stream, None), &mut net.cx);
         pacer.measure_base((core, stream), net);
@@ -376,12 +378,12 @@ impl Sources {
     pub(crate) fn announce_standby(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         let is_offered = self.upstreams[Stream::Durable as usize].is_offered();
         if journal.has_log() && !is_offered && net.parent_supports(Capability::Signals) {
-            send_standby(core_of(net), UNASKED, pacer, net);
+            send_standby(core_of(net), None, pacer, net);
         }
     }
 
     /// Handles a question at a leaf. If the leaf has durable events, its offer is the answer.
-    pub(crate) fn on_standby_question(&mut self, question: u64, pacer: &mut Pacer, net: &mut Network) {
+    pub(crate) fn on_standby_question(&mut self, question: Option<u64>, pacer: &mut Pacer, net: &mut Network) {
         if !self.serves(net.cx.own_stream(Stream::Durable)) {
             send_standby(core_of(net), question, pacer, net);
         }

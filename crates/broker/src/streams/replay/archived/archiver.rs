@@ -1,10 +1,8 @@
 //! The replay that fills the archive from this hub's own leaves, and the classification of sources.
 
-use crate::envelope::reserved::PARTIAL_STREAM_BIT;
-use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Stream};
+use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Pushes, Stream};
 use crate::interest::Network;
 use crate::streams::base::Base;
-use crate::streams::journal::OPEN_END;
 use crate::streams::replay::{Key, Namespace, Progress, ReplayOptions, Replays, Selection, Target};
 use crate::streams::shared::FOREVER;
 use crate::{BrokerId, EventId, Position};
@@ -48,9 +46,7 @@ impl Replays {
         }
         let is_archived = match offer {
             Some((proxy, prompt)) => {
-                proxy != source
-                    && (proxy == own || self.archive.follows(proxy))
-                    && prompt.number & PARTIAL_STREAM_BIT == 0
+                proxy != source && (proxy == own || self.archive.follows(proxy)) && Pushes::of(prompt) == Pushes::All
             }
             None => self.archive.covers(source) || head.is_some() && !self.archive.knows(source),
         };
@@ -111,7 +107,7 @@ impl Replays {
         lost: Option<LostRange>,
         age: Duration,
     ) {
-        let ascends = after <= until.into() && lost.is_none_or(|lost| lost.until != OPEN_END);
+        let ascends = after <= until.into() && !lost.is_some_and(LostRange::is_open);
         let kind = match lost {
             _ if !ascends => EntryKind::Diverged,
             None if after == Position::default() => EntryKind::Missing,

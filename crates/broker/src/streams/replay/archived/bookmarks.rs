@@ -2,8 +2,7 @@
 
 use super::Phase;
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{Stream, is_same_run, to_bookmark};
+use crate::envelope::{FeedItem, Stream, is_same_run, to_bookmark};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Replay, Replays, Target};
@@ -57,7 +56,7 @@ impl Replays {
                 && (is_own || net.router.topology().route(source).is_some())
             {
                 progress.offset = at;
-                self.send_mark(key, event_id(source, at), Duration::ZERO);
+                self.send_position(key, event_id(source, at));
             }
         }
     }
@@ -100,9 +99,10 @@ impl Replays {
                 net.cx.reply_ext(client, RequestId(0), ReplyExt::Bookmark { name: key.1.clone(), ids, covered });
             }
         } else {
-            let dispensable: Vec<_> = covered.iter().map(|it| (event_id(*it, offset(it)), DISPENSABLE)).collect();
-            for (id, age) in ids.into_iter().map(|id| (id, Duration::ZERO)).chain(dispensable) {
-                self.send_mark(key, id, age);
+            let dispensable: Vec<_> =
+                covered.iter().map(|it| FeedItem::Dispensable(event_id(*it, offset(it)))).collect();
+            for item in ids.into_iter().map(FeedItem::Position).chain(dispensable) {
+                self.send_item(key, item);
             }
         }
     }

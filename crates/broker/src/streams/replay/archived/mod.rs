@@ -25,7 +25,6 @@ use crate::streams::base::Base;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, Position};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// A position in the archive of each hub.
 pub(super) type Bookmark = BTreeMap<BrokerId, Position>;
@@ -149,7 +148,7 @@ impl Replays {
         if applies && progress.offset < at {
             progress.offset = at;
             if !is_covered {
-                self.send_mark(key, event_id(source, at), Duration::ZERO);
+                self.send_position(key, event_id(source, at));
             }
         }
         true
@@ -282,7 +281,7 @@ impl Replays {
         match (kind, &item.event) {
             (EntryKind::Gap(lost), _) => self.report_gap(key, before, id, lost, age.running, net),
             (EntryKind::Unreachable, _) => {
-                self.send_mark(key, id, Duration::ZERO);
+                self.send_position(key, id);
                 self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);
             }
             (_, Some(event)) if !is_expired(event, age.total()) => self.deliver(key, id, event, true, age, net),

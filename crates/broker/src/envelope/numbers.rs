@@ -1,0 +1,68 @@
+//! The meaning of the numbers that carry a flag, in messages of a release that had no field for it.
+
+use super::reserved::{BARRIER_INCARNATION, LEASE_SECONDS_SHIFT, MATCH_ALL_BIT, PARTIAL_STREAM_BIT};
+use crate::Position;
+
+/// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
+/// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
+/// transit or wait for a lease.
+///
+/// No stream has this position, so the fetch is forwarded to the leaf. Release 0.1.1 responds immediately, without
+/// events. The number keeps a barrier from sharing the response to an earlier one.
+pub(crate) fn barrier(number: u64) -> Position {
+    Position { incarnation: BARRIER_INCARNATION, number }
+}
+
+pub(crate) fn is_barrier(at: Position) -> bool {
+    at.incarnation == BARRIER_INCARNATION
+}
+
+/// The events that a leaf sends to its proxy unasked. Its offer states this, and the proxy's prompts repeat it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pushes {
+    All,
+    /// The leaf keeps the unwanted ones to itself, so its stream is partial at the proxy.
+    Wanted,
+}
+
+impl Pushes {
+    pub(crate) fn of(prompt: Position) -> Pushes {
+        if prompt.number & PARTIAL_STREAM_BIT == 0 { Pushes::All } else { Pushes::Wanted }
+    }
+
+    /// Adds the statement to the first prompt of an offer.
+    pub(crate) fn mark(self, prompt: Position) -> Position {
+        match self {
+            Pushes::All => prompt,
+            Pushes::Wanted => Position { number: prompt.number | PARTIAL_STREAM_BIT, ..prompt },
+        }
+    }
+}
+
+/// The number of a leaf's request for a lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LeaseRequest {
+    /// The wanted duration, or 0 for the default.
+    pub(crate) seconds: u64,
+    /// Whether the leaf accepts a match-all filter in place of filters that cost too much.
+    pub(crate) accepts_match_all: bool,
+    /// The leaf's count of its requests, which is below [`LeaseRequest::COUNT_LIMIT`].
+    pub(crate) count: u32,
+}
+
+impl LeaseRequest {
+    pub(crate) const COUNT_LIMIT: u32 = MATCH_ALL_BIT as u32;
+
+    pub(crate) fn of(number: u64) -> LeaseRequest {
+        LeaseRequest {
+            seconds: number >> LEASE_SECONDS_SHIFT,
+            accepts_match_all: number & MATCH_ALL_BIT != 0,
+            count: number as u32 % LeaseRequest::COUNT_LIMIT,
+        }
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        let flag = if self.accepts_match_all { MATCH_ALL_BIT } else { 0 };
+        self.seconds << LEASE_SECONDS_SHIFT | flag | u64::from(self.count)
+    }
+}
