@@ -7,7 +7,7 @@
 //! 4. A leaf's goodbye is a gap if it names a reliable stream that this broker was never offered. The leaf cannot know
 //!    that, because it sees only its proxy.
 
-use super::cursor::{Cursor, Ending};
+use super::cursor::{Cursor, Discovery, Ending, Presence};
 use super::{Readers, Skipped};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
@@ -100,12 +100,16 @@ impl Readers {
         // crash with a new key, which would not show that.
         let may_arrive = origin.1 == Stream::Durable
             || !record.entry.is_transient && record.entry.incarnation <= cursor.prompt.max(cursor.offset).incarnation;
-        cursor.is_dismissed = is_absent && left.is_zero();
-        cursor.is_awaited = !left.is_zero() && (is_drained || is_absent && record.entry.is_leaf() && may_arrive);
-        if cursor.is_awaited {
+        let is_excused = is_drained || is_absent && record.entry.is_leaf() && may_arrive;
+        cursor.presence = match left.is_zero() {
+            true if is_absent => Presence::Dismissed,
+            false if is_excused => Presence::Awaited,
+            true | false => Presence::Expected,
+        };
+        if cursor.is_awaited() {
             net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + left));
         }
-        is_drained || cursor.is_awaited
+        is_drained || cursor.is_awaited()
     }
 
     /// Drops the cursor in a departed broker's reliable stream.
@@ -121,7 +125,7 @@ impl Readers {
     /// Gives a source that is connected again the usual time to offer its streams.
     pub(crate) fn on_source_returned(&mut self, source: BrokerId, sources: &Sources, net: &mut Network) {
         for origin in Stream::ALL.map(|stream| (source, stream)) {
-            let was_awaited = self.cursors.get_mut(&origin).is_some_and(|it| std::mem::take(&mut it.is_awaited));
+            let was_awaited = self.cursors.get_mut(&origin).is_some_and(|it| it.expect_if(Presence::Awaited));
             if (was_awaited || origin.1 == Stream::Durable) && !self.is_source_reachable(origin, sources, net) {
                 self.watch_source(origin, net);
             }
@@ -131,13 +135,13 @@ impl Readers {
     /// Expects a dismissed source again if it is reachable. Returns whether it does.
     pub(crate) fn reinstate(&mut self, origin: Origin, sources: &Sources, net: &Network) -> bool {
         self.is_source_reachable(origin, sources, net)
-            && self.cursors.get_mut(&origin).is_some_and(|it| std::mem::take(&mut it.is_dismissed))
+            && self.cursors.get_mut(&origin).is_some_and(|it| it.expect_if(Presence::Dismissed))
     }
 
     /// Creates a cursor for an absent source's durable stream, unless there is one.
     pub(crate) fn expect_source(&mut self, source: BrokerId, net: &mut Network) {
         if let Entry::Vacant(entry) = self.cursors.entry((source, Stream::Durable)) {
-            entry.insert(Cursor { is_second_hand: true, ..Cursor::after(Position::default()) });
+            entry.insert(Cursor { discovery: Discovery::SecondHand, ..Cursor::after(Position::default()) });
             self.watch_source((source, Stream::Durable), net);
         }
     }
@@ -150,7 +154,10 @@ impl Readers {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> bool {
-        let new = || Cursor { is_dismissed: journal.is_retired(source), ..Cursor::after(Position::default()) };
+        let new = || Cursor {
+            presence: Presence::of_unheard(journal.is_retired(source)),
+            ..Cursor::after(Position::default())
+        };
         let cursor = self.cursors.entry((source, Stream::Durable)).or_insert_with(new);
         let stored = journal.positions(cx).lineage.trails.get(&source);
         if let Some(stored) = stored.filter(|_| cursor.trail.is_empty() && cursor.offset != Position::default()) {

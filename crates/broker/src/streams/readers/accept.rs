@@ -1,6 +1,6 @@
 //! Decides which prompts, live events and responses a cursor accepts.
 
-use super::cursor::Cursor;
+use super::cursor::{Completion, Cursor, Downtime, Losses, Phase, Presence};
 use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
@@ -106,8 +106,8 @@ impl Readers {
         let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
         self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
         let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
-        cursor.given_up_at = net.cx.uptime();
-        (cursor.is_awaited, cursor.is_dismissed) = (false, false);
+        cursor.given_up_at = cursor.given_up_at.and(Some(net.cx.uptime()));
+        cursor.presence = Presence::Expected;
         let before = cursor.prompted_in;
         cursor.prompted_in = before.max(prompt.incarnation);
         // A restored source may repeat its incarnation. A former proxy may repeat its prompt, which means nothing.
@@ -159,7 +159,10 @@ impl Readers {
         let until = Position { incarnation, number: 0 };
         let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.prompt < until)?;
         let (had_stream, after) = (cursor.prompt.number > 0, cursor.offset);
-        (cursor.prompt, cursor.needs_catch_up) = (until, true);
+        cursor.prompt = until;
+        if cursor.is_live() {
+            cursor.phase = Phase::Behind;
+        }
         // A position without a prompt comes from the log.
         (had_stream || after.number > 0 && after < until).then(|| {
             cursor.offset = after.max(until);
@@ -188,7 +191,7 @@ impl Readers {
             self.resync(origin, pacer, journal, net);
             return None;
         }
-        if cursor.needs_catch_up {
+        if !cursor.is_live() {
             return None;
         } else if previous > cursor.offset || !journal.may_store(&net.cx) {
             self.resync(origin, pacer, journal, net);
@@ -226,15 +229,18 @@ impl Readers {
         if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
             return None;
         }
-        if let Some(downtime) = part.downtime() {
-            cursor.downtime = (part.fetch_id, downtime);
+        if let Some(length) = part.downtime() {
+            cursor.downtime = Downtime { fetch_id: part.fetch_id, length };
         }
         // The end of an earlier response is no reason to fetch while a later one is pending.
-        let is_latest = cursor.incoming.is_none() || part.fetch_id.number == cursor.last_fetch;
-        let credit = cursor.incoming.as_mut().filter(|_| is_latest).and_then(|incoming| {
-            incoming.note(part, cx.now);
-            incoming.take_credit()
-        });
+        let is_latest = cursor.incoming().is_none() || part.fetch_id.number == cursor.last_fetch;
+        let credit = match &mut cursor.phase {
+            Phase::Fetching(incoming) if is_latest => {
+                incoming.note(part, cx.now);
+                incoming.take_credit()
+            }
+            Phase::Fetching(_) | Phase::Behind | Phase::Live => None,
+        };
         let before = cursor.offset;
         let is_next = part.follows(before);
         let moved = is_next.then(|| {
@@ -242,7 +248,8 @@ impl Readers {
             let is_known_loss =
                 part.lost.zip(cursor.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));
             cursor.retry = Backoff::INITIAL;
-            let downtime = if cursor.downtime.0 == part.fetch_id { cursor.downtime.1 } else { Duration::ZERO };
+            let downtime =
+                if cursor.downtime.fetch_id == part.fetch_id { cursor.downtime.length } else { Duration::ZERO };
             let skipped =
                 Skipped { between: [before, part.at], lost: part.lost, latest: cx.latest_publish_time(part.age) };
             let skipped = (part.status == FetchStatus::Gap && !is_known_loss).then_some(skipped);
@@ -266,13 +273,10 @@ impl Readers {
     /// Lets a cursor accept live events.
     pub(crate) fn mark_caught_up(&mut self, origin: Origin, now: Time) -> FirstTime {
         let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
-        (cursor.needs_catch_up, cursor.is_given_up) = (false, false);
-        cursor.incoming = None;
+        (cursor.phase, cursor.given_up_at) = (Phase::Live, None);
         cursor.interruptions.end(now);
-        FirstTime {
-            in_this_run: cursor.caught_up_at.replace(cursor.offset).is_none(),
-            ever: !std::mem::replace(&mut cursor.has_been_live, true),
-        }
+        let before = std::mem::replace(&mut cursor.completion, Completion::At(cursor.offset));
+        FirstTime { in_this_run: !matches!(before, Completion::At(_)), ever: before == Completion::Never }
     }
 
     pub(crate) fn follow_up(
@@ -316,7 +320,8 @@ impl Readers {
     pub(crate) fn note_gap(&mut self, origin: Origin, gap: Gap, cx: &Context) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
             cursor.last_gap = Some(gap);
-            cursor.lost = Some((cx.now, cursor.lost.unwrap_or_default().1.max(gap.until.into())));
+            let earlier = cursor.losses.map(|it| it.until).unwrap_or_default();
+            cursor.losses = Some(Losses { last_at: cx.now, until: earlier.max(gap.until.into()) });
         }
     }
 }

@@ -1,4 +1,7 @@
 //! The state of a reader in one stream.
+//!
+//! A cursor has two independent states: its [`Phase`] in the stream, and the [`Presence`] of its source.
+//! `docs/design/streams.md` draws their transitions.
 
 use super::interruptions::{Interruption, Interruptions};
 use crate::common::Backoff;
@@ -27,14 +30,10 @@ pub(crate) struct Cursor {
     pub(super) last_gap: Option<Gap>,
     /// When the cursor last moved, or its source was given up.
     pub(super) active_at: Option<Time>,
-    /// When it last crossed a gap, and the highest end of its gaps.
-    pub(super) lost: Option<(Time, Position)>,
-    /// Whether events may be missing. Live events are ignored until the reader has caught up.
-    pub(super) needs_catch_up: bool,
+    pub(super) losses: Option<Losses>,
+    pub(super) phase: Phase,
     /// The number of the last fetch.
     pub(super) last_fetch: u64,
-    /// The response to that fetch, until it has ended or is known to be lost.
-    pub(super) incoming: Option<Incoming>,
     /// Responses to fetches with a lower number are ignored.
     pub(super) first_valid_fetch: u64,
     /// The delay before the next retry of a fetch.
@@ -42,28 +41,92 @@ pub(crate) struct Cursor {
     /// The bytes received since the last acknowledgement.
     pub(super) bytes: usize,
     pub(super) acked_at: Time,
-    /// The source's downtime for the following events, and the fetch whose response announced it.
-    pub(super) downtime: (Position, Duration),
-    /// A prompt from a lower incarnation than the known one, and when it first arrived.
-    pub(super) lower_prompt: Option<(Position, Time)>,
-    /// Whether the stream has been read to its end at least once, in this run or an earlier one.
-    pub(super) has_been_live: bool,
-    /// The position at which that has last happened in this run.
-    pub(super) caught_up_at: Option<Position>,
+    pub(super) downtime: Downtime,
+    pub(super) lower_prompt: Option<LowerPrompt>,
+    pub(super) completion: Completion,
     /// The first event that this run has passed to the plain subscriptions and the leaves.
     pub(super) first_passed: Option<Position>,
-    /// Whether the source has been reported as unreachable since it was last read to its end.
-    pub(super) is_given_up: bool,
-    /// The running time of that report, or of a later prompt.
-    pub(super) given_up_at: Time,
-    /// Whether the source's [absence](super::absence) has outlasted its timeout without being a gap.
-    pub(super) is_awaited: bool,
-    /// Whether the source is no longer expected to return.
-    pub(super) is_dismissed: bool,
-    /// Whether this run has learnt of the stream from the archive or the roster.
-    pub(super) is_second_hand: bool,
+    pub(super) presence: Presence,
+    /// Set if the source has been reported as unreachable since it was last read to its end: the running time of that
+    /// report, or of a later prompt.
+    pub(super) given_up_at: Option<Time>,
+    pub(super) discovery: Discovery,
     pub(super) ending: Option<Ending>,
     pub(super) interruptions: Interruptions,
+}
+
+/// How a cursor gets its next event.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Phase {
+    /// Events may be missing. The cursor fetches as soon as it has a prompt, a verdict and acknowledged filters.
+    #[default]
+    Behind,
+    /// The response to the last fetch has neither ended nor is known to be lost.
+    Fetching(Incoming),
+    /// The cursor has caught up, and accepts live events.
+    Live,
+}
+
+/// What a reader expects of a source's [absence](super::absence).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Presence {
+    /// The source is reachable, or is given up if it stays away beyond its timeout.
+    #[default]
+    Expected,
+    /// Its absence has outlasted that timeout, and the roster excuses it.
+    Awaited,
+    /// It is no longer expected to return.
+    Dismissed,
+}
+
+impl Presence {
+    /// The presence of a source that has not been heard from in this run.
+    pub(super) fn of_unheard(is_retired: bool) -> Presence {
+        if is_retired { Presence::Dismissed } else { Presence::Expected }
+    }
+}
+
+/// When a stream was last read to its end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Completion {
+    #[default]
+    Never,
+    /// The cursor has started at a position that an earlier run has stored.
+    EarlierRun,
+    /// In this run, at this position.
+    At(Position),
+}
+
+/// How this run has learnt of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Discovery {
+    /// From its source, or from what an earlier run has stored.
+    #[default]
+    Direct,
+    /// From the archive or the roster.
+    SecondHand,
+}
+
+/// The gaps that a cursor has crossed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Losses {
+    pub(super) last_at: Time,
+    /// The highest of their ends.
+    pub(super) until: Position,
+}
+
+/// The source's downtime for the following events of one response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Downtime {
+    pub(super) fetch_id: Position,
+    pub(super) length: Duration,
+}
+
+/// A prompt from a lower incarnation than the known one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LowerPrompt {
+    prompt: Position,
+    first_seen_at: Time,
 }
 
 /// The last run of a reliable stream that was read up to its goodbye.
@@ -79,15 +142,9 @@ pub(super) struct Ending {
 impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(crate) fn after(offset: Position) -> Cursor {
-        let (prompted_in, has_been_live) = (offset.incarnation, offset != Position::default());
-        let mut cursor = Cursor {
-            prompted_in,
-            offset,
-            needs_catch_up: true,
-            first_valid_fetch: 1,
-            has_been_live,
-            ..Cursor::default()
-        };
+        let completion = if offset == Position::default() { Completion::Never } else { Completion::EarlierRun };
+        let mut cursor =
+            Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() };
         cursor.interrupt(Time(0));
         cursor
     }
@@ -99,19 +156,45 @@ impl Cursor {
     /// Forgets the known prompt if a lower one has kept arriving for `timeout`. Such a prompt is not a
     /// delayed message: the source has lost its data directory's state and started with an earlier clock.
     pub(super) fn note_lower_prompt(&mut self, prompt: Position, now: Time, timeout: Duration) {
-        match self.lower_prompt.filter(|(known, _)| *known == prompt) {
-            Some((_, first)) if now.since(first) >= timeout => (self.prompt, self.verified_in) = Default::default(),
+        match self.lower_prompt.filter(|known| known.prompt == prompt) {
+            Some(known) if now.since(known.first_seen_at) >= timeout => {
+                (self.prompt, self.verified_in) = Default::default()
+            }
             Some(_) => {}
-            None => self.lower_prompt = Some((prompt, now)),
+            None => self.lower_prompt = Some(LowerPrompt { prompt, first_seen_at: now }),
         }
     }
 
     pub(crate) fn has_caught_up(&self) -> bool {
-        self.caught_up_at.is_some()
+        self.caught_up_at().is_some()
     }
 
     pub(crate) fn caught_up_at(&self) -> Option<Position> {
-        self.caught_up_at
+        match self.completion {
+            Completion::At(at) => Some(at),
+            Completion::Never | Completion::EarlierRun => None,
+        }
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        matches!(self.phase, Phase::Live)
+    }
+
+    /// The pending response, if there is one.
+    pub(super) fn incoming(&self) -> Option<Incoming> {
+        match self.phase {
+            Phase::Fetching(incoming) => Some(incoming),
+            Phase::Behind | Phase::Live => None,
+        }
+    }
+
+    /// Expects the source again if it has this presence, and returns whether it had.
+    pub(super) fn expect_if(&mut self, presence: Presence) -> bool {
+        let applies = self.presence == presence;
+        if applies {
+            self.presence = Presence::Expected;
+        }
+        applies
     }
 
     pub(crate) fn last_gap(&self) -> Option<Gap> {
@@ -119,7 +202,7 @@ impl Cursor {
     }
 
     pub(crate) fn is_given_up(&self) -> bool {
-        self.is_given_up
+        self.given_up_at.is_some()
     }
 
     /// Whether the last known run of a reliable stream is over, and its end has been accounted for.
@@ -128,12 +211,12 @@ impl Cursor {
     }
 
     pub(crate) fn is_awaited(&self) -> bool {
-        self.is_awaited
+        self.presence == Presence::Awaited
     }
 
     /// Whether an unreachable source is not expected to serve the events up to the cursor again.
     pub(crate) fn is_final(&self) -> bool {
-        self.is_dismissed || self.ending.is_some_and(|it| it.next == self.offset)
+        self.presence == Presence::Dismissed || self.ending.is_some_and(|it| it.next == self.offset)
     }
 
     /// The position after a run that has ended with a goodbye, if a leaf at `at` has missed none of it since `start`.
@@ -155,7 +238,7 @@ impl Cursor {
     /// back to an earlier incarnation does not know the prompt.
     pub(super) fn needs_fetch(&self, source: BrokerId, net: &Network) -> bool {
         let has_gone_back = || net.router.topology().incarnation(source).is_some_and(|it| it < self.prompt.incarnation);
-        self.needs_catch_up && self.prompt.number > 0 && self.proxy.is_some_and(|it| it != source || !has_gone_back())
+        !self.is_live() && self.prompt.number > 0 && self.proxy.is_some_and(|it| it != source || !has_gone_back())
     }
 
     /// Whether the source has yet to compare the trail with its log.
@@ -175,17 +258,17 @@ impl Cursor {
 
     /// Whether events or gaps may have been delivered since a time.
     pub(crate) fn is_active_since(&self, start: Time) -> bool {
-        self.active_at >= Some(start) || self.lost.is_some_and(|(at, _)| at >= start)
+        self.active_at >= Some(start) || self.lost_since(start).is_some()
     }
 
     /// The end of the gaps, if there has been one since a time.
     pub(crate) fn lost_since(&self, start: Time) -> Option<Position> {
-        self.lost.filter(|(at, _)| *at >= start).map(|(_, until)| until)
+        self.losses.filter(|it| it.last_at >= start).map(|it| it.until)
     }
 
     /// Whether the source is given up, and that or a delivery has happened since a time.
     pub(crate) fn is_given_up_since(&self, start: Time) -> bool {
-        self.is_given_up && self.is_active_since(start)
+        self.is_given_up() && self.is_active_since(start)
     }
 
     /// Whether a reliable run has ended with a goodbye, and may have had events since a time.
@@ -214,7 +297,7 @@ impl Cursor {
     }
 
     pub(crate) fn resync(&mut self) {
-        (self.needs_catch_up, self.incoming) = (true, None);
+        self.phase = Phase::Behind;
         self.first_valid_fetch = self.last_fetch + 1;
         self.retry = Backoff::INITIAL;
     }

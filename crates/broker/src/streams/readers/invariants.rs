@@ -10,15 +10,11 @@ impl Readers {
         for (&origin, cursor) in &self.cursors {
             let (source, stream) = origin;
             ensure!(
-                cursor.needs_catch_up || cursor.incoming.is_none(),
-                "the live cursor in {origin:?} has a pending fetch"
-            );
-            ensure!(
                 cursor.first_valid_fetch <= cursor.last_fetch + 1,
                 "the cursor in {origin:?} would ignore the response to its next fetch"
             );
             ensure!(
-                cursor.incoming.is_none() || cursor.first_valid_fetch <= cursor.last_fetch,
+                cursor.incoming().is_none() || cursor.first_valid_fetch <= cursor.last_fetch,
                 "the cursor in {origin:?} waits for a response that it would ignore"
             );
             if let Some(proxy) = cursor.proxy.filter(|proxy| *proxy != source) {

@@ -1,7 +1,7 @@
 //! The sources of durable events that this broker knows, and whether it can read them.
 
 use super::Readers;
-use super::cursor::Cursor;
+use super::cursor::{Cursor, Presence};
 use crate::context::Context;
 use crate::envelope::is_bookmark;
 use crate::envelope::{Origin, Stream};
@@ -66,10 +66,9 @@ impl Readers {
             let last_contact = || journal.ledger().sources.get(&source).is_some_and(|at| is_retired(*at, cx));
             return journal.roster_record(source).map_or_else(last_contact, |it| it.expected_for(cx).is_zero());
         };
-        let given_up_at = cursor.is_given_up.then_some(cursor.given_up_at);
-        let is_absent = cursor.is_given_up || cursor.prompt() == Position::default();
-        let last_contact = journal.ledger().sources.get(&source).copied().or(given_up_at);
-        cursor.is_dismissed || is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
+        let is_absent = cursor.is_given_up() || cursor.prompt() == Position::default();
+        let last_contact = journal.ledger().sources.get(&source).copied().or(cursor.given_up_at);
+        cursor.presence == Presence::Dismissed || is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
     }
 
     pub(crate) fn is_reachable(&self, source: BrokerId, sources: &Sources, net: &Network) -> bool {
@@ -93,7 +92,7 @@ impl Readers {
 
     /// Whether this broker has to fetch events of a stream before it gets new ones.
     pub(crate) fn is_behind(&self, origin: Origin, sources: &Sources, net: &Network) -> bool {
-        self.cursors.get(&origin).is_some_and(|cursor| cursor.needs_catch_up)
+        self.cursors.get(&origin).is_some_and(|cursor| !cursor.is_live())
             || sources.is_reader_behind(origin, net.cx.identity.id)
     }
 

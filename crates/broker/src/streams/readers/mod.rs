@@ -28,6 +28,7 @@ use crate::envelope::{Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::routing::ScopeView;
 use crate::{BrokerId, Position};
+use cursor::{Phase, Presence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -65,8 +66,8 @@ impl Readers {
     pub(super) fn restore_cursors(&mut self, journal: &Journal) {
         for (origin, offset) in &journal.ledger().offsets {
             self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
-            self.cursors
-                .insert(*origin, Cursor { is_dismissed: journal.is_retired(origin.0), ..Cursor::after(*offset) });
+            let presence = Presence::of_unheard(journal.is_retired(origin.0));
+            self.cursors.insert(*origin, Cursor { presence, ..Cursor::after(*offset) });
         }
     }
 
@@ -126,7 +127,7 @@ impl Readers {
 
     /// Checks with a fetch that a leaf's proxy is still in place, unless a fetch is pending anyway.
     pub(super) fn confirm_proxy(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        if self.cursors.get(&origin).is_some_and(|cursor| !cursor.needs_catch_up) {
+        if self.cursors.get(&origin).is_some_and(Cursor::is_live) {
             self.resync(origin, pacer, journal, net);
         }
     }
@@ -164,14 +165,14 @@ impl Readers {
         };
         let retry = net.retry_delay(proxy, cursor.retry.advance());
         net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
-        if cursor.incoming.is_some() && pacer.is_paced(proxy) {
+        if cursor.incoming().is_some() && pacer.is_paced(proxy) {
             let request = Request::Fetch(net.cx.own_position(cursor.last_fetch));
             return pacer.send_signal(proxy, origin, Signal::Query(request), net);
         } else if !journal.may_store(&net.cx) {
             // The response would be discarded.
             return;
         }
-        (cursor.last_fetch, cursor.incoming) = (cursor.last_fetch + 1, Some(Incoming::default()));
+        (cursor.last_fetch, cursor.phase) = (cursor.last_fetch + 1, Phase::Fetching(Incoming::default()));
         let (prompt, fetch_id, after) = (cursor.prompt, net.cx.own_position(cursor.last_fetch), cursor.offset);
         let stated = net.cx.stated_capabilities();
         pacer.send_message(proxy, origin, &StreamMessage::Fetch { prompt, fetch_id, after, since, stated }, net);
@@ -179,7 +180,7 @@ impl Readers {
 
     /// Handles the timeout of a fetch, which is postponed while its response progresses.
     pub(super) fn on_fetch_due(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        let incoming = self.cursors.get(&origin).and_then(|cursor| cursor.incoming);
+        let incoming = self.cursors.get(&origin).and_then(Cursor::incoming);
         match incoming.and_then(|incoming| incoming.progresses_until(self.proxy_or_source(origin), net)) {
             Some(until) => net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), Some(until)),
             None => self.fetch(origin, pacer, journal, net),
@@ -196,7 +197,7 @@ impl Readers {
         net: &mut Network,
     ) {
         let cursor = self.cursors.get(&origin);
-        if cursor.is_some_and(|cursor| cursor.incoming.is_some() && id == net.cx.own_position(cursor.last_fetch)) {
+        if cursor.is_some_and(|cursor| cursor.incoming().is_some() && id == net.cx.own_position(cursor.last_fetch)) {
             self.fetch_more(origin, pacer, journal, net);
         }
     }
@@ -204,7 +205,7 @@ impl Readers {
     /// Fetches the next part of a stream.
     fn fetch_more(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
         if let Some(cursor) = self.cursors.get_mut(&origin) {
-            (cursor.needs_catch_up, cursor.incoming) = (true, None);
+            cursor.phase = Phase::Behind;
             self.fetch(origin, pacer, journal, net);
         }
     }

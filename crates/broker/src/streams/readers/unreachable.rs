@@ -4,6 +4,7 @@
 //! end. It keeps its position: if the source returns, the events still arrive, once and in order.
 
 use super::Readers;
+use super::cursor::Discovery;
 use crate::context::Timer;
 use crate::envelope::{Origin, Stream};
 use crate::interest::Network;
@@ -69,13 +70,13 @@ impl Readers {
         let cursor = self.cursors.get_mut(&origin)?;
         let (prompt, offset) = (cursor.prompt(), cursor.offset());
         // Without a prompt, only the log knows the source: from before this broker's restart.
-        let is_from_log = prompt == Position::default() && !cursor.is_second_hand;
+        let is_from_log = prompt == Position::default() && cursor.discovery == Discovery::Direct;
         // The end of a reliable stream has been reported already.
         let has_ended = origin.1 == Stream::Reliable && cursor.has_ended();
-        if has_ended || std::mem::replace(&mut cursor.is_given_up, true) {
+        if has_ended || cursor.is_given_up() {
             return None;
         }
-        cursor.given_up_at = net.cx.uptime();
+        cursor.given_up_at = Some(net.cx.uptime());
         if !is_from_log {
             cursor.active_at = Some(net.cx.now);
         }
@@ -87,7 +88,7 @@ impl Readers {
 
     /// The cause of a replay's gap for an unreachable source.
     pub(crate) fn cause_of_absence(&self, source: BrokerId) -> Cause {
-        let is_given_up = self.cursors.get(&(source, Stream::Durable)).is_some_and(|cursor| cursor.is_given_up);
+        let is_given_up = self.cursors.get(&(source, Stream::Durable)).is_some_and(|cursor| cursor.is_given_up());
         if is_given_up { Cause::Outage(Stream::Durable) } else { Cause::Absence }
     }
 
@@ -105,7 +106,7 @@ impl Readers {
 
     /// Whether only the roster shows the end of a reliable stream. A restarted leaf before 0.1.3 sends no prompt for it.
     fn has_ended_silently(&self, origin: Origin, journal: &Journal, net: &Network) -> bool {
-        let cursor = self.cursors.get(&origin).filter(|it| origin.1 == Stream::Reliable && it.is_given_up);
+        let cursor = self.cursors.get(&origin).filter(|it| origin.1 == Stream::Reliable && it.is_given_up());
         cursor.zip(journal.roster_record(origin.0)).is_some_and(|(cursor, record)| {
             cursor.prompt.max(cursor.offset).incarnation < record.entry.incarnation
                 && record.known_for(&net.cx) >= net.cx.config.grace
@@ -127,7 +128,7 @@ impl Readers {
             // The end of a reliable stream has a gap of its own.
             Some(cursor) if stream == Stream::Reliable && cursor.has_ended() => true,
             Some(cursor) => {
-                !cursor.needs_catch_up
+                cursor.is_live()
                     && self.is_source_reachable(origin, sources, net)
                     && !sources.expects_delayed_events(origin, net.cx.now)
             }
