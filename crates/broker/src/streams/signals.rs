@@ -29,6 +29,20 @@ pub(super) fn size_of_part(part: &FetchResponse) -> u64 {
     if part.event.is_empty() { 0 } else { size_of_event(part.event.len()) }
 }
 
+/// How much further than necessary a request reaches back in time, because its receiver measures from its arrival.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Margin {
+    pub(super) sent_at: Time,
+    pub(super) length: Duration,
+}
+
+impl Margin {
+    /// The time that the first answer has taken, if the request may have arrived later than the margin allows.
+    pub(super) fn exceeded_by(self, now: Time) -> Option<Duration> {
+        Some(now.since(self.sent_at)).filter(|waited| *waited > self.length)
+    }
+}
+
 /// A requester's record of a response that has not ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Incoming {

@@ -16,11 +16,17 @@ use std::time::Duration;
 /// The position in another archive is stored at most this often.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The page that is arriving.
+#[derive(Debug, Default)]
+struct PartialPage {
+    round: Position,
+    bytes: Vec<u8>,
+}
+
 /// This hub's state as the follower of another.
 #[derive(Debug, Default)]
 pub(super) struct Following {
-    /// The round of the page that is arriving, and its bytes so far.
-    partial: (Position, Vec<u8>),
+    partial: PartialPage,
     pub(super) has_caught_up: bool,
     /// Whether the last page has left entries for another.
     pub(super) has_more: bool,
@@ -92,13 +98,13 @@ impl Archive {
             ArchiveMessage::Chunk { round, offset, is_last, bytes } => {
                 let partial = &mut hub.following.partial;
                 if offset == 0 {
-                    *partial = (round, Vec::new());
+                    *partial = PartialPage { round, bytes: Vec::new() };
                 }
-                if (partial.0, partial.1.len()) != (round, offset) || offset > content::MAX_CLAIM {
+                if (partial.round, partial.bytes.len()) != (round, offset) || offset > content::MAX_CLAIM {
                     return;
                 }
-                partial.1.extend_from_slice(&bytes);
-                let page = is_last.then(|| content::decode::<Page>(&std::mem::take(&mut partial.1))).flatten();
+                partial.bytes.extend_from_slice(&bytes);
+                let page = is_last.then(|| content::decode::<Page>(&std::mem::take(&mut partial.bytes))).flatten();
                 let Some(page) = page.filter(|it| it.after == position_in(from, journal) && is_same_run(it.run, run))
                 else {
                     return;

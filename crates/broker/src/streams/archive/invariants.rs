@@ -7,7 +7,7 @@ impl Archive {
     pub(crate) fn check_invariants(&self) -> Checked {
         ensure!(self.covered.is_disjoint(&self.direct), "a source is both covered and direct");
         let entries = self.tail.items.iter().chain(&self.unstored).map(|item| item.at);
-        ensure!([self.tail.after.0].into_iter().chain(entries).is_sorted(), "the archive's entries are out of order");
+        ensure!([self.tail.after].into_iter().chain(entries).is_sorted(), "the archive's entries are out of order");
         let bytes: usize = self.tail.items.iter().map(Item::bytes).sum();
         ensure!(self.tail.bytes == bytes, "the size of the archive's latest entries is miscounted");
         for Item { entry, .. } in &self.unstored {

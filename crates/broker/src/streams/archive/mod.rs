@@ -77,8 +77,10 @@ pub(crate) struct Item {
 /// The latest stored entries.
 #[derive(Debug, Default)]
 struct Tail {
-    /// The position of the entry before them, and a running time after which none is missing.
-    after: (Position, Time),
+    /// The position of the entry before them.
+    after: Position,
+    /// A running time after which none is missing.
+    complete_since: Time,
     items: VecDeque<Item>,
     bytes: usize,
 }
@@ -111,8 +113,8 @@ pub(crate) fn is_archiving(journal: &Journal, net: &Network) -> bool {
 impl Archive {
     /// The archive of a recovered log. It can be read even if it is never activated.
     pub(super) fn open(journal: &Journal, cx: &Context) -> Archive {
-        let after = (journal.archive().entries.last, cx.uptime());
-        Archive { tail: Tail { after, ..Tail::default() }, ..Archive::default() }
+        let (after, complete_since) = (journal.archive().entries.last, cx.uptime());
+        Archive { tail: Tail { after, complete_since, ..Tail::default() }, ..Archive::default() }
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -176,7 +178,7 @@ impl Archive {
 
     /// The position of the last stored entry.
     pub(super) fn last(&self) -> Position {
-        self.tail.items.back().map_or(self.tail.after.0, |item| item.at)
+        self.tail.items.back().map_or(self.tail.after, |item| item.at)
     }
 
     /// The position in a source's stream up to which readers can get it from the archive.
@@ -187,14 +189,14 @@ impl Archive {
     /// The entries after a position, if they are all in memory.
     pub(super) fn in_memory(&self, after: Position) -> Option<impl Iterator<Item = &Item>> {
         let items = &self.tail.items;
-        (self.tail.after.0 <= after).then(|| items.range(items.partition_point(|item| item.at <= after)..))
+        (self.tail.after <= after).then(|| items.range(items.partition_point(|item| item.at <= after)..))
     }
 
     /// The position before the entries that were stored since a running time, if that is known without a read.
     pub(super) fn position_at(&self, time: Time) -> Option<Position> {
-        let Tail { after: (after, since), items, .. } = &self.tail;
+        let Tail { after, complete_since, items, .. } = &self.tail;
         match items.partition_point(|item| item.stored < time) {
-            0 => (*since < time || *after == Position::default()).then_some(*after),
+            0 => (*complete_since < time || *after == Position::default()).then_some(*after),
             index => Some(items[index - 1].at),
         }
     }
@@ -246,7 +248,8 @@ impl Archive {
         tail.bytes += item.bytes();
         tail.items.push_back(item);
         while let Some(oldest) = tail.items.pop_front_if(|_| tail.bytes > MAX_TAIL_BYTES) {
-            (tail.bytes, tail.after) = (tail.bytes - oldest.bytes(), (oldest.at, oldest.stored));
+            tail.bytes -= oldest.bytes();
+            (tail.after, tail.complete_since) = (oldest.at, oldest.stored);
         }
     }
 }

@@ -25,12 +25,20 @@ pub(super) struct Follower {
     pub(super) idle_at: Option<Position>,
     /// Whether the last page has told it that it has everything.
     has_end: bool,
-    /// The pending read, with the page that it fills and the last entry at its start.
-    read: Option<(u64, Page, Position)>,
+    read: Option<PageRead>,
     /// A position in its current run, and the last entry of this archive that may have come from an earlier run.
     run: Position,
     copies_after: Position,
     retry: Backoff,
+}
+
+/// A pending read from the log, which fills a page.
+#[derive(Debug)]
+struct PageRead {
+    number: u64,
+    page: Page,
+    /// The last entry of the archive at its start.
+    last: Position,
 }
 
 impl Follower {
@@ -113,14 +121,18 @@ impl Archive {
         match items {
             Some(items) => self.send_page(id, Page { until: last, ..page }, items, pacer, journal, net),
             None => {
-                follower.read = Some((journal.start_read(After::Position(start), READ_BYTES, &mut net.cx), page, last))
+                let number = journal.start_read(After::Position(start), READ_BYTES, &mut net.cx);
+                follower.read = Some(PageRead { number, page, last })
             }
         }
     }
 
     /// The follower for which a read was started.
     pub(crate) fn follower_of_read(&self, read: u64) -> Option<BrokerId> {
-        self.hubs.iter().find(|(_, hub)| hub.follower.read.as_ref().is_some_and(|it| it.0 == read)).map(|(id, _)| *id)
+        self.hubs
+            .iter()
+            .find(|(_, hub)| hub.follower.read.as_ref().is_some_and(|it| it.number == read))
+            .map(|(id, _)| *id)
     }
 
     pub(crate) fn on_read_for_follower(
@@ -131,7 +143,10 @@ impl Archive {
         journal: &Journal,
         net: &mut Network,
     ) {
-        let Some((_, mut page, last)) = self.hubs.get_mut(&id).and_then(|hub| hub.follower.read.take()) else { return };
+        let Some(PageRead { mut page, last, .. }) = self.hubs.get_mut(&id).and_then(|hub| hub.follower.read.take())
+        else {
+            return;
+        };
         // After a failed read, the next prompt starts another.
         let Some(end) = found.end(last) else { return };
         let (start, index) = (std::mem::replace(&mut page.until, end.min(self.last())), journal.archive());

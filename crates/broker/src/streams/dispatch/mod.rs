@@ -56,7 +56,10 @@ macro_rules! outlets {
             journal: &mut $streams.journal,
             pacer: &mut $streams.pacer,
             requester: &mut $crate::streams::base::LocalFetcher {
-                fetcher: &mut $crate::streams::dispatch::Fetchers(&mut $streams.replays, &mut $streams.auditor),
+                fetcher: &mut $crate::streams::dispatch::Fetchers {
+                    replays: &mut $streams.replays,
+                    auditor: &mut $streams.auditor,
+                },
                 readers: &mut $streams.readers,
             },
         }
@@ -80,15 +83,18 @@ macro_rules! lower {
 use lower;
 
 /// Passes the response to a fetch with a filter to the owner that has sent the fetch.
-struct Fetchers<'a>(&'a mut Replays, &'a mut Auditor);
+struct Fetchers<'a> {
+    replays: &'a mut Replays,
+    auditor: &'a mut Auditor,
+}
 
 impl Fetcher for Fetchers<'_> {
     fn has_fetch(&self, number: u64) -> bool {
-        self.0.has_fetch(number) || self.1.has_fetch(number)
+        self.replays.has_fetch(number) || self.auditor.has_fetch(number)
     }
 
     fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
-        let Fetchers(replays, auditor) = self;
+        let Fetchers { replays, auditor } = self;
         match part.fetch_id.incarnation == net.cx.identity.incarnation && auditor.has_fetch(part.fetch_id.number) {
             true => auditor.on_response(part, base, net),
             false => replays.on_response(part, base, net),
@@ -225,7 +231,7 @@ impl Streams {
                 );
             }
             StreamMessage::ReplayResponse(part) => {
-                Fetchers(&mut self.replays, &mut self.auditor).on_response(part, base!(self), net)
+                Fetchers { replays: &mut self.replays, auditor: &mut self.auditor }.on_response(part, base!(self), net)
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {

@@ -29,6 +29,7 @@ use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
 use crate::streams::replay::{ACK_BATCH, ACK_BATCH_BYTES};
 use crate::streams::shared::{FOREVER, core_of, drop_starts};
+use crate::streams::signals::Margin;
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
@@ -70,8 +71,8 @@ pub(super) struct Feed {
     /// Its filters, if it is wide.
     wide_filters: Vec<Filter>,
     requested_at: Time,
-    /// The time at which its starts were sent and their margin, until its first message arrives.
-    margin: Option<(Time, Duration)>,
+    /// The margin of its starts, until its first message arrives.
+    margin: Option<Margin>,
     /// Whether its request waits until the path is known to support starts and brief requests.
     awaits_statement: bool,
     /// The earliest time of the next request for changed subscriptions.
@@ -250,7 +251,7 @@ impl LeafStreams {
             return drop_starts(request);
         }
         let margin = self.transit_margin(net);
-        self.feed.margin = Some((net.cx.now, margin));
+        self.feed.margin = Some(Margin { sent_at: net.cx.now, length: margin });
         for start in &mut request.starts {
             start.age += margin;
         }
@@ -283,8 +284,8 @@ impl LeafStreams {
             FeedOrder::Stale
         } else if number != self.feed.received + 1 {
             FeedOrder::Broken
-        } else if let Some((sent_at, _)) = self.feed.margin.take().filter(|(at, margin)| cx.now.since(*at) > *margin) {
-            self.measured_margin = 2 * cx.now.since(sent_at);
+        } else if let Some(waited) = self.feed.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
+            self.measured_margin = 2 * waited;
             FeedOrder::Broken
         } else {
             self.feed.received = number;

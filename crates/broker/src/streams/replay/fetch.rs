@@ -11,7 +11,7 @@ use crate::streams::base::{Base, Fetcher};
 use crate::streams::gaps::Cause;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
-use crate::streams::signals::Incoming;
+use crate::streams::signals::{Incoming, Margin};
 use crate::streams::sources::Response;
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
@@ -122,8 +122,9 @@ impl Replays {
         (progress.fetch_id, progress.downtime) = (Some(number), Duration::ZERO);
         self.fetches.insert(number, (key.clone(), source));
         let retry = net.retry_delay(proxy, progress.retry.advance());
-        let margin = progress.margin.1.max(net.retry_delay(source, MIN_TRANSIT_MARGIN));
-        (progress.incoming, progress.margin) = (Some(Incoming::default()), (net.cx.now, margin));
+        let margin = progress.margin.length.max(net.retry_delay(source, MIN_TRANSIT_MARGIN));
+        (progress.incoming, progress.margin) =
+            (Some(Incoming::default()), Margin { sent_at: net.cx.now, length: margin });
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
@@ -227,7 +228,7 @@ impl Replays {
             if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
                 (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
                 // The barrier has measured the round trip to the leaf, which only its proxy knows otherwise.
-                progress.margin.1 = (2 * net.cx.now.since(progress.margin.0)).min(MAX_MEASURED_MARGIN);
+                progress.margin.length = (2 * net.cx.now.since(progress.margin.sent_at)).min(MAX_MEASURED_MARGIN);
                 self.close_fetch(number, &mut net.cx);
                 self.fetch_for_replay(&key, source, base, net);
             } else {
@@ -236,11 +237,10 @@ impl Replays {
             return;
         }
         let Some(incoming) = &mut progress.incoming else { return };
-        let (sent_at, margin) = progress.margin;
-        let waited = net.cx.now.since(sent_at);
-        if has_margin && progress.offset == Position::default() && incoming.heard_at.is_none() && waited > margin {
+        let begins_by_time = has_margin && progress.offset == Position::default() && incoming.heard_at.is_none();
+        if let Some(waited) = progress.margin.exceeded_by(net.cx.now).filter(|_| begins_by_time) {
             // The fetch may have arrived so late that the response begins after the start of the window.
-            progress.margin.1 = 2 * waited;
+            progress.margin.length = 2 * waited;
             return self.repeat_fetch(number, base, net);
         }
         incoming.note(&part, net.cx.now);

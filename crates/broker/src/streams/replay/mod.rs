@@ -42,7 +42,7 @@ use super::base::Base;
 use super::gaps::{Audience, Cause, report};
 use super::pacing::{Flow, Outgoing};
 use super::shared::{event_id, gap_of};
-use super::signals::Incoming;
+use super::signals::{Incoming, Margin};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
@@ -221,8 +221,8 @@ struct Progress {
     fetch_id: Option<u64>,
     /// The response to that fetch, until it has ended.
     incoming: Option<Incoming>,
-    /// The time of that fetch, and how much further than the window it reaches back to cover its transit.
-    margin: (Time, Duration),
+    /// The margin of that fetch beyond the window.
+    margin: Margin,
     retry: Backoff,
     is_live: bool,
     /// This broker's cursor in the stream at the end of the last response.

@@ -37,16 +37,22 @@ struct Neighbour {
     statements: u32,
     /// The brokers whose entries it may lack, apart from those in flight.
     unsent: BTreeSet<BrokerId>,
-    /// The number and the brokers of the unacknowledged batch.
-    in_flight: (u64, Vec<BrokerId>),
+    /// The unacknowledged batch.
+    in_flight: Batch,
     retry: Backoff,
     retry_at: Time,
+}
+
+#[derive(Debug, Default)]
+struct Batch {
+    number: u64,
+    brokers: Vec<BrokerId>,
 }
 
 impl Neighbour {
     fn has_work(&self) -> bool {
         (self.has_roster || self.statements < MAX_STATEMENTS)
-            && !(self.unsent.is_empty() && self.in_flight.1.is_empty())
+            && !(self.unsent.is_empty() && self.in_flight.brokers.is_empty())
     }
 
     fn schedule(&self, id: BrokerId, cx: &mut Context) {
@@ -97,7 +103,7 @@ impl Exchange {
     }
 
     pub(super) fn on_ack(&mut self, from: BrokerId, batch: u64, cx: &mut Context) {
-        let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.0 == batch) else { return };
+        let Some(neighbour) = self.neighbours.get_mut(&from).filter(|it| it.in_flight.number == batch) else { return };
         *neighbour =
             Neighbour { has_roster: true, unsent: std::mem::take(&mut neighbour.unsent), ..Default::default() };
         cx.timers.set(Timer::SendRoster(from), None);
@@ -111,13 +117,13 @@ impl Exchange {
         }
         let Some(neighbour) = self.neighbours.get_mut(&to).filter(|it| it.has_work()) else { return };
         if neighbour.has_roster {
-            if neighbour.in_flight.1.is_empty() {
+            if neighbour.in_flight.brokers.is_empty() {
                 self.last_batch += 1;
                 let next = std::iter::from_fn(|| neighbour.unsent.pop_first()).take(BATCH_SIZE);
-                neighbour.in_flight = (self.last_batch, next.collect());
+                neighbour.in_flight = Batch { number: self.last_batch, brokers: next.collect() };
             }
-            let entries = current_entries(&neighbour.in_flight.1, journal, net);
-            send(to, RosterMessage::Entries { batch: neighbour.in_flight.0, entries }, pacer, net);
+            let entries = current_entries(&neighbour.in_flight.brokers, journal, net);
+            send(to, RosterMessage::Entries { batch: neighbour.in_flight.number, entries }, pacer, net);
         } else {
             neighbour.statements += 1;
             state_to_peer(to, pacer, net);

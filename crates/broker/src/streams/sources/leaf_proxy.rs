@@ -15,7 +15,7 @@
 
 use super::Sources;
 use super::outlets::Outlets;
-use super::source::{ReaderState, Source};
+use super::source::{AnnouncedDelay, Moment, ReaderState, Source};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
 use crate::envelope::{Origin, Stream, StreamMessage};
@@ -38,7 +38,7 @@ impl Sources {
     ) {
         self.end_leaf_fetches(origin, outlets, net);
         self.remove_readers_of(origin);
-        let head = (head, net.cx.uptime());
+        let head = Moment { at: head, time: net.cx.uptime() };
         self.streams[origin] = Source::of_leaf(prompt, head);
         self.prompt_for(origin, net.cx.identity.id, outlets.pacer, net);
         self.prompt_all(origin, outlets.pacer, net);
@@ -137,7 +137,7 @@ impl Sources {
 
     /// Records the delay that a leaf has announced for its events up to a position.
     pub(crate) fn on_leaf_delay(&mut self, origin: Origin, upto: Position, delay: Duration) {
-        self.streams[origin].delay = (upto, delay);
+        self.streams[origin].delay = AnnouncedDelay { upto, length: delay };
     }
 
     /// The time for which an event that has just been pushed has waited at its leaf.

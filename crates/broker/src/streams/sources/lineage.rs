@@ -16,6 +16,7 @@
 
 use super::Sources;
 use super::outlets::Outlets;
+use super::source::Moment;
 use crate::capabilities::Capability;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage, Verdict, Witness};
 use crate::interest::Network;
@@ -85,7 +86,7 @@ impl Sources {
         }
         let head = self.streams[own].head();
         self.streams[own].evict_up_to(at);
-        self.streams[own].evicted = Some((at, net.cx.uptime()));
+        self.streams[own].evicted = Some(Moment { at, time: net.cx.uptime() });
         self.make_readers_fetch(own, net);
         if net.interest.uplink.is_some() {
             self.send_stream_upstream(Stream::Durable, outlets, net);

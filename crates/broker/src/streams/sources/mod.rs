@@ -38,7 +38,7 @@ use enroute_filter::Event;
 use leaf_fetch::LeafFetches;
 use lower_readers::LowerReaders;
 use smallvec::SmallVec;
-use source::{Reader, ReaderState, Retained, StreamTable};
+use source::{Backlog, Moment, Reader, ReaderState, Retained, StreamTable};
 use std::collections::{BTreeMap, VecDeque};
 use unconfirmed::Unconfirmed;
 use upstream::Upstream;
@@ -82,7 +82,7 @@ impl Sources {
     /// Whether a stream has no events besides those in memory here.
     pub(super) fn has_whole_stream(&self, origin: Origin) -> bool {
         let source = &self.streams[origin];
-        !source.is_partial && source.evicted.is_some_and(|(evicted, _)| evicted.number == 0)
+        !source.is_partial && source.evicted.is_some_and(|evicted| evicted.at.number == 0)
     }
 
     /// Whether this broker serves a stream, and its leaf withholds none of its new events.
@@ -110,7 +110,7 @@ impl Sources {
     /// Continues this broker's durable stream after a position up to which its events are in the log.
     pub(super) fn resume_after(&mut self, stored: Position, cx: &Context) {
         let (own, running) = (cx.own_stream(Stream::Durable), cx.uptime());
-        self.streams[own].evicted = Some((stored, running));
+        self.streams[own].evicted = Some(Moment { at: stored, time: running });
     }
 
     /// Offers this broker's durable stream even if the log has no event of it, so that its readers get a gap.
@@ -145,9 +145,9 @@ impl Sources {
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
         let upto = upto.min(source.head());
         if net.interest.uplink.is_some() {
-            let (needed, expires) = source.backlog;
+            let Backlog { after: needed, expires_at } = source.backlog;
             let is_responding = pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.is_busy());
-            return source.sent_up < upto || (needed < upto && (net.cx.now < expires || is_responding));
+            return source.sent_up < upto || (needed < upto && (net.cx.now < expires_at || is_responding));
         }
         source.readers.values().any(|reader| reader.is_due() && reader.acked < upto)
     }
@@ -198,7 +198,7 @@ impl Sources {
     fn begin_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
         let own = net.cx.own_stream(stream);
         let beginning = net.cx.own_position(0);
-        self.streams[own].evicted = Some((beginning, net.cx.uptime()));
+        self.streams[own].evicted = Some(Moment { at: beginning, time: net.cx.uptime() });
         if stream == Stream::Reliable {
             self.unconfirmed.start = beginning;
         }
@@ -245,7 +245,7 @@ impl Sources {
             if reader.state == ReaderState::Live {
                 let previous = reader.sent;
                 reader.sent(id.into(), event.as_bytes().len(), net.cx.now);
-                if reader.unacked_bytes.iter().sum::<usize>() > MAX_UNACKNOWLEDGED_BYTES {
+                if reader.unacked.bytes() > MAX_UNACKNOWLEDGED_BYTES {
                     reader.fall_behind();
                 }
                 let message = StreamMessage::Live { previous, event: event.as_bytes().clone() };

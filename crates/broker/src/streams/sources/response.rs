@@ -7,7 +7,7 @@
 use super::Sources;
 use super::outlets::Outlets;
 use super::positions::Probe;
-use super::source::{ReaderState, Retained};
+use super::source::{Moment, ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
@@ -253,7 +253,7 @@ impl Sources {
         }
         let begin = since.map(|since| Time(net.cx.uptime().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
         let source = &self.streams[response.origin];
-        let (evicted, evicted_at) = source.evicted.unwrap_or_default();
+        let Moment { at: evicted, time: evicted_at } = source.evicted.unwrap_or_default();
         let is_evicted = match begin {
             Some(begin) => evicted.number > 0 && evicted_at >= begin,
             None => response.at < evicted,
@@ -417,8 +417,7 @@ impl Sources {
     /// Whether all later events of a response are in memory.
     pub(super) fn continues_in_memory(&self, response: &Response) -> bool {
         let source = &self.streams[response.origin];
-        source.evicted.is_none_or(|(evicted, _)| response.at >= evicted)
-            && (!source.is_partial || response.has_leaf_head)
+        source.evicted.is_none_or(|evicted| response.at >= evicted.at) && (!source.is_partial || response.has_leaf_head)
     }
 
     /// Sends the matching events in memory after the position of a response.

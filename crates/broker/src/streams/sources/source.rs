@@ -25,6 +25,41 @@ pub(super) struct Retained {
     pub(super) event: Event,
 }
 
+/// A position in a stream, with the time at which the stream was there.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Moment {
+    pub(super) at: Position,
+    pub(super) time: Time,
+}
+
+/// The time for which the events up to a position have waited at their leaf broker.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct AnnouncedDelay {
+    pub(super) upto: Position,
+    pub(super) length: Duration,
+}
+
+/// The assumption of a leaf broker that readers still need its events after a position.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    pub(super) after: Position,
+    pub(super) expires_at: Time,
+}
+
+/// The bytes that a reader may not have acknowledged.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Unacknowledged {
+    mark: Position,
+    up_to_mark: usize,
+    after_mark: usize,
+}
+
+impl Unacknowledged {
+    pub(super) fn bytes(&self) -> usize {
+        self.up_to_mark + self.after_mark
+    }
+}
+
 /// The state of a reader, as its source sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ReaderState {
@@ -51,9 +86,7 @@ pub(super) struct Reader {
     /// The acknowledged position when the last reminder was due.
     pub(super) reminded: Position,
     pub(super) retry: Backoff,
-    /// The possibly unacknowledged bytes that were sent up to `mark`, and those sent after it.
-    pub(super) unacked_bytes: [usize; 2],
-    pub(super) mark: Position,
+    pub(super) unacked: Unacknowledged,
 }
 
 impl Reader {
@@ -71,24 +104,23 @@ impl Reader {
 
     pub(super) fn sent(&mut self, at: Position, bytes: usize, now: Time) {
         (self.sent, self.sent_at) = (at, now);
-        self.unacked_bytes[1] += bytes;
+        self.unacked.after_mark += bytes;
     }
 
     /// Records a response of this size that ended at a position.
     pub(super) fn note_response(&mut self, at: Position, bytes: usize, state: ReaderState, now: Time) {
         self.state = state;
-        (self.unacked_bytes, self.mark) = ([0, 0], at);
+        self.unacked = Unacknowledged { mark: at, ..Unacknowledged::default() };
         self.sent(at, bytes, now);
     }
 
     pub(super) fn acknowledge(&mut self, upto: Position) {
         self.acked = self.acked.max(upto.min(self.sent));
-        if self.acked >= self.mark {
-            self.unacked_bytes = [self.unacked_bytes[1], 0];
-            self.mark = self.sent;
+        if self.acked >= self.unacked.mark {
+            self.unacked = Unacknowledged { mark: self.sent, up_to_mark: self.unacked.after_mark, after_mark: 0 };
         }
         if self.acked == self.sent {
-            self.unacked_bytes = [0, 0];
+            (self.unacked.up_to_mark, self.unacked.after_mark) = (0, 0);
         }
     }
 }
@@ -100,7 +132,7 @@ pub(super) struct Source {
     pub(super) bytes: usize,
     /// The position and time of the last event evicted from memory, or the start of the stream. `None` if the stream
     /// has not begun.
-    pub(super) evicted: Option<(Position, Time)>,
+    pub(super) evicted: Option<Moment>,
     pub(super) readers: BTreeMap<BrokerId, Reader>,
     /// The leaf broker's incarnation, if this broker is its proxy.
     pub(super) leaf_incarnation: Option<u64>,
@@ -119,10 +151,10 @@ pub(super) struct Source {
     pub(super) sent_up: Position,
     /// At a leaf broker: the events after `sent_up` that have been evicted from memory.
     pub(super) evicted_unsent: u64,
-    /// The delay that a leaf broker has announced for its events up to a position.
-    pub(super) delay: (Position, Duration),
-    /// At a leaf broker: the lowest position that readers have recently needed, and when that assumption expires.
-    pub(super) backlog: (Position, Time),
+    /// The delay that a leaf broker has announced.
+    pub(super) delay: AnnouncedDelay,
+    /// At a leaf broker: the lowest position that readers have recently needed.
+    pub(super) backlog: Backlog,
     /// Every live reader has been sent its events, or an empty message, up to this position.
     pub(super) announced: Position,
     /// All reachable readers have acknowledged their events up to here, or are no longer waited for.
@@ -131,14 +163,14 @@ pub(super) struct Source {
 
 impl Source {
     /// A proxy's copy of a leaf broker's stream, which has events up to `head`.
-    pub(super) fn of_leaf(prompt: Position, head: (Position, Time)) -> Source {
+    pub(super) fn of_leaf(prompt: Position, head: Moment) -> Source {
         let Position { incarnation, number } = prompt;
         let is_partial = Pushes::of(prompt) == Pushes::Wanted;
         Source {
             evicted: Some(head),
             leaf_incarnation: Some(incarnation),
             is_partial,
-            pushed_after: Some(head.0),
+            pushed_after: Some(head.at),
             prompted: number,
             ..Source::default()
         }
@@ -148,7 +180,7 @@ impl Source {
     pub(super) fn miss(&mut self, upto: Position, now: Time) {
         self.events.clear();
         self.pushed_after = Some(upto);
-        (self.bytes, self.evicted) = (0, Some((upto, now)));
+        (self.bytes, self.evicted) = (0, Some(Moment { at: upto, time: now }));
         for reader in self.readers.values_mut() {
             reader.fall_behind();
         }
@@ -165,7 +197,7 @@ impl Source {
     }
 
     pub(super) fn head(&self) -> Position {
-        self.events.back().map(|kept| kept.at).or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
+        self.events.back().map(|kept| kept.at).or(self.evicted.map(|it| it.at)).unwrap_or_default()
     }
 
     /// The index of the first event that has not been sent upstream.
@@ -187,13 +219,13 @@ impl Source {
         });
         let first = self.events.len() - latest.count();
         let before = first.checked_sub(1).map(|before| self.events[before].at);
-        before.or(self.evicted.map(|(at, _)| at)).unwrap_or_default()
+        before.or(self.evicted.map(|it| it.at)).unwrap_or_default()
     }
 
     /// Records at a leaf broker that some reader needs the events after a position.
     pub(super) fn note_backlog(&mut self, after: Position, now: Time) {
-        if after <= self.backlog.0 || self.backlog.1 <= now {
-            self.backlog = (after, now + BACKLOG_TIMEOUT);
+        if after <= self.backlog.after || self.backlog.expires_at <= now {
+            self.backlog = Backlog { after, expires_at: now + BACKLOG_TIMEOUT };
         }
     }
 
@@ -204,11 +236,11 @@ impl Source {
 
     /// Whether the leaf broker is pushing events that have waited there.
     pub(super) fn expects_delayed_events(&self, now: Time) -> bool {
-        self.delay.0 > self.head() && now.since(self.heard_at) < DELAYED_EVENT_TIMEOUT
+        self.delay.upto > self.head() && now.since(self.heard_at) < DELAYED_EVENT_TIMEOUT
     }
 
     pub(super) fn delay_of(&self, at: Position) -> Duration {
-        if at <= self.delay.0 { self.delay.1 } else { Duration::ZERO }
+        if at <= self.delay.upto { self.delay.length } else { Duration::ZERO }
     }
 
     /// Removes the events up to a position from memory, so that readers before it are served from the log.
@@ -216,15 +248,15 @@ impl Source {
         while self.events.front().is_some_and(|kept| kept.at <= end) {
             self.evict_oldest();
         }
-        if let Some((evicted, _)) = &mut self.evicted {
-            *evicted = end.max(*evicted);
+        if let Some(evicted) = &mut self.evicted {
+            evicted.at = end.max(evicted.at);
         }
     }
 
     /// Whether a reader's position in a leaf's stream is known to be valid. Otherwise only the leaf can tell.
     pub(super) fn knows_position(&self, at: Position, stream: Stream) -> bool {
         let is_known = || {
-            self.evicted.is_some_and(|(evicted, _)| evicted == at)
+            self.evicted.is_some_and(|evicted| evicted.at == at)
                 || self.events.binary_search_by_key(&at, |kept| kept.at).is_ok()
         };
         Some(at.incarnation) <= self.leaf_incarnation && (stream == Stream::Reliable || is_known())
@@ -234,7 +266,7 @@ impl Source {
         if let Some(kept) = self.events.pop_front() {
             self.bytes -= kept.event.as_bytes().len();
             self.evicted_unsent += u64::from(kept.at > self.sent_up);
-            self.evicted = Some((kept.at, kept.published));
+            self.evicted = Some(Moment { at: kept.at, time: kept.published });
         }
     }
 }

@@ -7,7 +7,7 @@
 
 use super::Sources;
 use super::response::Response;
-use super::source::{ReaderState, Source};
+use super::source::{Moment, ReaderState, Source};
 use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -40,7 +40,7 @@ impl Sources {
         self.unconfirmed.lost = Some((incarnation, end));
         let scope = journal.run_scope(end).filter(|_| net.cx.config_ext.run.is_some_and(|run| !run.is_restored));
         self.run_scopes.set(net.cx.own_stream(Stream::Reliable), scope.map(Into::into), &net.cx);
-        self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some((end, net.cx.uptime()));
+        self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some(Moment { at: end, time: net.cx.uptime() });
     }
 
     /// Moves a response to the start of this run's reliable stream, if its reader has accounted for all earlier runs
@@ -110,7 +110,7 @@ impl Sources {
 }
 
 fn last_published(source: &Source) -> Option<Time> {
-    source.events.back().map(|it| it.published).or(source.evicted.map(|(_, time)| time))
+    source.events.back().map(|it| it.published).or(source.evicted.map(|it| it.time))
 }
 
 /// The core brokers that the log knows. A start in a partition never learns their link states.

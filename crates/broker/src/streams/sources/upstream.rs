@@ -9,7 +9,7 @@ use super::Sources;
 use super::lower_readers::LowerReaders;
 use super::outlets::Outlets;
 use super::response::Response;
-use super::source::Retained;
+use super::source::{AnnouncedDelay, Moment, Retained};
 use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
@@ -46,9 +46,9 @@ pub(super) struct Upstream {
     /// The head of the stream in its offer. The proxy gets the later events without asking.
     offered: Option<Position>,
     /// The last position that the proxy has been sent, and the time.
-    pushed: (Position, Time),
-    /// The delay that has been announced for the events up to a position.
-    delay: (Position, Duration),
+    pushed: Moment,
+    /// The delay that has been announced.
+    delay: AnnouncedDelay,
     /// Set while the proxy has asked to hold back new events: the time at which that ends if no response is being sent.
     held_until: Option<Time>,
     barriers: Vec<WaitingBarrier>,
@@ -209,7 +209,7 @@ impl Sources {
         (source.sent_up, source.evicted_unsent) = (head, 0);
         let is_first = !self.upstreams.iter().any(Upstream::is_offered);
         let upstream = &mut self.upstreams[stream as usize];
-        (upstream.offered, upstream.pushed) = (Some(head), (head, net.cx.now));
+        (upstream.offered, upstream.pushed) = (Some(head), Moment { at: head, time: net.cx.now });
         let is_parent = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.parent() == Some(core));
         if is_first && net.interest.has_path_to_core() && (!is_parent || net.parent_supports(Capability::Signals)) {
             pacer.assume(core, net.cx.now + ECHO_TIMEOUT + 3 * net.uplink_round_trip());
@@ -238,11 +238,11 @@ impl Sources {
             return false;
         }
         let (source, upstream) = (&mut self.streams[own], &mut self.upstreams[stream as usize]);
-        let (evicted, _) = source.evicted.unwrap_or_default();
+        let evicted = source.evicted.unwrap_or_default().at;
         if source.sent_up < evicted {
             // The proxy sees that events are missing, and its readers fetch them.
             source.note_backlog(source.sent_up, net.cx.now);
-            (source.sent_up, upstream.pushed.0, source.evicted_unsent) = (evicted, evicted, 0);
+            (source.sent_up, upstream.pushed.at, source.evicted_unsent) = (evicted, evicted, 0);
         }
         let index = source.first_unsent();
         let Some(Retained { at, event, .. }) = source.events.get(index).cloned() else {
@@ -254,7 +254,7 @@ impl Sources {
             net.interest.send_event_up(net.cx.own_id(at), MAX_UPSTREAM_HOPS, &event, &mut net.cx);
         } else if is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, &self.lower_readers, net) {
             net.cx.counters.quenched += 1;
-            if net.cx.now.since(upstream.pushed.1) >= POSITION_INTERVAL {
+            if net.cx.now.since(upstream.pushed.time) >= POSITION_INTERVAL {
                 self.push_position(stream, pacer, net);
             }
         } else {
@@ -265,7 +265,8 @@ impl Sources {
     }
 
     pub(super) fn push(&mut self, stream: Stream, at: Position, event: Bytes, pacer: &mut Pacer, net: &mut Network) {
-        let (previous, _) = std::mem::replace(&mut self.upstreams[stream as usize].pushed, (at, net.cx.now));
+        let previous =
+            std::mem::replace(&mut self.upstreams[stream as usize].pushed, Moment { at, time: net.cx.now }).at;
         send_pushed(stream, net.cx.own_id(at), &StreamMessage::Live { previous, event }, pacer, net);
     }
 
@@ -279,7 +280,7 @@ impl Sources {
     /// Moves the readers past the skipped events up to a position, so that deleting those causes no gap.
     pub(crate) fn report_skipped_events(&mut self, upto: Position, pacer: &mut Pacer, net: &mut Network) {
         let (upstream, own) = (&self.upstreams[Stream::Durable as usize], net.cx.own_stream(Stream::Durable));
-        if upstream.is_offered() && upstream.pushed.0 < upto.min(self.streams[own].sent_up) {
+        if upstream.is_offered() && upstream.pushed.at < upto.min(self.streams[own].sent_up) {
             self.push_position(Stream::Durable, pacer, net);
         }
     }
@@ -289,7 +290,8 @@ impl Sources {
     fn announce_delay(&mut self, stream: Stream, index: usize, pacer: &mut Pacer, net: &mut Network) {
         let (events, running) = (&self.streams[net.cx.own_stream(stream)].events, net.cx.uptime());
         let waited = |kept: &Retained| Duration::from_secs(running.since(kept.published).as_secs());
-        let (kept, (upto, announced)) = (&events[index], self.upstreams[stream as usize].delay);
+        let (kept, AnnouncedDelay { upto, length: announced }) =
+            (&events[index], self.upstreams[stream as usize].delay);
         let delay = waited(kept);
         if delay.is_zero() {
             return;
@@ -300,7 +302,7 @@ impl Sources {
         }
         let last = &events[events.partition_point(|it| waited(it) + tolerance >= delay).max(index + 1) - 1];
         let (at, delay) = (last.at, waited(last));
-        self.upstreams[stream as usize].delay = (at, delay);
+        self.upstreams[stream as usize].delay = AnnouncedDelay { upto: at, length: delay };
         let part = FetchResponse { at, ..FetchResponse::of_downtime(Position::default(), delay) };
         send_pushed(stream, net.cx.next_control_id(), &StreamMessage::FetchResponse(part), pacer, net);
     }
