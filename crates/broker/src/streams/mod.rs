@@ -67,6 +67,7 @@ mod gaps;
 mod invariants;
 mod journal;
 mod leaf;
+mod numbered;
 mod pacing;
 mod readers;
 mod replay;

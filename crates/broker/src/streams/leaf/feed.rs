@@ -25,9 +25,9 @@ use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream
 use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::numbered::NumberedReceiver;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
-use crate::streams::replay::{ACK_BATCH, ACK_BATCH_BYTES};
 use crate::streams::shared::{FOREVER, core_of, drop_starts};
 use crate::streams::signals::Margin;
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
@@ -59,13 +59,7 @@ pub(super) struct Feed {
     number: u64,
     /// Whether its request was brief.
     is_brief: bool,
-    /// The number of messages received in it.
-    received: u64,
-    acknowledged: u64,
-    /// The size of the events since that acknowledgement.
-    bytes: usize,
-    /// The source's downtime for the following events.
-    downtime: Duration,
+    messages: NumberedReceiver,
     /// Whether it has brought the backlogs of all reachable sources.
     is_caught_up: bool,
     /// Its filters, if it is wide.
@@ -113,8 +107,7 @@ fn advance(id: EventId, readers: &mut Readers, journal: &mut Journal, cx: &mut C
 impl LeafStreams {
     pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
         let feed = &self.feed;
-        ensure!(feed.acknowledged <= feed.received, "the feed has acknowledged a future message");
-        ensure!(!feed.awaits_statement || feed.received == 0, "the feed has messages before its request");
+        ensure!(!feed.awaits_statement || !self.has_feed_begun(), "the feed has messages before its request");
         ensure!(
             !feed.awaits_statement || net.cx.timers.is_running(Timer::RequestFeed),
             "the request for the feed waits without a timeout"
@@ -129,7 +122,7 @@ impl LeafStreams {
 
     /// The id of the feed, and the number of messages that it has brought.
     pub(crate) fn feed_progress(&self, cx: &Context) -> (Position, u64) {
-        (self.feed(cx), self.feed.received)
+        (self.feed(cx), self.feed.messages.received())
     }
 
     /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
@@ -141,7 +134,7 @@ impl LeafStreams {
     }
 
     pub(crate) fn has_feed_begun(&self) -> bool {
-        self.feed.received > 0
+        self.feed.messages.received() > 0
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
@@ -282,13 +275,13 @@ impl LeafStreams {
     pub(crate) fn accept_in_feed(&mut self, feed: Position, number: u64, cx: &Context) -> FeedOrder {
         if feed != self.feed(cx) {
             FeedOrder::Stale
-        } else if number != self.feed.received + 1 {
+        } else if !self.feed.messages.is_next(number) {
             FeedOrder::Broken
         } else if let Some(waited) = self.feed.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
             self.measured_margin = 2 * waited;
             FeedOrder::Broken
         } else {
-            self.feed.received = number;
+            self.feed.messages.accept();
             FeedOrder::Next
         }
     }
@@ -320,7 +313,7 @@ impl LeafStreams {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> bool {
-        self.feed.bytes += item.bytes();
+        self.feed.messages.note(item);
         match *item {
             FeedItem::Event { id, .. } | FeedItem::Position(id) => {
                 self.dispensable.remove(&id.origin);
@@ -330,16 +323,15 @@ impl LeafStreams {
                 self.dispensable.insert(id.origin);
                 return advance(id, readers, journal, cx);
             }
-            FeedItem::Downtime { downtime, .. } => self.feed.downtime = downtime,
             FeedItem::CaughtUp => self.on_feed_caught_up(readers, journal, cx),
-            FeedItem::Required(_) | FeedItem::Gap(_) | FeedItem::Unreachable(_) => {}
+            FeedItem::Downtime { .. } | FeedItem::Required(_) | FeedItem::Gap(_) | FeedItem::Unreachable(_) => {}
         }
         false
     }
 
     /// The age of an event of the feed, including its source's downtime.
     pub(crate) fn total_age(&self, running: Duration) -> Duration {
-        running.saturating_add(self.feed.downtime)
+        self.feed.messages.age(running).total()
     }
 
     fn on_feed_caught_up(&mut self, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) {
@@ -355,10 +347,10 @@ impl LeafStreams {
 
     /// Lets the proxy send more, if the disk keeps up and a batch is complete.
     pub(crate) fn acknowledge_feed(&mut self, journal: &Journal, net: &mut Network) {
-        let Feed { received, acknowledged, bytes, .. } = self.feed;
-        if (received >= acknowledged + ACK_BATCH || bytes >= ACK_BATCH_BYTES) && !journal.is_disk_behind(&net.cx) {
-            (self.feed.acknowledged, self.feed.bytes) = (received, 0);
-            let upto = Position { number: received, ..self.feed(&net.cx) };
+        if !journal.is_disk_behind(&net.cx)
+            && let Some(number) = self.feed.messages.take_ack()
+        {
+            let upto = Position { number, ..self.feed(&net.cx) };
             net.interest
                 .send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
         }

@@ -15,11 +15,6 @@ use crate::{BrokerId, EventId, LinkId, Position};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The messages of a feed or relay are acknowledged in batches of this number or this size. The window of a replay
-/// holds 16 batches.
-pub(crate) const ACK_BATCH: u64 = 256;
-pub(crate) const ACK_BATCH_BYTES: usize = 1 << 20;
-
 /// The key of a leaf's feed among the replays.
 fn feed_key(leaf: BrokerId) -> Key {
     (Namespace::of_leaf(leaf), "".into())

@@ -40,7 +40,6 @@ impl Replays {
         }
         if let Some(relay) = &replay.relay {
             ensure!(self.relays.keys.get(&relay.number) == Some(key), "the relay of {key:?} has not been requested");
-            ensure!(relay.acknowledged <= relay.received, "the relay of {key:?} has acknowledged a future message");
         }
         Ok(())
     }

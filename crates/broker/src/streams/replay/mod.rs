@@ -31,7 +31,6 @@ mod status;
 mod tests;
 
 pub(crate) use archived::Finding;
-pub(crate) use feed::{ACK_BATCH, ACK_BATCH_BYTES};
 pub(crate) use key::{Key, Namespace};
 pub(crate) use options::{AsksLeaves, ReplayOptions, ReplayRequest, Selection};
 pub(crate) use relay::{Relay, RelayState, Relayed};

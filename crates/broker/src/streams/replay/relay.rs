@@ -8,7 +8,6 @@
 //! are then delivered **early**, as they pass, and a later relay skips them. Those from the core wait for that relay,
 //! unless the path cannot relay at all.
 
-use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
 use super::{AsksLeaves, Key, Reach, Replays};
 use crate::capabilities::Capability;
 use crate::context::Context;
@@ -18,6 +17,7 @@ use crate::envelope::{
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::numbered::NumberedReceiver;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
@@ -54,14 +54,9 @@ pub(crate) struct Relay {
     margin: Duration,
     /// The number of the current request, or 0 before the first.
     pub(super) number: u64,
-    pub(super) received: u64,
-    pub(super) acknowledged: u64,
-    /// The size of the events since that acknowledgement.
-    bytes: usize,
+    messages: NumberedReceiver,
     /// The time of the last request, message or acknowledgement.
     active_at: Time,
-    /// The source's downtime for the following events.
-    downtime: Duration,
     /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
     offset: BTreeMap<BrokerId, Position>,
@@ -248,7 +243,7 @@ impl Replays {
     /// The id of a replay's relay, and the number of messages that it has brought.
     pub(crate) fn relay_progress(&self, key: &Key, cx: &Context) -> Option<(Position, u64)> {
         let relay = self.replays.get(key)?.relay.as_ref()?;
-        Some((cx.own_position(relay.number), relay.received))
+        Some((cx.own_position(relay.number), relay.messages.received()))
     }
 
     /// Requests all relays again, because the path has changed.
@@ -280,7 +275,7 @@ impl Replays {
         let previous = std::mem::replace(&mut relay.number, number);
         (relay.state, relay.requested_at, relay.active_at) = (RelayState::Requested, net.cx.now, net.cx.now);
         (relay.answered, relay.reported) = Default::default();
-        (relay.received, relay.acknowledged, relay.bytes, relay.downtime) = (0, 0, 0, Duration::ZERO);
+        relay.messages = NumberedReceiver::default();
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
         let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter, starts: Vec::new() };
@@ -318,7 +313,7 @@ impl Replays {
             return;
         };
         let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
-        if number != relay.received + 1 {
+        if !relay.messages.is_next(number) {
             return self.request_relay(&key, net);
         }
         if number == 1 && window < FOREVER && now.since(relay.requested_at) > relay.margin {
@@ -326,7 +321,8 @@ impl Replays {
             relay.margin = 2 * now.since(relay.requested_at);
             return self.request_relay(&key, net);
         }
-        (relay.received, relay.active_at) = (number, now);
+        relay.messages.accept();
+        relay.active_at = now;
         if relay.state != RelayState::CaughtUp {
             relay.state = RelayState::Running;
         }
@@ -346,10 +342,10 @@ impl Replays {
     /// Handles the next item of a relay, whose replay has a time window of this length.
     fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, net: &mut Network) {
         let Some(relay) = self.relay(key) else { return };
-        relay.bytes += item.bytes();
+        relay.messages.note(&item);
         match item {
             FeedItem::Event { id, age, event } => {
-                let age = Age { running: age, downtime: relay.downtime };
+                let age = relay.messages.age(age);
                 if relay.advance(id, age.total() <= window)
                     && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
                     && self.replays.get(key).is_some_and(|replay| replay.accepts(&event))
@@ -358,7 +354,7 @@ impl Replays {
                 }
             }
             FeedItem::Position(id) => _ = relay.advance(id, false),
-            FeedItem::Downtime { downtime, .. } => relay.downtime = downtime,
+            FeedItem::Downtime { .. } => {}
             // A hub of an earlier release takes a bookmark for a source.
             FeedItem::Unreachable(source) if is_bookmark(relay.position(source)) => {}
             FeedItem::Unreachable(source) => {
@@ -382,10 +378,9 @@ impl Replays {
     pub(super) fn acknowledge_relay(&mut self, key: &Key, net: &mut Network) {
         let replay = self.replays.get_mut(key).filter(|replay| replay.window.has_room());
         let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
-        if relay.received >= relay.acknowledged + ACK_BATCH || relay.bytes >= ACK_BATCH_BYTES {
-            (relay.acknowledged, relay.bytes, relay.active_at) = (relay.received, 0, net.cx.now);
-            let (feed, number) = (relay.number, relay.received);
-            let ack = StreamMessage::RelayAck { feed: net.cx.own_position(feed), number };
+        if let Some(number) = relay.messages.take_ack() {
+            relay.active_at = net.cx.now;
+            let ack = StreamMessage::RelayAck { feed: net.cx.own_position(relay.number), number };
             net.interest.send_stream_message_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
         }
         if relay.is_behind() {
@@ -408,7 +403,7 @@ impl Replays {
     /// Handles the answer that there is no such relay. A parent answers in place of a broker that is too old to relay.
     pub(crate) fn on_relay_ended(&mut self, from: BrokerId, feed: Position, net: &mut Network) {
         let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
-        if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.received == 0) {
+        if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.messages.received() == 0) {
             let state = if from == core_of(net) { RelayState::Refused } else { RelayState::Unsupported };
             self.give_up_relay(&key, state, net);
         } else {
