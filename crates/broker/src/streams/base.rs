@@ -4,8 +4,11 @@ use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::sources::{LocalRequester, Outlets, Response, Sources};
-use crate::envelope::{FetchResponse, Origin, Request};
+use crate::Position;
+use crate::envelope::{FetchResponse, Origin, Request, StreamMessage};
 use crate::interest::Network;
+use enroute_filter::Filter;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The owners that replays and audits borrow.
@@ -31,6 +34,16 @@ macro_rules! base {
     };
 }
 pub(super) use base;
+
+/// The fetch of a replay or an audit.
+pub(crate) struct FilteredFetch {
+    pub(crate) origin: Origin,
+    pub(crate) number: u64,
+    pub(crate) after: Position,
+    /// How far it reaches back if it has no position.
+    pub(crate) since: Duration,
+    pub(crate) filter: Arc<Filter>,
+}
 
 /// An owner that sends fetches with a filter.
 pub(crate) trait Fetcher {
@@ -64,20 +77,21 @@ impl<F: Fetcher> LocalRequester for LocalFetcher<'_, F> {
 }
 
 impl Base<'_> {
-    /// Begins the response to a fetch from a stream that this broker serves itself.
-    pub(crate) fn respond_to(
-        &mut self,
-        fetcher: &mut impl Fetcher,
-        response: Response,
-        since: Duration,
-        net: &mut Network,
-    ) {
+    /// Sends a fetch with a filter to the broker that serves its stream. If that is this broker, the response begins now.
+    pub(crate) fn send_fetch(&mut self, fetcher: &mut impl Fetcher, fetch: FilteredFetch, net: &mut Network) {
+        let FilteredFetch { origin, number, after, since, filter } = fetch;
         let Base { journal, pacer, sources, readers } = self;
-        let requester = &mut LocalFetcher { fetcher, readers };
-        sources.begin_response(response, since, &mut Outlets { journal, pacer, requester }, net);
+        let (proxy, fetch_id) = (readers.proxy_or_source(origin), net.cx.own_position(number));
+        if proxy == net.cx.identity.id {
+            let response = Response::new(proxy, origin, fetch_id, Some(filter), after);
+            let requester = &mut LocalFetcher { fetcher, readers };
+            sources.begin_response(response, since, &mut Outlets { journal, pacer, requester }, net);
+        } else {
+            pacer.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net);
+        }
     }
 
-    /// Whether such a fetch is still being answered.
+    /// Whether this broker is still answering such a fetch of its own.
     pub(crate) fn is_responding_to(
         &mut self,
         fetcher: &mut impl Fetcher,

@@ -20,6 +20,14 @@ const CREDIT_STEP: u64 = MAX_RESPONSE_SIZE / 4;
 /// A response that has begun is queried after at least this long without a message.
 pub(super) const RESPONSE_SILENCE: Duration = Duration::from_secs(2);
 
+/// The least [`Margin`] of a request on a fast path.
+pub(super) const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+
+/// The margin for the next request to a broker. `measured` follows from the last request that has exceeded its margin.
+pub(super) fn transit_margin(measured: Duration, to: BrokerId, net: &Network) -> Duration {
+    measured.max(net.retry_delay(to, MIN_TRANSIT_MARGIN))
+}
+
 /// The credit that an event needs. The minimum limits a response to 4,096 events.
 pub(super) fn size_of_event(bytes: usize) -> u64 {
     bytes.max(256) as u64

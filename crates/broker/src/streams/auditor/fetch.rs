@@ -4,14 +4,13 @@ use super::narrow::Narrow;
 use super::{Audit, Auditor, ENDLESS, MAX_AWAITED_AGE, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream};
 use crate::interest::Network;
-use crate::streams::base::{Base, Fetcher};
+use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::{Cursor, Readers};
 use crate::streams::shared::{before, gap_of};
-use crate::streams::signals::RESPONSE_SILENCE;
-use crate::streams::sources::Response;
+use crate::streams::signals::{RESPONSE_SILENCE, transit_margin};
 use crate::{Position, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -21,8 +20,6 @@ use std::time::Duration;
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A source that can be queried gets this much more time, because its response may only wait behind others.
 const CONGESTION_TIME: Duration = Duration::from_secs(1_800);
-/// A fetch reaches back at least this much further than its audit.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 /// A source can publish into a dead link for this long before its readers notice the interruption.
 const DETECTION_MARGIN: Duration = Duration::from_secs(300);
 
@@ -150,18 +147,13 @@ impl Auditor {
     pub(super) fn send_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
         let Some(fetch) = self.check_audit_fetch(number, base, net) else { return };
         let AuditFetch { origin, ref audit, scanned: after, lead, .. } = fetch;
-        let (proxy, fetch_id) = (base.readers.proxy_or_source(origin), net.cx.own_position(number));
         // The source measures from the arrival of the fetch. The events that the margin adds are skipped by their age.
-        let margin = fetch.margin.max(net.retry_delay(origin.0, MIN_TRANSIT_MARGIN));
+        let margin = transit_margin(fetch.margin, origin.0, net);
         let sent_at = (after == Position::default() && origin.0 != net.cx.identity.id).then_some(net.cx.now);
         self.fetches.entry(number).and_modify(|it| (it.margin, it.sent_at) = (margin, sent_at));
         let (since, filter) =
             (audit.age(&net.cx) + lead.unwrap_or_default() + margin, fetch.filter().requested.clone());
-        if proxy == net.cx.identity.id {
-            base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net);
-        } else {
-            base.pacer.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net);
-        }
+        base.send_fetch(self, FilteredFetch { origin, number, after, since, filter }, net);
     }
 
     /// Handles a message of the response to an audit's fetch.

@@ -19,15 +19,13 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, core_of, event_id};
+use crate::streams::signals::transit_margin;
 use crate::streams::sources::Sources;
 use crate::subscribers::Passage;
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// An audit reaches back at least this much further than the oldest subscription.
-pub(super) const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 
 /// The audits of this leaf broker.
 #[derive(Debug, Default)]
@@ -80,7 +78,7 @@ impl Audits {
     }
 
     pub(super) fn margin(&self, net: &Network) -> Duration {
-        self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN))
+        transit_margin(self.measured_margin, core_of(net), net)
     }
 
     fn begin_path(&mut self) {

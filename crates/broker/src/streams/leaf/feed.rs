@@ -29,7 +29,7 @@ use crate::streams::numbered::NumberedReceiver;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
 use crate::streams::shared::{FOREVER, core_of, drop_starts};
-use crate::streams::signals::Margin;
+use crate::streams::signals::{Margin, transit_margin};
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
@@ -47,8 +47,6 @@ const MAX_NARROW_CONJUNCTIONS: usize = 256;
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
 /// A path that has stated no capabilities after this long, or three round trips, is taken to have none.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A request and its starts reach back at least this much further, because the proxy measures from their arrival.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 /// The wall clock measures a downtime, and may have been corrected by this much meanwhile.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
@@ -235,7 +233,7 @@ impl LeafStreams {
     }
 
     fn transit_margin(&self, net: &Network) -> Duration {
-        self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN))
+        transit_margin(self.measured_margin, core_of(net), net)
     }
 
     /// Adds the margin to the starts of this leaf's request, or removes them if the path does not support them.

@@ -7,7 +7,6 @@
 //!    continues in a **narrow** form, which skips such events.
 
 use super::LeafStreams;
-use super::audit::MIN_TRANSIT_MARGIN;
 use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
@@ -16,6 +15,7 @@ use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Signa
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
+use crate::streams::signals::MIN_TRANSIT_MARGIN;
 use crate::subscribers::Clients;
 use crate::{EventId, Gap, Position, Time};
 use enroute_filter::Filter;

@@ -5,20 +5,17 @@ use super::{Barrier, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage, barrier};
+use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, Request, Signal, Stream, barrier};
 use crate::interest::Network;
-use crate::streams::base::{Base, Fetcher};
+use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::gaps::Cause;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
-use crate::streams::signals::{Incoming, Margin};
-use crate::streams::sources::Response;
+use crate::streams::signals::{Incoming, Margin, transit_margin};
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
 
-/// A fetch reaches back at least this much further than the window, because the source measures from its arrival.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
 /// A feed does not measure the transit of its fetches, so they reach back this much further than its starts.
 pub(super) const START_MARGIN: Duration = Duration::from_secs(60);
@@ -122,7 +119,7 @@ impl Replays {
         (progress.fetch_id, progress.downtime) = (Some(number), Duration::ZERO);
         self.fetches.insert(number, (key.clone(), source));
         let retry = net.retry_delay(proxy, progress.retry.advance());
-        let margin = progress.margin.length.max(net.retry_delay(source, MIN_TRANSIT_MARGIN));
+        let margin = transit_margin(progress.margin.length, source, net);
         (progress.incoming, progress.margin) =
             (Some(Incoming::default()), Margin { sent_at: net.cx.now, length: margin });
         progress.barrier = match progress.barrier {
@@ -137,16 +134,7 @@ impl Replays {
         let since = if source == net.cx.identity.id { window } else { window + margin };
         let start = replay.starts.earliest(|filter| !base.sources.cannot_match(origin, filter, net));
         let since = since.min(start + net.cx.now.since(replay.created) + margin + START_MARGIN);
-        let fetch_id = net.cx.own_position(number);
-        match proxy == net.cx.identity.id {
-            true => base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net),
-            false => base.pacer.send_message(
-                proxy,
-                origin,
-                &StreamMessage::ReplayFetch { fetch_id, after, since, filter },
-                net,
-            ),
-        }
+        base.send_fetch(self, FilteredFetch { origin, number, after, since, filter }, net);
     }
 
     /// Handles the timeout of a fetch. It is repeated only if its response cannot be on its way.
