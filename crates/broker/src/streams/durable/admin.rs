@@ -2,6 +2,7 @@
 
 use super::compat::only_guards_unseen;
 use super::inspect::{Caller, Located};
+use super::producers::producer_info;
 use super::subscriptions::{check_readable, check_room_for};
 use super::{Durables, Lower};
 use crate::interest::Network;
@@ -73,11 +74,16 @@ impl Durables {
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
             }
             CommandExt::ClaimProducer { name, token } => {
-                self.claim_fenced((client, request), &name, token, lower, net)?
+                let granted = self.producers.claim_fenced(client, &name, token, lower.journal, &mut net.cx)?;
+                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::ProducerClaim(granted)), lower, net);
             }
-            CommandExt::DescribeProducer { name } => self.describe_producer(client, request, &name, lower, net)?,
+            CommandExt::DescribeProducer { name } => {
+                lower.journal.check_log()?;
+                let info = producer_info(&name, lower.journal.ledger());
+                self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Producer(info)), lower, net);
+            }
             CommandExt::DeleteProducer { name } => {
-                self.delete_producer(client, request, name, lower.journal, &mut net.cx)?
+                self.producers.delete(client, request, name, lower.journal, &mut net.cx)?
             }
             CommandExt::PublishOnce(keyed) => self.publish_once((client, request), keyed, lower, local, net)?,
             CommandExt::LocateDurable { name } => {
@@ -92,7 +98,7 @@ impl Durables {
                 net.cx.reply_ext(client, request, ReplyExt::Age(age, has_earlier_runs));
             }
             CommandExt::AllowSequenceGaps => {
-                self.clients.entry(client).or_default().allows_sequence_gaps = true;
+                self.producers.allow_sequence_gaps(client);
                 net.cx.reply(client, request, Reply::Stored);
             }
             _ => return Err(unsupported()),

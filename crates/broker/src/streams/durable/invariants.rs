@@ -1,4 +1,4 @@
-//! The invariants of the consumers and backfills.
+//! The invariants of the consumers, backfills and producers.
 
 use super::Durables;
 use crate::streams::invariants::{Checked, ensure};
@@ -21,6 +21,6 @@ impl Durables {
                 "a restart would not resume the backfill of {name}"
             );
         }
-        Ok(())
+        self.producers.check_invariants()
     }
 }

@@ -21,6 +21,7 @@ mod lookup;
 mod losses;
 mod memory;
 mod producers;
+mod publish;
 mod read_ahead;
 mod redelivery;
 mod retained;
@@ -58,7 +59,8 @@ use consumer::ConsumerSet;
 use counting::Counting;
 use enroute_filter::{Event, Filter};
 use lookup::Lookups;
-use producers::acknowledge_duplicate;
+use producers::Producers;
+use publish::acknowledge_duplicate;
 use redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use retained::RetainedStore;
 use retention::Retention;
@@ -109,11 +111,8 @@ pub(crate) struct Durables {
     pub(crate) sessions: SessionStore,
     adoptions: Adoptions,
     pub(crate) retained: RetainedStore,
-    /// The client that currently holds each producer id.
-    producers: BTreeMap<Arc<str>, ClientId>,
-    /// The number of fencing tokens that this process has issued.
-    issued_tokens: u64,
-    /// The producer id and subscriptions of each client that uses the log.
+    producers: Producers,
+    /// The clients that use the log.
     clients: BTreeMap<ClientId, ClientState>,
 }
 
@@ -139,10 +138,6 @@ impl Lower<'_> {
 /// A client's use of the log.
 #[derive(Debug, Default)]
 struct ClientState {
-    producer_id: Option<Arc<str>>,
-    /// Its claim on that id.
-    claim: super::journal::Claim,
-    allows_sequence_gaps: bool,
     /// If it is a stored table: its subscription, and the parts of its next block.
     state: Option<(Arc<str>, Vec<u8>)>,
     /// The durable subscriptions that it consumes, or consumed until another client took over.

@@ -1,24 +1,62 @@
-//! Durable publishing: an event is stored first and then sent. A publisher with a producer id numbers its events, so
-//! that a retry after a missing receipt creates no duplicate.
+//! Producer ids. A publisher with one numbers its events, so that a retry after a missing receipt creates no duplicate.
 //!
 //! 1. Each claim on a producer id gets a higher fencing token than all earlier ones, and replaces them.
 //! 2. A client that reconnects presents its token, and is refused if the id has a later claim.
 //! 3. The log has the latest claim on each id that has events, so rule 2 also holds after a restart or a failover.
 
-use super::{Durables, Lower};
 use crate::context::Context;
-use crate::envelope::max_event_bytes;
-use crate::interest::Network;
-use crate::recipients::Recipients;
-use crate::streams::journal::{Claim, Claimant, Journal, KeyRecord, Ledger, LogRecord, OnCommit, ProducerRecord};
-use crate::{ClientId, EventId, KeyedEvent, Position, Problem, ProducerClaim, ProducerInfo};
-use crate::{Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
-use enroute_filter::Event;
+use crate::streams::invariants::{Checked, ensure};
+use crate::streams::journal::{Claim, Claimant, Journal, Ledger, LogRecord, OnCommit, ProducerRecord};
+use crate::{ClientId, Position, Problem, ProducerClaim, ProducerInfo, Refusal, RejectionKind, Reply, RequestId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The most producer ids at one broker.
 const MAX_PRODUCERS: usize = 65_536;
-const MAX_KEY_BYTES: usize = 255;
+
+/// The claims of the connected clients. The ledger has the sequence numbers.
+#[derive(Debug, Default)]
+pub(super) struct Producers {
+    /// The client that currently holds each producer id.
+    holders: BTreeMap<Arc<str>, ClientId>,
+    /// The last claim of each client, even if another client has taken that id over.
+    claims: BTreeMap<ClientId, (Arc<str>, Claim)>,
+    /// The clients whose sequence numbers may have holes.
+    skipping: BTreeSet<ClientId>,
+    /// The number of fencing tokens that this process has issued.
+    issued_tokens: u64,
+}
+
+/// The place of an event in the sequence of its producer.
+pub(super) enum Sequence {
+    Next(Numbered),
+    /// The log has an event with this number.
+    Duplicate,
+    /// The log lacks an earlier number.
+    Skips(Refusal),
+}
+
+/// An event that continues the sequence of its producer.
+pub(super) struct Numbered {
+    pub(super) name: Arc<str>,
+    pub(super) number: u64,
+    claim: Claim,
+    is_first: bool,
+}
+
+impl Numbered {
+    /// Stores the digest of the producer's events so far, at growing intervals, so that a later run detects a different
+    /// input early.
+    pub(super) fn store_prefix(self, journal: &mut Journal, cx: &mut Context) {
+        let Numbered { name, number, claim, is_first } = self;
+        if is_first || number.is_power_of_two() {
+            let mut prefixes = journal.ledger().producer_record(&name).unwrap_or_default().prefixes;
+            prefixes.retain(|(earlier, _)| *earlier < number);
+            prefixes.extend(journal.ledger().digests.get(&name).map(|digest| (number, *digest)));
+            journal.store_producer(&name, &ProducerRecord { claim, prefixes }, cx);
+        }
+    }
+}
 
 /// Reports that four fifths of the producer ids are in use. They never expire, so only an operator can make room.
 pub(super) fn producer_problem(ledger: &Ledger) -> Option<Problem> {
@@ -32,9 +70,25 @@ pub(super) fn producer_problem(ledger: &Ledger) -> Option<Problem> {
     })
 }
 
-impl Durables {
+pub(super) fn producer_info(name: &str, ledger: &Ledger) -> Option<ProducerInfo> {
+    let mut info = ProducerInfo::default();
+    (info.last, info.digest) = (*ledger.publishers.get(name)?, ledger.digests.get(name).copied());
+    Some(info)
+}
+
+impl Producers {
+    pub(super) fn check_invariants(&self) -> Checked {
+        for (name, holder) in &self.holders {
+            ensure!(
+                self.claims.get(holder).is_some_and(|(claimed, _)| claimed == name),
+                "the holder of the producer id {name} has not claimed it"
+            );
+        }
+        Ok(())
+    }
+
     /// Frees a producer id. A client that still publishes under it is refused from then on.
-    pub(super) fn delete_producer(
+    pub(super) fn delete(
         &mut self,
         client: ClientId,
         request: RequestId,
@@ -46,34 +100,43 @@ impl Durables {
         if !journal.ledger().publishers.contains_key(&name) {
             return Err(RejectionKind::InvalidArgument.refusal(format_args!("this broker has no producer '{name}'")));
         }
-        if self.producers.get(&name) != Some(&client) {
-            self.producers.remove(&name);
+        if self.holders.get(&name) != Some(&client) {
+            self.holders.remove(&name);
         }
         journal.append(&LogRecord::ProducerDeleted { name }, None, OnCommit::Reply(client, request, Reply::Stored), cx);
         Ok(())
     }
 
+    pub(super) fn allow_sequence_gaps(&mut self, client: ClientId) {
+        self.skipping.insert(client);
+    }
+
+    pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
+        self.release(client);
+        self.claims.remove(&client);
+        self.skipping.remove(&client);
+    }
+
     /// The producer id that a client holds, with its claim.
-    fn producer_id_of(&self, client: ClientId) -> Result<(Arc<str>, Claim), Refusal> {
-        let claimed = self.clients.get(&client).and_then(|user| Some((user.producer_id.clone()?, user.claim)));
-        let (name, claim) = claimed.unwrap_or_default();
-        match self.producers.get(&name) {
+    fn held_by(&self, client: ClientId) -> Result<(Arc<str>, Claim), Refusal> {
+        let (name, claim) = self.claims.get(&client).cloned().unwrap_or_default();
+        match self.holders.get(&name) {
             Some(holder) if *holder == client => Ok((name, claim)),
             // The client that took the id over may have disconnected since.
             _ => Err(Refusal::TakenOver { name }),
         }
     }
 
-    fn release_producer(&mut self, client: ClientId) {
-        if let Ok((name, _)) = self.producer_id_of(client) {
-            self.producers.remove(&name);
+    fn release(&mut self, client: ClientId) {
+        if let Ok((name, _)) = self.held_by(client) {
+            self.holders.remove(&name);
         }
     }
 
     /// The claim of the connected holder, or else the stored one.
     fn latest_claim(&self, name: &str, ledger: &Ledger) -> Option<Claim> {
-        let holder = self.producers.get(name).and_then(|holder| self.clients.get(holder));
-        holder.map(|user| user.claim).or_else(|| Some(ledger.producer_record(name)?.claim))
+        let held = self.holders.get(name).and_then(|holder| self.claims.get(holder));
+        held.map(|(_, claim)| *claim).or_else(|| Some(ledger.producer_record(name)?.claim))
     }
 
     fn issue_token(&mut self, cx: &Context) -> Position {
@@ -81,58 +144,52 @@ impl Durables {
         Position { incarnation: cx.identity.incarnation, number: self.issued_tokens }
     }
 
-    /// Gives a producer id to a client that knows no tokens.
-    pub(crate) fn on_claim_producer(
+    /// Gives a producer id to a client that knows no tokens, and returns its last sequence number.
+    pub(super) fn claim_unfenced(
         &mut self,
         client: ClientId,
-        request: RequestId,
-        name: Arc<str>,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) {
-        let last = lower.journal.ledger().publishers.get(&name).copied().unwrap_or(0);
-        let latest = self.latest_claim(&name, lower.journal.ledger());
+        name: &Arc<str>,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Result<u64, Refusal> {
+        let last = journal.ledger().publishers.get(name).copied().unwrap_or(0);
+        let latest = self.latest_claim(name, journal.ledger());
         let (token, foreign_upto) = match latest.map(|claim| (claim.token, claim.claimant)) {
-            Some((_, Claimant::Fenced)) => (self.issue_token(&net.cx), last),
+            Some((_, Claimant::Fenced)) => (self.issue_token(cx), last),
             // No client knows that token, so it can stay, which saves a commit.
             Some((token, Claimant::Unfenced { foreign_upto })) => (token, foreign_upto.min(last)),
-            None => (self.issue_token(&net.cx), 0),
+            None => (self.issue_token(cx), 0),
         };
         let claim = Claim { token, claimant: Claimant::Unfenced { foreign_upto } };
-        match self.grant_producer(client, &name, claim, lower.journal, &mut net.cx) {
-            // The publisher resumes after the last sequence number, so that number must be stored first.
-            Ok(_) => self.when_stored(OnCommit::Reply(client, request, Reply::Publisher { last }), lower, net),
-            Err(refusal) => net.cx.refuse(client, request, refusal),
-        }
+        self.grant(client, name, claim, journal, cx).map(|_| last)
     }
 
     /// Restores the claim that has a token, or makes a new one.
     pub(super) fn claim_fenced(
         &mut self,
-        (client, request): (ClientId, RequestId),
+        client: ClientId,
         name: &Arc<str>,
         token: Option<Position>,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) -> Result<(), Refusal> {
-        let latest = self.latest_claim(name, lower.journal.ledger());
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Result<Box<ProducerClaim>, Refusal> {
+        let latest = self.latest_claim(name, journal.ledger());
         if token.zip(latest).is_some_and(|(token, latest)| token < latest.token) {
             // The client's next events are meant for this id, and must not count under its previous one.
-            self.release_producer(client);
+            self.release(client);
             return Err(Refusal::TakenOver { name: name.clone() });
         }
-        let token = token.unwrap_or_else(|| self.issue_token(&net.cx));
+        let token = token.unwrap_or_else(|| self.issue_token(cx));
         let claim = Claim { token, claimant: Claimant::Fenced };
-        let record = self.grant_producer(client, name, claim, lower.journal, &mut net.cx)?;
+        let record = self.grant(client, name, claim, journal, cx)?;
         let mut granted = Box::<ProducerClaim>::default();
         (granted.token, granted.prefixes) = (Some(token), record.prefixes);
-        granted.stored = producer_info(name, lower.journal.ledger()).unwrap_or_default();
-        self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::ProducerClaim(granted)), lower, net);
-        Ok(())
+        granted.stored = producer_info(name, journal.ledger()).unwrap_or_default();
+        Ok(granted)
     }
 
     /// Gives a producer id to a client in place of its previous id, and takes it from its previous holder.
-    fn grant_producer(
+    fn grant(
         &mut self,
         client: ClientId,
         name: &Arc<str>,
@@ -146,150 +203,38 @@ impl Durables {
             let what = "producer ids of this broker (`enroute producer delete` frees one)".into();
             return Err(Refusal::Limit { what, limit: MAX_PRODUCERS as u64 });
         }
-        self.release_producer(client);
-        let user = self.clients.entry(client).or_default();
-        (user.producer_id, user.claim) = (Some(name.clone()), claim);
-        self.producers.insert(name.clone(), client);
+        self.release(client);
+        self.claims.insert(client, (name.clone(), claim));
+        self.holders.insert(name.clone(), client);
         let record = ProducerRecord { claim, ..journal.ledger().producer_record(name).unwrap_or_default() };
         journal.store_producer(name, &record, cx);
         Ok(record)
     }
 
-    pub(super) fn describe_producer(
+    /// Compares the number of a client's event with those that the log has of its producer id.
+    pub(super) fn check_sequence(
         &mut self,
         client: ClientId,
-        request: RequestId,
-        name: &str,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) -> Result<(), Refusal> {
-        lower.journal.check_log()?;
-        let info = producer_info(name, lower.journal.ledger());
-        self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Producer(info)), lower, net);
-        Ok(())
-    }
-
-    /// Appends a durable event, which is sent when it is stored. An event whose sequence number the broker already has
-    /// is not stored again.
-    pub(crate) fn publish_durably(
-        &mut self,
-        client: ClientId,
-        request: RequestId,
-        number: Option<u64>,
-        event: &Event,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) -> Result<(), Refusal> {
-        lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
-        if event.as_bytes().len() > max_event_bytes() {
-            return Err(Refusal::Limit { what: "bytes of a durable event".into(), limit: max_event_bytes() as u64 });
-        }
-        let numbered = match number {
-            Some(number) => Some((self.producer_id_of(client)?, number)),
-            None => None,
-        };
-        let last = numbered.as_ref().and_then(|((name, _), _)| lower.journal.ledger().publishers.get(name).copied());
-        if let Some(((name, claim), number)) = &numbered {
-            if last.is_some_and(|last| *number <= last) {
-                if matches!(claim.claimant, Claimant::Unfenced { foreign_upto } if (1..=foreign_upto).contains(number))
-                {
-                    self.producers.remove(name);
-                    return Err(Refusal::TakenOver { name: name.clone() });
-                }
-                self.when_stored(OnCommit::Receipt(client, request), lower, net);
-                return Ok(());
+        number: u64,
+        ledger: &Ledger,
+    ) -> Result<Sequence, Refusal> {
+        let (name, claim) = self.held_by(client)?;
+        let stored = ledger.publishers.get(&name).copied();
+        if stored.is_some_and(|last| number <= last) {
+            if matches!(claim.claimant, Claimant::Unfenced { foreign_upto } if (1..=foreign_upto).contains(&number)) {
+                self.holders.remove(&name);
+                return Err(Refusal::TakenOver { name });
             }
-            let last = last.unwrap_or(0);
-            if *number != last + 1 && !self.clients.get(&client).is_some_and(|user| user.allows_sequence_gaps) {
-                let refusal = RejectionKind::OutOfSequence.refusal(format_args!(
-                    "the broker has {last} events of the producer '{name}' and cannot accept number {number}: an earlier \
-                     event was refused, or was stored by another broker or before a restore"
-                ));
-                lower.journal.refuse_fenced(client, request, refusal, &mut net.cx);
-                return Ok(());
-            }
+            return Ok(Sequence::Duplicate);
         }
-        match self.check_retention(event.as_bytes().len(), lower.journal, &mut net.cx) {
-            // A successor may have the acknowledgements that make room.
-            Err(refusal) if self.retention.is_full => {
-                lower.journal.refuse_fenced(client, request, refusal, &mut net.cx);
-                return Ok(());
-            }
-            other => other?,
+        let last = stored.unwrap_or(0);
+        if number != last + 1 && !self.skipping.contains(&client) {
+            return Ok(Sequence::Skips(RejectionKind::OutOfSequence.refusal(format_args!(
+                "the broker has {last} events of the producer '{name}' and cannot accept number {number}: an earlier \
+                 event was refused, or was stored by another broker or before a restore"
+            ))));
         }
-        let (event, names) = (event.unshared(), self.add_to_backlog(event, lower.journal, &net.cx));
-        let publisher = numbered.as_ref().map(|((name, _), number)| (name.clone(), *number));
-        let record = LogRecord::Published { publisher };
-        self.append_published(
-            &record,
-            &event.clone(),
-            OnCommit::Publish(client, request, event, names),
-            lower.journal,
-            net,
-        );
-        if let Some(((name, claim), number)) = numbered
-            && (last.is_none() || number.is_power_of_two())
-        {
-            store_prefix(&name, claim, number, lower.journal, &mut net.cx);
-        }
-        Ok(())
-    }
-}
-
-fn producer_info(name: &str, ledger: &Ledger) -> Option<ProducerInfo> {
-    let mut info = ProducerInfo::default();
-    (info.last, info.digest) = (*ledger.publishers.get(name)?, ledger.digests.get(name).copied());
-    Some(info)
-}
-
-/// Stores the digest of a producer's events so far, so that a later run detects a different input early.
-fn store_prefix(name: &str, claim: Claim, number: u64, journal: &mut Journal, cx: &mut Context) {
-    let mut prefixes = journal.ledger().producer_record(name).unwrap_or_default().prefixes;
-    prefixes.retain(|(earlier, _)| *earlier < number);
-    prefixes.extend(journal.ledger().digests.get(name).map(|digest| (number, *digest)));
-    journal.store_producer(name, &ProducerRecord { claim, prefixes }, cx);
-}
-
-/// Sends the receipt for a duplicate. The id of the original event is no longer known.
-pub(super) fn acknowledge_duplicate(client: ClientId, request: RequestId, cx: &mut Context) {
-    let id = EventId { origin: cx.identity.id, incarnation: cx.identity.incarnation, sequence: 0 };
-    let receipt = Receipt { id, destinations: 0, complete: true };
-    cx.reply(client, request, Reply::Published(receipt));
-}
-
-impl Durables {
-    /// Appends a durable event, unless the journal remembers its idempotency key.
-    pub(super) fn publish_once(
-        &mut self,
-        (client, request): (ClientId, RequestId),
-        keyed: KeyedEvent,
-        lower: &mut Lower,
-        local: &mut Recipients,
-        net: &mut Network,
-    ) -> Result<(), Refusal> {
-        let KeyedEvent { key, fingerprint, event, owner, .. } = keyed;
-        let Some(event) = event.filter(|_| (1..=MAX_KEY_BYTES).contains(&key.len())) else {
-            let message = "an idempotency key must have 1 to 255 bytes, and come with an event";
-            return Err(RejectionKind::InvalidArgument.refusal(message));
-        };
-        lower.journal.check_log()?;
-        let key = KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime());
-        if let Some(at) = lower.journal.find_key(&key)? {
-            self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Duplicate(net.cx.own_id(at))), lower, net);
-            return Ok(());
-        }
-        if event.as_bytes().len() > max_event_bytes() {
-            return Err(Refusal::Limit { what: "bytes of a durable event".into(), limit: max_event_bytes() as u64 });
-        }
-        local.clients.admit_event(client, &event, net)?;
-        self.retained.check_retained(&event, lower.journal, &mut net.cx)?;
-        lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
-        self.check_retention(event.as_bytes().len(), lower.journal, &mut net.cx)?;
-        let names = self.add_to_backlog(&event, lower.journal, &net.cx);
-        let record = LogRecord::PublishedOnce(key);
-        let action = OnCommit::Publish(client, request, event.unshared(), names);
-        self.append_published(&record, &event, action, lower.journal, net);
-        Ok(())
+        Ok(Sequence::Next(Numbered { name, number, claim, is_first: stored.is_none() }))
     }
 }
 

@@ -206,14 +206,10 @@ impl Durables {
     /// Releases the subscriptions and the producer id of a client that has disconnected.
     pub(crate) fn on_client_disconnected(&mut self, client: ClientId, journal: &mut Journal, net: &mut Network) {
         self.lookups.cancel_lookups(client);
+        self.producers.on_client_disconnected(client);
         let Some(user) = self.clients.remove(&client) else { return };
         for name in &user.consumes {
             self.detach(client, name, true, journal, net);
-        }
-        if let Some(name) = user.producer_id
-            && self.producers.get(&name) == Some(&client)
-        {
-            self.producers.remove(&name);
         }
     }
 
