@@ -63,7 +63,7 @@ pub(crate) struct ReplayOptions {
     pub(crate) takes_earlier_reliable: bool,
     /// Whether it reports an unreachable source even if it starts at the present.
     pub(crate) reports_every_absence: bool,
-    /// Whether it gets an event that only its source's downtime puts before the window, if that event may follow the request.
+    /// Whether it gets an event that may follow its request, even if the source's downtime puts it before the window.
     pub(crate) doubts_downtime: bool,
 }
 
