@@ -11,6 +11,7 @@ pub(crate) mod cpu;
 pub(crate) mod driver;
 pub(crate) mod failover;
 mod filter_sets;
+mod invariants;
 pub(crate) mod mqtt;
 pub(crate) mod network;
 pub(crate) mod profile;
@@ -32,6 +33,7 @@ use enroute_broker::output::Output;
 use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
 use failover::Deposed;
 use filter_sets::FilterSets;
+use invariants::InvariantChecks;
 use mqtt::Mqtt;
 use network::Network;
 use network::leaf::Uplinks;
@@ -148,6 +150,7 @@ pub struct World {
     pub(crate) random: Random,
     pub(crate) now: Time,
     scheduler: Scheduler,
+    invariant_checks: InvariantChecks,
     pub(crate) hosts: Vec<Host>,
     /// The leaders of replicated brokers that still run beside their successors.
     pub(crate) deposed: BTreeMap<u64, Deposed>,
@@ -235,6 +238,7 @@ impl World {
             random,
             now: Time(0),
             scheduler: Scheduler::default(),
+            invariant_checks: InvariantChecks::default(),
             hosts,
             deposed: BTreeMap::new(),
             metrics: Metrics::new(net.edges.len()),
@@ -476,6 +480,7 @@ impl World {
             }
             handle(core, self.now, &mut outputs);
         }
+        self.check_invariants(host);
         self.resolve_handles(&mut outputs);
         if outputs.iter().any(|output| matches!(output, Output::Release { .. })) {
             self.oracle.durable.release_keys(host);
