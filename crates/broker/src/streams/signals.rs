@@ -20,8 +20,13 @@ const CREDIT_STEP: u64 = MAX_RESPONSE_SIZE / 4;
 /// A response that has begun is queried after at least this long without a message.
 pub(super) const RESPONSE_SILENCE: Duration = Duration::from_secs(2);
 
-/// The number of a leaf's first announcement of standby, which answers no question.
-pub(super) const UNASKED: u64 = 0;
+/// The least [`Margin`] of a request on a fast path.
+pub(super) const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+
+/// The margin for the next request to a broker. `measured` follows from the last request that has exceeded its margin.
+pub(super) fn transit_margin(measured: Duration, to: BrokerId, net: &Network) -> Duration {
+    measured.max(net.retry_delay(to, MIN_TRANSIT_MARGIN))
+}
 
 /// The credit that an event needs. The minimum limits a response to 4,096 events.
 pub(super) fn size_of_event(bytes: usize) -> u64 {
@@ -30,6 +35,20 @@ pub(super) fn size_of_event(bytes: usize) -> u64 {
 
 pub(super) fn size_of_part(part: &FetchResponse) -> u64 {
     if part.event.is_empty() { 0 } else { size_of_event(part.event.len()) }
+}
+
+/// How much further than necessary a request reaches back in time, because its receiver measures from its arrival.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Margin {
+    pub(super) sent_at: Time,
+    pub(super) length: Duration,
+}
+
+impl Margin {
+    /// The time that the first answer has taken, if the request may have arrived later than the margin allows.
+    pub(super) fn exceeded_by(self, now: Time) -> Option<Duration> {
+        Some(now.since(self.sent_at)).filter(|waited| *waited > self.length)
+    }
 }
 
 /// A requester's record of a response that has not ended.
@@ -61,7 +80,7 @@ impl Incoming {
     }
 }
 
-pub(super) fn send_standby(to: BrokerId, question: u64, pacer: &mut Pacer, net: &mut Network) {
+pub(super) fn send_standby(to: BrokerId, question: Option<u64>, pacer: &mut Pacer, net: &mut Network) {
     let message = StreamMessage::Signal(Signal::Standby(question));
     pacer.send_message(to, net.cx.own_stream(Stream::Durable), &message, net);
 }

@@ -15,6 +15,7 @@ mod tests;
 use super::auditor::Auditor;
 use super::base::{Base, Fetcher, base};
 use super::durable::Durables;
+use super::invariants::{Checked, ensure};
 use super::journal::{Deferral, Journal, OnCommit};
 use super::leaf::{Concerned, LeafStreams};
 use super::pacing::Pacer;
@@ -55,7 +56,10 @@ macro_rules! outlets {
             journal: &mut $streams.journal,
             pacer: &mut $streams.pacer,
             requester: &mut $crate::streams::base::LocalFetcher {
-                fetcher: &mut $crate::streams::dispatch::Fetchers(&mut $streams.replays, &mut $streams.auditor),
+                fetcher: &mut $crate::streams::dispatch::Fetchers {
+                    replays: &mut $streams.replays,
+                    auditor: &mut $streams.auditor,
+                },
                 readers: &mut $streams.readers,
             },
         }
@@ -79,15 +83,18 @@ macro_rules! lower {
 use lower;
 
 /// Passes the response to a fetch with a filter to the owner that has sent the fetch.
-struct Fetchers<'a>(&'a mut Replays, &'a mut Auditor);
+struct Fetchers<'a> {
+    replays: &'a mut Replays,
+    auditor: &'a mut Auditor,
+}
 
 impl Fetcher for Fetchers<'_> {
     fn has_fetch(&self, number: u64) -> bool {
-        self.0.has_fetch(number) || self.1.has_fetch(number)
+        self.replays.has_fetch(number) || self.auditor.has_fetch(number)
     }
 
     fn on_response(&mut self, part: FetchResponse, base: &mut Base, net: &mut Network) {
-        let Fetchers(replays, auditor) = self;
+        let Fetchers { replays, auditor } = self;
         match part.fetch_id.incarnation == net.cx.identity.incarnation && auditor.has_fetch(part.fetch_id.number) {
             true => auditor.on_response(part, base, net),
             false => replays.on_response(part, base, net),
@@ -96,6 +103,22 @@ impl Fetcher for Fetchers<'_> {
 }
 
 impl Streams {
+    /// Checks the invariants of all owners, lowest first.
+    pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
+        ensure!(!self.has_loopback(), "a message has outlasted its input");
+        ensure!(net.cx.queues.is_empty(), "a result for a subsystem has outlasted its input");
+        self.journal.check_invariants()?;
+        self.pacer.check_invariants()?;
+        self.sources.check_invariants()?;
+        self.readers.check_invariants()?;
+        self.roster.check_invariants(&net.cx)?;
+        self.replays.check_invariants()?;
+        self.auditor.check_invariants()?;
+        self.leaf_streams.check_invariants(net)?;
+        self.retrieval.check_invariants(&self.replays)?;
+        self.durables.check_invariants(&self.journal, &self.replays)
+    }
+
     /// Handles a timer of this layer.
     pub(crate) fn on_timer(&mut self, timer: Timer, local: &mut Recipients, net: &mut Network) {
         match timer {
@@ -170,7 +193,7 @@ impl Streams {
         );
         if is_request && named.is_some() && !self.sources.serves(requested) {
             if let StreamMessage::Fetch { prompt, .. } = message {
-                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { prompt }, net);
+                self.pacer.send_message(from, requested, &StreamMessage::ProxyEnded { prompt: Some(prompt) }, net);
             }
             return;
         }
@@ -208,10 +231,10 @@ impl Streams {
                 );
             }
             StreamMessage::ReplayResponse(part) => {
-                Fetchers(&mut self.replays, &mut self.auditor).on_response(part, base!(self), net)
+                Fetchers { replays: &mut self.replays, auditor: &mut self.auditor }.on_response(part, base!(self), net)
             }
             StreamMessage::ProxyEnded { prompt } => {
-                if self.readers.on_proxy_ended(theirs, prompt, net) {
+                if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {
                     self.replays.archive_last_position(theirs.0, &base!(owned self));
                     self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);

@@ -16,10 +16,12 @@ mod handover;
 mod homes;
 mod inspect;
 mod intake;
+mod invariants;
 mod lookup;
 mod losses;
 mod memory;
 mod producers;
+mod publish;
 mod read_ahead;
 mod redelivery;
 mod retained;
@@ -43,7 +45,7 @@ use super::journal::{BackfillRange, Deferral, Journal, LogRecord, OnCommit, read
 use super::leaf::LeafStreams;
 use super::pacing::Pacer;
 use super::readers::Readers;
-use super::replay::Replays;
+use super::replay::{Namespace, Replays};
 use super::sources::Sources;
 use crate::common::{FilterIndex, PeerFilter};
 use crate::context::Context;
@@ -57,7 +59,8 @@ use consumer::ConsumerSet;
 use counting::Counting;
 use enroute_filter::{Event, Filter};
 use lookup::Lookups;
-use producers::acknowledge_duplicate;
+use producers::Producers;
+use publish::acknowledge_duplicate;
 use redelivery::{DISK_RETRY_DELAY, ScheduledTask};
 use retained::RetainedStore;
 use retention::Retention;
@@ -100,18 +103,16 @@ pub(crate) struct Durables {
     pub(crate) lookups: Lookups,
     counting: Counting,
     retention: Retention,
-    /// The backfills that run.
-    backfills: BTreeMap<ClientId, Backfill>,
+    /// The backfills that run, by the namespaces of their replays.
+    backfills: BTreeMap<Namespace, Backfill>,
+    started_backfills: u64,
     /// The subscriptions whose backfills a restart has interrupted, until they resume.
     interrupted_backfills: Vec<Arc<str>>,
     pub(crate) sessions: SessionStore,
     adoptions: Adoptions,
     pub(crate) retained: RetainedStore,
-    /// The client that currently holds each producer id.
-    producers: BTreeMap<Arc<str>, ClientId>,
-    /// The number of fencing tokens that this process has issued.
-    issued_tokens: u64,
-    /// The producer id and subscriptions of each client that uses the log.
+    producers: Producers,
+    /// The clients that use the log.
     clients: BTreeMap<ClientId, ClientState>,
 }
 
@@ -137,10 +138,6 @@ impl Lower<'_> {
 /// A client's use of the log.
 #[derive(Debug, Default)]
 struct ClientState {
-    producer_id: Option<Arc<str>>,
-    /// Its claim on that id.
-    claim: super::journal::Claim,
-    allows_sequence_gaps: bool,
     /// If it is a stored table: its subscription, and the parts of its next block.
     state: Option<(Arc<str>, Vec<u8>)>,
     /// The durable subscriptions that it consumes, or consumed until another client took over.

@@ -21,15 +21,15 @@
 use super::{LeafStreams, Wanted};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
-use crate::envelope::is_bookmark;
-use crate::envelope::reserved::{BRIEF_FEED_BIT, DISPENSABLE};
-use crate::envelope::{FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage};
+use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream, StreamMessage, is_bookmark};
 use crate::interest::Network;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::numbered::NumberedReceiver;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
-use crate::streams::replay::{ACK_BATCH, ACK_BATCH_BYTES};
 use crate::streams::shared::{FOREVER, core_of, drop_starts};
+use crate::streams::signals::{Margin, transit_margin};
 use crate::{BrokerId, EventFrame, EventId, Position, Time};
 use enroute_covering::filter_covers;
 use enroute_filter::Filter;
@@ -47,8 +47,6 @@ const MAX_NARROW_CONJUNCTIONS: usize = 256;
 const NARROWING_DELAY: Duration = Duration::from_secs(60);
 /// A path that has stated no capabilities after this long, or three round trips, is taken to have none.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A request and its starts reach back at least this much further, because the proxy measures from their arrival.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 /// The wall clock measures a downtime, and may have been corrected by this much meanwhile.
 const CLOCK_MARGIN: Duration = Duration::from_secs(60);
 
@@ -59,20 +57,14 @@ pub(super) struct Feed {
     number: u64,
     /// Whether its request was brief.
     is_brief: bool,
-    /// The number of messages received in it.
-    received: u64,
-    acknowledged: u64,
-    /// The size of the events since that acknowledgement.
-    bytes: usize,
-    /// The source's downtime for the following events.
-    downtime: Duration,
+    messages: NumberedReceiver,
     /// Whether it has brought the backlogs of all reachable sources.
     is_caught_up: bool,
     /// Its filters, if it is wide.
     wide_filters: Vec<Filter>,
     requested_at: Time,
-    /// The time at which its starts were sent and their margin, until its first message arrives.
-    margin: Option<(Time, Duration)>,
+    /// The margin of its starts, until its first message arrives.
+    margin: Option<Margin>,
     /// Whether its request waits until the path is known to support starts and brief requests.
     awaits_statement: bool,
     /// The earliest time of the next request for changed subscriptions.
@@ -100,14 +92,35 @@ pub(crate) enum FeedOrder {
     Broken,
 }
 
+/// Moves a cursor or a bookmark. Returns whether a source's position is new.
+fn advance(id: EventId, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) -> bool {
+    let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
+    if is_bookmark(at) {
+        readers.set_bookmark(origin, at);
+        return false;
+    }
+    readers.advance(origin, at, journal, cx)
+}
+
 impl LeafStreams {
+    pub(crate) fn check_invariants(&self, net: &Network) -> Checked {
+        let feed = &self.feed;
+        ensure!(!feed.awaits_statement || !self.has_feed_begun(), "the feed has messages before its request");
+        ensure!(
+            !feed.awaits_statement || net.cx.timers.is_running(Timer::RequestFeed),
+            "the request for the feed waits without a timeout"
+        );
+        Ok(())
+    }
+
     fn feed(&self, cx: &Context) -> Position {
-        cx.own_position(self.feed.number | if self.feed.is_brief { BRIEF_FEED_BIT } else { 0 })
+        let kind = if self.feed.is_brief { FeedKind::BriefFeed } else { FeedKind::Feed };
+        cx.own_position(kind.number(self.feed.number))
     }
 
     /// The id of the feed, and the number of messages that it has brought.
     pub(crate) fn feed_progress(&self, cx: &Context) -> (Position, u64) {
-        (self.feed(cx), self.feed.received)
+        (self.feed(cx), self.feed.messages.received())
     }
 
     /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.
@@ -119,7 +132,7 @@ impl LeafStreams {
     }
 
     pub(crate) fn has_feed_begun(&self) -> bool {
-        self.feed.received > 0
+        self.feed.messages.received() > 0
     }
 
     /// Adapts the feed to changed durable subscriptions. Changes in quick succession share one request.
@@ -220,7 +233,7 @@ impl LeafStreams {
     }
 
     fn transit_margin(&self, net: &Network) -> Duration {
-        self.measured_margin.max(net.retry_delay(core_of(net), MIN_TRANSIT_MARGIN))
+        transit_margin(self.measured_margin, core_of(net), net)
     }
 
     /// Adds the margin to the starts of this leaf's request, or removes them if the path does not support them.
@@ -229,7 +242,7 @@ impl LeafStreams {
             return drop_starts(request);
         }
         let margin = self.transit_margin(net);
-        self.feed.margin = Some((net.cx.now, margin));
+        self.feed.margin = Some(Margin { sent_at: net.cx.now, length: margin });
         for start in &mut request.starts {
             start.age += margin;
         }
@@ -260,72 +273,82 @@ impl LeafStreams {
     pub(crate) fn accept_in_feed(&mut self, feed: Position, number: u64, cx: &Context) -> FeedOrder {
         if feed != self.feed(cx) {
             FeedOrder::Stale
-        } else if number != self.feed.received + 1 {
+        } else if !self.feed.messages.is_next(number) {
             FeedOrder::Broken
-        } else if let Some((sent_at, _)) = self.feed.margin.take().filter(|(at, margin)| cx.now.since(*at) > *margin) {
-            self.measured_margin = 2 * cx.now.since(sent_at);
+        } else if let Some(waited) = self.feed.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
+            self.measured_margin = 2 * waited;
             FeedOrder::Broken
         } else {
-            self.feed.received = number;
+            self.feed.messages.accept();
             FeedOrder::Next
         }
     }
 
-    /// Whether an accepted message about a source calls for a full request. That is so if it `needs_position`, and the
-    /// request may have omitted it.
-    pub(crate) fn revoke_brief_request(&mut self, source: BrokerId, needs_position: bool) -> bool {
-        let is_revoked = needs_position && self.feed.is_brief && self.dispensable.contains(&source);
+    /// Whether an accepted item calls for a full request, because it needs a position that the request may have omitted.
+    pub(crate) fn revoke_brief_request(&mut self, item: &FeedItem, readers: &Readers) -> bool {
+        let offset = |id: &EventId| readers.cursors().get(&(id.origin, Stream::Durable)).map(|it| it.offset());
+        let needed = match item {
+            FeedItem::Event { id, .. } => (Some(Position::from(*id)) <= offset(id)).then_some(id.origin),
+            FeedItem::Position(id) | FeedItem::Dispensable(id) => {
+                (Some(Position::from(*id)) < offset(id)).then_some(id.origin)
+            }
+            FeedItem::Required(source) | FeedItem::Unreachable(source) => Some(*source),
+            FeedItem::Gap(gap) => Some(gap.until.origin),
+            FeedItem::Downtime { .. } | FeedItem::CaughtUp => None,
+        };
+        let is_revoked = self.feed.is_brief && needed.is_some_and(|source| self.dispensable.contains(&source));
         if is_revoked {
             self.dispensable.clear();
         }
         is_revoked
     }
 
-    /// Applies an accepted message with a position, and with an event of this size. If it is new for its source, the
-    /// result is its age including the source's downtime.
-    pub(crate) fn apply_feed_event(
+    /// Applies an accepted item, unless it is a gap. Returns whether it has moved the cursor in a source's stream.
+    pub(crate) fn apply_feed_item(
         &mut self,
-        id: EventId,
-        age: Duration,
-        bytes: usize,
+        item: &FeedItem,
         readers: &mut Readers,
         journal: &mut Journal,
         cx: &mut Context,
-    ) -> Option<Duration> {
-        self.feed.bytes += bytes;
-        let (origin, at) = ((id.origin, Stream::Durable), Position::from(id));
-        let is_dispensable = bytes == 0 && age == DISPENSABLE;
-        match at == Position::default() {
-            true if is_dispensable => return None,
-            true => {}
-            false if is_dispensable => _ = self.dispensable.insert(id.origin),
-            false => _ = self.dispensable.remove(&id.origin),
-        }
-        if id.origin == cx.identity.id {
-            self.feed.is_caught_up = true;
-            (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
-            readers.advance(origin, at, journal, cx);
-            readers.store_cursors(journal, cx);
-            if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage(cx)
-            {
-                journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
+    ) -> bool {
+        self.feed.messages.note(item);
+        match *item {
+            FeedItem::Event { id, .. } | FeedItem::Position(id) => {
+                self.dispensable.remove(&id.origin);
+                return advance(id, readers, journal, cx);
             }
-        } else if is_bookmark(at) {
-            readers.set_bookmark(origin, at);
-        } else if at == Position::default() {
-            self.feed.downtime = age;
-        } else if readers.advance(origin, at, journal, cx) {
-            return Some(age.saturating_add(self.feed.downtime));
+            FeedItem::Dispensable(id) => {
+                self.dispensable.insert(id.origin);
+                return advance(id, readers, journal, cx);
+            }
+            FeedItem::CaughtUp => self.on_feed_caught_up(readers, journal, cx),
+            FeedItem::Downtime { .. } | FeedItem::Required(_) | FeedItem::Gap(_) | FeedItem::Unreachable(_) => {}
         }
-        None
+        false
+    }
+
+    /// The age of an event of the feed, including its source's downtime.
+    pub(crate) fn total_age(&self, running: Duration) -> Duration {
+        self.feed.messages.age(running).total()
+    }
+
+    fn on_feed_caught_up(&mut self, readers: &mut Readers, journal: &mut Journal, cx: &mut Context) {
+        self.feed.is_caught_up = true;
+        (self.settled_at, self.measured_margin) = (self.feed.requested_at, Duration::ZERO);
+        // A cursor in its own stream records that this leaf has had a position for every source.
+        readers.advance(cx.own_stream(Stream::Durable), Position::default(), journal, cx);
+        readers.store_cursors(journal, cx);
+        if readers.has_bookmark() && journal.ledger().dispensable != self.dispensable && journal.records_lineage(cx) {
+            journal.append(&LogRecord::Dispensable(self.dispensable.clone()), None, OnCommit::Nothing, cx);
+        }
     }
 
     /// Lets the proxy send more, if the disk keeps up and a batch is complete.
     pub(crate) fn acknowledge_feed(&mut self, journal: &Journal, net: &mut Network) {
-        let Feed { received, acknowledged, bytes, .. } = self.feed;
-        if (received >= acknowledged + ACK_BATCH || bytes >= ACK_BATCH_BYTES) && !journal.is_disk_behind(&net.cx) {
-            (self.feed.acknowledged, self.feed.bytes) = (received, 0);
-            let upto = Position { number: received, ..self.feed(&net.cx) };
+        if !journal.is_disk_behind(&net.cx)
+            && let Some(number) = self.feed.messages.take_ack()
+        {
+            let upto = Position { number, ..self.feed(&net.cx) };
             net.interest
                 .send_stream_message_up(StreamMessage::Ack { upto }.to_bytes(Stream::Durable, None), &mut net.cx);
         }

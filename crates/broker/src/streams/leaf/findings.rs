@@ -7,15 +7,15 @@
 //!    continues in a **narrow** form, which skips such events.
 
 use super::LeafStreams;
-use super::audit::MIN_TRANSIT_MARGIN;
 use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
-use crate::envelope::reserved::is_internal_client;
+use crate::context::Receiver;
 use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
+use crate::streams::signals::MIN_TRANSIT_MARGIN;
 use crate::subscribers::Clients;
 use crate::{EventId, Gap, Position, Time};
 use enroute_filter::Filter;
@@ -43,7 +43,7 @@ pub(super) struct Continued {
 /// The filters of the clients that need gaps, in groups of similar age. Each has the time of its oldest subscription.
 fn plain_filters(clients: &Clients, latest: Time) -> Vec<(Time, Filter)> {
     let mut all: Vec<_> =
-        clients.filters_of(latest, |it| !is_internal_client(it) && !clients.retrieves_all(it)).collect();
+        clients.filters_of(latest, |it| Receiver::of(it).client().is_some() && !clients.retrieves_all(it)).collect();
     all.sort_by_key(|(created, _)| *created);
     let pause_before = |index: &usize| all[*index].0.since(all[index - 1].0);
     let mut cuts: Vec<usize> = (1..all.len()).filter(|it| pause_before(it) > MIN_TRANSIT_MARGIN).collect();
@@ -71,9 +71,10 @@ impl LeafStreams {
     ) -> Option<(Gap, Time)> {
         let Missed { source, after, until, first, age } = missed;
         let origin = (source, stream);
-        let is_delivered = first != Position::default() && self.has_delivered(event_id(source, first), stream, &net.cx);
-        let received = self.audits.arrivals.get(&origin).and_then(|it| it.end_of_span(first));
-        let received = received.or(is_delivered.then_some(first));
+        let received = first.and_then(|first| {
+            let end = self.audits.arrivals.get(&origin).and_then(|it| it.end_of_span(first));
+            end.or(self.has_delivered(event_id(source, first), stream, &net.cx).then_some(first))
+        });
         if source == net.cx.identity.id
             || received.is_some_and(|last| self.check_after(origin, [last, until], concerned, pacer, net))
         {
@@ -104,7 +105,7 @@ impl LeafStreams {
 
     /// Records that the clients have been given the gap of a finding.
     pub(crate) fn note_reported(&mut self, stream: Stream, missed: Missed, net: &Network) {
-        if missed.first != Position::default() {
+        if missed.first.is_some() {
             self.audits
                 .arrivals_of((missed.source, stream), &net.cx)
                 .note_gap([missed.after, missed.until], net.cx.now);

@@ -1,30 +1,23 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
 use super::fetch::START_MARGIN;
-use super::{Replays, Selection, Starts, Target};
+use super::{Key, Namespace, ReplayOptions, Replays, Selection, Starts, Target};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
+use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
 use crate::streams::pacing::{Outgoing, Pacer};
 use crate::streams::shared::{drop_starts, event_id};
-use crate::{BrokerId, ClientId, EventId, LinkId, Position};
+use crate::{BrokerId, EventId, LinkId, Position};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// The messages of a feed or relay are acknowledged in batches of this number or this size. The window of a replay
-/// holds 16 batches.
-pub(crate) const ACK_BATCH: u64 = 256;
-pub(crate) const ACK_BATCH_BYTES: usize = 1 << 20;
-
-/// The key of a leaf's feed among the replays. No client has such an id.
-fn feed_key(leaf: BrokerId) -> (ClientId, Arc<str>) {
-    (ClientId(leaf.0), "".into())
+/// The key of a leaf's feed among the replays.
+fn feed_key(leaf: BrokerId) -> Key {
+    (Namespace::of_leaf(leaf), "".into())
 }
 
 impl Replays {
@@ -40,18 +33,20 @@ impl Replays {
         let key = feed_key(leaf);
         self.end_replay(&key, base, net);
         if !filter.conjunctions().is_empty() {
-            self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, base, net);
+            // The leaf's own interest covers its feed, and has arrived before it.
+            let options = ReplayOptions::for_leaf(leaf, net);
+            self.begin_replay(&key, Target::Feed(leaf, feed), Selection { filter, since, after }, options, base, net);
             if let Some(replay) = self.replays.get_mut(&key).filter(|_| has_starts) {
                 replay.starts = starts;
                 // This message has no effect, but its arrival shows the leaf that the request was on time.
-                self.send_mark(&key, net.cx.own_id(Position::default()), Duration::ZERO);
+                self.send_item(&key, FeedItem::Downtime { source: net.cx.identity.id, downtime: Duration::ZERO });
             }
             if Target::Feed(leaf, feed).is_brief() {
                 // Only its position shows whether the leaf lacks events of a retired source.
                 for source in
                     base.journal.recently_retired(&net.cx).filter(|it| !self.archive.covers(*it)).collect::<Vec<_>>()
                 {
-                    self.send_mark(&key, event_id(source, Position::default()), DISPENSABLE);
+                    self.send_item(&key, FeedItem::Required(source));
                 }
             }
             self.resend_read_ahead(&key, leaf, net);
@@ -113,7 +108,7 @@ impl Replays {
         let open = open.filter_map(|(key, replay)| Some((key.clone(), replay.target, *replay.sources.get(&source)?)));
         for (key, target, progress) in open.collect::<Vec<_>>() {
             match progress.is_live {
-                true if target.is_feed() => self.send_mark(&key, event_id(source, head), Duration::ZERO),
+                true if target.is_feed() => self.send_position(&key, event_id(source, head)),
                 false if !goodbye.is_reached(Stream::Durable, progress.offset) => {
                     self.report_unreachable(&key, source, Cause::Absence, net);
                 }
@@ -124,9 +119,8 @@ impl Replays {
 
     pub(crate) fn on_feed_ack(&mut self, leaf: BrokerId, upto: Position, base: &mut Base, net: &mut Network) {
         let key = feed_key(leaf);
-        let upto = Position { incarnation: key.0.0, ..upto };
         self.read_ahead.acknowledge(leaf, upto.number);
-        self.acknowledge_replay(&key, upto, base, net);
+        self.acknowledge_replay(&key, key.0.delivery(upto.number), base, net);
     }
 
     pub(crate) fn drop_read_ahead(&mut self, leaf: BrokerId, cx: &mut Context) {

@@ -5,21 +5,17 @@ use super::{Barrier, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::reserved::DISPENSABLE;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, Request, Signal, Stream, barrier};
 use crate::interest::Network;
-use crate::streams::base::{Base, Fetcher};
+use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::gaps::Cause;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
-use crate::streams::signals::Incoming;
-use crate::streams::sources::{Response, barrier};
+use crate::streams::signals::{Incoming, Margin, transit_margin};
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
 
-/// A fetch reaches back at least this much further than the window, because the source measures from its arrival.
-const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
 /// A feed does not measure the transit of its fetches, so they reach back this much further than its starts.
 pub(super) const START_MARGIN: Duration = Duration::from_secs(60);
@@ -116,15 +112,16 @@ impl Replays {
         };
         let window = replay.window_length(net.cx.now);
         let filter = replay.filter.clone();
-        let needs_barrier = proxy != source && replay.asks_leaves && !replay.is_caught_up;
+        let needs_barrier = proxy != source && replay.needs_barriers();
         let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         let number = base.readers.next_fetch_number();
         (progress.fetch_id, progress.downtime) = (Some(number), Duration::ZERO);
         self.fetches.insert(number, (key.clone(), source));
         let retry = net.retry_delay(proxy, progress.retry.advance());
-        let margin = progress.margin.1.max(net.retry_delay(source, MIN_TRANSIT_MARGIN));
-        (progress.incoming, progress.margin) = (Some(Incoming::default()), (net.cx.now, margin));
+        let margin = transit_margin(progress.margin.length, source, net);
+        (progress.incoming, progress.margin) =
+            (Some(Incoming::default()), Margin { sent_at: net.cx.now, length: margin });
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
@@ -137,16 +134,7 @@ impl Replays {
         let since = if source == net.cx.identity.id { window } else { window + margin };
         let start = replay.starts.earliest(|filter| !base.sources.cannot_match(origin, filter, net));
         let since = since.min(start + net.cx.now.since(replay.created) + margin + START_MARGIN);
-        let fetch_id = net.cx.own_position(number);
-        match proxy == net.cx.identity.id {
-            true => base.respond_to(self, Response::new(proxy, origin, fetch_id, Some(filter), after), since, net),
-            false => base.pacer.send_message(
-                proxy,
-                origin,
-                &StreamMessage::ReplayFetch { fetch_id, after, since, filter },
-                net,
-            ),
-        }
+        base.send_fetch(self, FilteredFetch { origin, number, after, since, filter }, net);
     }
 
     /// Handles the timeout of a fetch. It is repeated only if its response cannot be on its way.
@@ -204,11 +192,11 @@ impl Replays {
         else {
             return;
         };
-        let (key, source, is_backfill) = (key.clone(), *source, self.is_backfill(key.0));
+        let (key, source) = (key.clone(), *source);
         let Some(replay) = self.replays.get_mut(&key) else { return };
         // A source's clock may overstate its downtime. The limit bounds the older events that a true downtime adds.
-        let may_follow_request =
-            is_backfill && (part.age..=net.cx.config.stream_age).contains(&net.cx.now.since(replay.created));
+        let may_follow_request = replay.options.doubts_downtime
+            && (part.age..=net.cx.config.stream_age).contains(&net.cx.now.since(replay.created));
         // No wall clock decides what durable subscriptions get.
         let window = if replay.target.is_feed() { Duration::MAX } else { replay.window_length(net.cx.now) };
         // A bookmark stands for the position of a covered source, unless the leaf waits to hear of that source.
@@ -228,7 +216,7 @@ impl Replays {
             if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
                 (progress.barrier, progress.retry) = (Barrier::Done, Backoff::INITIAL);
                 // The barrier has measured the round trip to the leaf, which only its proxy knows otherwise.
-                progress.margin.1 = (2 * net.cx.now.since(progress.margin.0)).min(MAX_MEASURED_MARGIN);
+                progress.margin.length = (2 * net.cx.now.since(progress.margin.sent_at)).min(MAX_MEASURED_MARGIN);
                 self.close_fetch(number, &mut net.cx);
                 self.fetch_for_replay(&key, source, base, net);
             } else {
@@ -237,11 +225,10 @@ impl Replays {
             return;
         }
         let Some(incoming) = &mut progress.incoming else { return };
-        let (sent_at, margin) = progress.margin;
-        let waited = net.cx.now.since(sent_at);
-        if has_margin && progress.offset == Position::default() && incoming.heard_at.is_none() && waited > margin {
+        let begins_by_time = has_margin && progress.offset == Position::default() && incoming.heard_at.is_none();
+        if let Some(waited) = progress.margin.exceeded_by(net.cx.now).filter(|_| begins_by_time) {
             // The fetch may have arrived so late that the response begins after the start of the window.
-            progress.margin.1 = 2 * waited;
+            progress.margin.length = 2 * waited;
             return self.repeat_fetch(number, base, net);
         }
         incoming.note(&part, net.cx.now);
@@ -268,12 +255,11 @@ impl Replays {
             if is_too_old {
                 // The event or the loss precedes the window.
             } else if part.status == FetchStatus::Gap && !is_known_loss {
-                let gap = *progress.last_gap.insert(gap_of(source, [before, part.at], part.lost));
-                self.note_backfill_gap(key.0, id, part.lost.map(|_| gap), part.age, &net.cx);
+                progress.last_gap = Some(gap_of(source, [before, part.at], part.lost));
                 self.report_gap(&key, before, id, part.lost, part.age, net);
             } else if part.event.is_empty() {
                 if !is_dispensable {
-                    self.send_mark(&key, id, Duration::ZERO);
+                    self.send_position(&key, id);
                 }
             } else if let Ok(event) = Event::from_bytes(part.event, &net.cx.config.limits)
                 && net.interest.is_authorized(
@@ -291,18 +277,18 @@ impl Replays {
             }
         }
         if is_dispensable && !(is_brief && before == Position::default()) {
-            self.send_mark(&key, event_id(source, part.at.max(before)), DISPENSABLE);
+            self.send_item(&key, FeedItem::Dispensable(event_id(source, part.at.max(before))));
         }
         if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
             // The leaf has no other way to learn that a source without new events is reachable.
-            self.send_mark(&key, event_id(source, part.at.max(before)), Duration::ZERO);
+            self.send_position(&key, event_id(source, part.at.max(before)));
         }
         if matches!(part.status, FetchStatus::HasMore | FetchStatus::CaughtUp) {
             if let Some((_, progress)) = self.progress_of(number)
                 && std::mem::take(&mut progress.needs_mark)
             {
                 let id = event_id(source, progress.offset);
-                self.send_mark(&key, id, Duration::ZERO);
+                self.send_position(&key, id);
             }
             self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, base, net);
         } else if let Some(size) = credit {
@@ -356,7 +342,7 @@ impl Replays {
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
             self.report_gap(&key, read, event_id(source, until), None, Duration::ZERO, net);
-            self.send_mark(&key, event_id(source, offset.max(until)), Duration::ZERO);
+            self.send_position(&key, event_id(source, offset.max(until)));
         }
         self.suspend_live_replays(source, read);
         self.fetch_for_replays(source, base, net);

@@ -8,20 +8,19 @@
 //! are then delivered **early**, as they pass, and a later relay skips them. Those from the core wait for that relay,
 //! unless the path cannot relay at all.
 
-use super::feed::{ACK_BATCH, ACK_BATCH_BYTES};
-use super::{Key, Reach, Replays};
+use super::{AsksLeaves, Key, Reach, Replays};
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::is_bookmark;
-use crate::envelope::reserved::{FIRST_RELAY_NUMBER, LIVE_RELAY_BIT};
-use crate::envelope::{Age, FeedRequest, LostRange, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Age, FeedGap, FeedItem, FeedKind, FeedRequest, Request, Signal, Stream, StreamMessage, is_bookmark,
+};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::numbered::NumberedReceiver;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{FOREVER, core_of, event_id, gap_of};
+use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
-use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -40,7 +39,7 @@ const MAX_CANCELLATIONS: usize = 64;
 /// The replays of a leaf broker, by the numbers of their current relays.
 #[derive(Debug, Default)]
 pub(super) struct Relays {
-    keys: BTreeMap<u64, Key>,
+    pub(super) keys: BTreeMap<u64, Key>,
     requests: u64,
     /// The latest cancellations with their times. A path that has failed unnoticed loses them.
     cancelled: VecDeque<(Time, u64)>,
@@ -54,15 +53,10 @@ pub(crate) struct Relay {
     /// How much further than the window the request reaches back, because the core broker measures from its arrival.
     margin: Duration,
     /// The number of the current request, or 0 before the first.
-    number: u64,
-    received: u64,
-    acknowledged: u64,
-    /// The size of the events since that acknowledgement.
-    bytes: usize,
+    pub(super) number: u64,
+    messages: NumberedReceiver,
     /// The time of the last request, message or acknowledgement.
     active_at: Time,
-    /// The source's downtime for the following events.
-    downtime: Duration,
     /// Whether the relay has caught up, or has reported to the client that it cannot.
     pub(super) is_done: bool,
     offset: BTreeMap<BrokerId, Position>,
@@ -101,18 +95,28 @@ struct Held {
 
 /// A message of a relay.
 pub(crate) enum Relayed {
-    /// See [`StreamMessage::FeedEvent`].
-    FeedEvent { id: EventId, age: Duration, event: Bytes },
-    /// See [`StreamMessage::FeedGap`].
-    FeedGap { after: Position, until: EventId, age: Duration, lost: Option<LostRange> },
+    Item(FeedItem),
     /// See [`StreamMessage::RelayStatus`].
-    Status { is_caught_up: bool },
+    Status {
+        is_caught_up: bool,
+    },
 }
 
 impl Relay {
     /// A relay that continues after these positions.
     pub(super) fn after(offset: BTreeMap<BrokerId, Position>) -> Relay {
         Relay { in_window: offset.keys().copied().collect(), offset, ..Relay::default() }
+    }
+
+    /// Moves to a position in a source, and returns whether an event there is to be delivered. An event that `is_recent`
+    /// lies within the time window.
+    fn advance(&mut self, id: EventId, is_recent: bool) -> bool {
+        self.offset.insert(id.origin, id.into());
+        self.answered.insert(id.origin);
+        if self.state == RelayState::CaughtUp || is_recent {
+            self.in_window.insert(id.origin);
+        }
+        !self.delivered_early.remove(&id) && self.in_window.contains(&id.origin)
     }
 
     fn unreachable(&self, source: BrokerId) -> Gap {
@@ -181,11 +185,6 @@ impl Relay {
     }
 }
 
-/// Whether a message belongs to a relay, and not to the feed.
-pub(crate) fn is_relay(feed: Position) -> bool {
-    feed.number >= FIRST_RELAY_NUMBER
-}
-
 /// The time after which a request for a relay counts as unanswered. Other events may be queued before the answer.
 fn request_timeout(net: &Network) -> Duration {
     net.cx.config.publish_wait + 4 * net.uplink_round_trip()
@@ -244,7 +243,7 @@ impl Replays {
     /// The id of a replay's relay, and the number of messages that it has brought.
     pub(crate) fn relay_progress(&self, key: &Key, cx: &Context) -> Option<(Position, u64)> {
         let relay = self.replays.get(key)?.relay.as_ref()?;
-        Some((cx.own_position(relay.number), relay.received))
+        Some((cx.own_position(relay.number), relay.messages.received()))
     }
 
     /// Requests all relays again, because the path has changed.
@@ -262,22 +261,21 @@ impl Replays {
 
     /// Requests the relay for a replay, in place of the previous one.
     pub(super) fn request_relay(&mut self, key: &Key, net: &mut Network) {
-        let is_backfill = self.is_backfill(key.0);
         let Some(replay) = self.replays.get_mut(key) else { return };
         let window = replay.window_length(net.cx.now);
         let filter = Filter::clone(&replay.filter);
+        let is_live = !replay.needs_barriers() && replay.options.asks_leaves != AsksLeaves::Always;
         let Some(relay) = &mut replay.relay else { return };
         // The events that the margin adds are skipped here.
         relay.margin = relay.margin.max(request_timeout(net));
         let since = window + relay.margin;
-        let flag = if is_backfill || replay.asks_leaves && !replay.is_caught_up { 0 } else { LIVE_RELAY_BIT };
-        let number = FIRST_RELAY_NUMBER + flag + self.relays.requests;
+        let number = if is_live { FeedKind::LiveRelay } else { FeedKind::Relay }.number(self.relays.requests);
         self.relays.requests += 1;
         self.relays.keys.insert(number, key.clone());
         let previous = std::mem::replace(&mut relay.number, number);
         (relay.state, relay.requested_at, relay.active_at) = (RelayState::Requested, net.cx.now, net.cx.now);
         (relay.answered, relay.reported) = Default::default();
-        (relay.received, relay.acknowledged, relay.bytes, relay.downtime) = (0, 0, 0, Duration::ZERO);
+        relay.messages = NumberedReceiver::default();
         let after = relay.offset.iter().map(|(source, at)| (*source, *at)).collect();
         self.cancel_relay(previous, net);
         let request = FeedRequest { feed: net.cx.own_position(number), since, after, filter, starts: Vec::new() };
@@ -315,7 +313,7 @@ impl Replays {
             return;
         };
         let Some(relay) = self.relay(&key).filter(|_| is_own) else { return };
-        if number != relay.received + 1 {
+        if !relay.messages.is_next(number) {
             return self.request_relay(&key, net);
         }
         if number == 1 && window < FOREVER && now.since(relay.requested_at) > relay.margin {
@@ -323,47 +321,14 @@ impl Replays {
             relay.margin = 2 * now.since(relay.requested_at);
             return self.request_relay(&key, net);
         }
-        (relay.received, relay.active_at) = (number, now);
+        relay.messages.accept();
+        relay.active_at = now;
         if relay.state != RelayState::CaughtUp {
             relay.state = RelayState::Running;
         }
         relay.held = Held::default();
         match message {
-            Relayed::FeedEvent { id, age, .. } if Position::from(id) == Position::default() => relay.downtime = age,
-            Relayed::FeedEvent { id, age, event } => {
-                relay.bytes += event.len();
-                relay.offset.insert(id.origin, id.into());
-                relay.answered.insert(id.origin);
-                let age = Age { running: age, downtime: relay.downtime };
-                if relay.state == RelayState::CaughtUp || (!event.is_empty() && age.total() <= window) {
-                    relay.in_window.insert(id.origin);
-                }
-                if !relay.delivered_early.remove(&id)
-                    && relay.in_window.contains(&id.origin)
-                    && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
-                    && self.replays.get(&key).is_some_and(|replay| replay.accepts(&event))
-                {
-                    self.deliver(&key, id, &event, true, age, net);
-                }
-            }
-            // A hub of an earlier release takes a bookmark for a source.
-            Relayed::FeedGap { until, .. }
-                if Position::from(until) == Position::default()
-                    && relay.offset.get(&until.origin).is_some_and(|at| is_bookmark(*at)) => {}
-            Relayed::FeedGap { until, .. } if Position::from(until) == Position::default() => {
-                relay.answered.remove(&until.origin);
-                relay.reported.insert(until.origin);
-                let gap = relay.unreachable(until.origin);
-                report(gap, Cause::Absence, Audience::of([key.0]), &mut net.cx);
-            }
-            Relayed::FeedGap { after, until, age, lost } => {
-                if !is_bookmark(after) {
-                    relay.offset.insert(until.origin, until.into());
-                }
-                let gap = gap_of(until.origin, [after, until.into()], lost);
-                self.note_backfill_gap(key.0, until, lost.map(|_| gap), age, &net.cx);
-                report(gap, Cause::Loss, Audience::of([key.0]), &mut net.cx);
-            }
+            Relayed::Item(item) => self.on_relayed_item(&key, item, window, net),
             Relayed::Status { is_caught_up } => {
                 if is_caught_up {
                     (relay.state, relay.is_done, relay.margin) = (RelayState::CaughtUp, true, Duration::ZERO);
@@ -374,14 +339,48 @@ impl Replays {
         self.acknowledge_relay(&key, net);
     }
 
+    /// Handles the next item of a relay, whose replay has a time window of this length.
+    fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, net: &mut Network) {
+        let Some(relay) = self.relay(key) else { return };
+        relay.messages.note(&item);
+        match item {
+            FeedItem::Event { id, age, event } => {
+                let age = relay.messages.age(age);
+                if relay.advance(id, age.total() <= window)
+                    && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
+                    && self.replays.get(key).is_some_and(|replay| replay.accepts(&event))
+                {
+                    self.deliver(key, id, &event, true, age, net);
+                }
+            }
+            FeedItem::Position(id) => _ = relay.advance(id, false),
+            FeedItem::Downtime { .. } => {}
+            // A hub of an earlier release takes a bookmark for a source.
+            FeedItem::Unreachable(source) if is_bookmark(relay.position(source)) => {}
+            FeedItem::Unreachable(source) => {
+                relay.answered.remove(&source);
+                relay.reported.insert(source);
+                let gap = relay.unreachable(source);
+                self.report_absences(key, [gap], &mut net.cx);
+            }
+            FeedItem::Gap(FeedGap { after, until, age, lost }) => {
+                if !is_bookmark(after) {
+                    relay.offset.insert(until.origin, until.into());
+                }
+                self.report_gap(key, after, until, lost, age, net);
+            }
+            // Only a feed has these.
+            FeedItem::Dispensable(_) | FeedItem::Required(_) | FeedItem::CaughtUp => {}
+        }
+    }
+
     /// Lets the core broker send more, if the client has room and a batch is complete.
     pub(super) fn acknowledge_relay(&mut self, key: &Key, net: &mut Network) {
         let replay = self.replays.get_mut(key).filter(|replay| replay.window.has_room());
         let Some(relay) = replay.and_then(|replay| replay.relay.as_mut()) else { return };
-        if relay.received >= relay.acknowledged + ACK_BATCH || relay.bytes >= ACK_BATCH_BYTES {
-            (relay.acknowledged, relay.bytes, relay.active_at) = (relay.received, 0, net.cx.now);
-            let (feed, number) = (relay.number, relay.received);
-            let ack = StreamMessage::RelayAck { feed: net.cx.own_position(feed), number };
+        if let Some(number) = relay.messages.take_ack() {
+            relay.active_at = net.cx.now;
+            let ack = StreamMessage::RelayAck { feed: net.cx.own_position(relay.number), number };
             net.interest.send_stream_message_up(ack.to_bytes(Stream::Durable, None), &mut net.cx);
         }
         if relay.is_behind() {
@@ -404,7 +403,7 @@ impl Replays {
     /// Handles the answer that there is no such relay. A parent answers in place of a broker that is too old to relay.
     pub(crate) fn on_relay_ended(&mut self, from: BrokerId, feed: Position, net: &mut Network) {
         let Some(key) = self.relays.keys.get(&feed.number).cloned() else { return };
-        if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.received == 0) {
+        if self.relay(&key).is_some_and(|it| it.state == RelayState::Overdue && it.messages.received() == 0) {
             let state = if from == core_of(net) { RelayState::Refused } else { RelayState::Unsupported };
             self.give_up_relay(&key, state, net);
         } else {
@@ -470,11 +469,17 @@ impl Replays {
         // An outage after the replay has caught up loses nothing, unless the next parent cannot relay.
         if !std::mem::replace(&mut relay.is_done, true) || has_parent {
             missing.extend(relay.offset.iter().filter(|(_, at)| !is_bookmark(**at)).map(|(source, _)| source));
-            for source in missing {
-                report(relay.unreachable(source), Cause::Absence, Audience::of([key.0]), &mut net.cx);
-            }
+            let gaps: Vec<Gap> = missing.into_iter().map(|source| relay.unreachable(source)).collect();
+            self.report_absences(key, gaps, &mut net.cx);
         }
         self.release_held(key, net);
+    }
+
+    fn report_absences(&self, key: &Key, gaps: impl IntoIterator<Item = Gap>, cx: &mut Context) {
+        let Some(receiver) = self.replays.get(key).and_then(|replay| replay.target.receiver()) else { return };
+        for gap in gaps {
+            report(gap, Cause::Absence, Audience::only(receiver), cx);
+        }
     }
 
     /// Delivers those held events early that no longer wait for the relay.
@@ -518,11 +523,7 @@ impl Replays {
     /// Delivers an event ahead of its source's order. It is not marked as durable, because a client that resumed after
     /// it would miss older events.
     fn deliver_early(&mut self, key: &Key, id: EventId, event: &Event, net: &mut Network) {
-        // A backfill stores only the events that come in order.
-        if self.is_backfill(key.0) {
-            return;
-        }
-        let Some(replay) = self.replays.get_mut(key) else { return };
+        let Some(replay) = self.replays.get_mut(key).filter(|it| it.options.delivers_early) else { return };
         let Some(relay) = &mut replay.relay else { return };
         if relay.offset.get(&id.origin).is_some_and(|offset| Position::from(id) <= *offset) {
             return;

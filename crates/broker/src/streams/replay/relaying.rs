@@ -1,13 +1,13 @@
 //! The core broker's side of a [relay](super::relay), which it serves as a replay.
 
-use super::{Key, Replays, Selection, Target};
-use crate::envelope::{FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
+use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
+use crate::envelope::{FeedKind, FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::event_id;
-use crate::{BrokerId, ClientId, Position};
+use crate::{BrokerId, Position};
 use std::time::Duration;
 
 /// The most relays that a core broker runs for one leaf.
@@ -17,7 +17,7 @@ const INTEREST_DELAY: Duration = Duration::from_secs(2);
 
 /// The key of a relay among the core broker's replays.
 fn key_of(leaf: BrokerId, feed: Position) -> Key {
-    (ClientId(leaf.0), format!("{}.{}", feed.incarnation, feed.number).into())
+    (Namespace::of_leaf(leaf), format!("{}.{}", feed.incarnation, feed.number).into())
 }
 
 impl Replays {
@@ -33,7 +33,13 @@ impl Replays {
         {
             return;
         }
-        self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, base, net);
+        let options = ReplayOptions {
+            asks_leaves: AsksLeaves::until_caught_up_if(FeedKind::of(feed) != FeedKind::LiveRelay),
+            // A relay must not go live before the sources know its filter.
+            adds_interest: true,
+            ..ReplayOptions::for_leaf(leaf, net)
+        };
+        self.begin_replay(&key, Target::Relay(leaf, feed), Selection { filter, since, after }, options, base, net);
         self.send_relay_status(&key, false, net);
         self.check_replay_soon(&key, &mut net.cx);
         self.resume_replay(&key, base, net);
@@ -42,7 +48,7 @@ impl Replays {
     /// Ends the relays of a leaf's earlier incarnations. Its new path can replace the old one before that has ended.
     pub(crate) fn end_earlier_relays(&mut self, leaf: BrokerId, incarnation: u64, base: &mut Base, net: &mut Network) {
         let is_earlier = |key: &&Key| matches!(self.replays[*key].target, Target::Relay(_, relay) if relay.incarnation < incarnation);
-        for key in self.replays_of(ClientId(leaf.0)).filter(is_earlier).cloned().collect::<Vec<_>>() {
+        for key in self.replays_of(Namespace::of_leaf(leaf)).filter(is_earlier).cloned().collect::<Vec<_>>() {
             self.end_replay(&key, base, net);
         }
     }
@@ -62,7 +68,7 @@ impl Replays {
 
     pub(super) fn send_relay_status(&mut self, key: &Key, is_caught_up: bool, net: &mut Network) {
         let id = net.cx.next_control_id();
-        self.send_to_feed(key, id, 0, |feed, number| StreamMessage::RelayStatus { feed, number, is_caught_up });
+        self.send_numbered(key, 0, |_, feed, number| (id, StreamMessage::RelayStatus { feed, number, is_caught_up }));
     }
 
     /// Tells the leaf how far the archive has brought a relay in the sources that its request has named, unless those
@@ -80,7 +86,7 @@ impl Replays {
             (at != Position::default()).then(|| event_id(source, at))
         });
         for id in absent.collect::<Vec<_>>() {
-            self.send_mark(key, id, Duration::ZERO);
+            self.send_position(key, id);
         }
     }
 
@@ -111,6 +117,6 @@ impl Replays {
         net: &mut Network,
     ) {
         let key = key_of(leaf, feed);
-        self.acknowledge_replay(&key, Position { incarnation: key.0.0, number }, base, net);
+        self.acknowledge_replay(&key, key.0.delivery(number), base, net);
     }
 }

@@ -18,11 +18,11 @@ mod inbox;
 mod replay;
 
 use super::base::Base;
+use super::invariants::{Checked, ensure};
 use super::journal::{retained_topic, stated_time};
-use super::replay::{Key, Replays};
+use super::replay::{Key, Namespace, Replays};
 use super::shared::{before, core_of, event_id};
-use crate::context::{Context, Timer};
-use crate::envelope::reserved::RETRIEVAL_CLIENT;
+use crate::context::{Context, Subsystem, Timer};
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::interest::Network;
 use crate::subscribers::{Clients, Passage};
@@ -94,7 +94,7 @@ struct Path {
 }
 
 fn key() -> Key {
-    (RETRIEVAL_CLIENT, "missed messages".into())
+    (Namespace::of_subsystem(Subsystem::Retrieval), "missed messages".into())
 }
 
 /// Whether a durable event is retrieved. A retained message with QoS 0 is durable only for the map.
@@ -114,6 +114,15 @@ fn local_time(stated: u64, cx: &Context) -> Time {
 }
 
 impl Retrieval {
+    pub(super) fn check_invariants(&self, replays: &Replays) -> Checked {
+        ensure!(!self.is_replaying() || replays.has_replay(&key()), "the retrieval has lost its replay");
+        if self.phase == Phase::Idle {
+            ensure!(!replays.has_replay(&key()), "the replay of the retrieval has outlived it");
+            ensure!(!self.is_waiting(), "copies or findings wait for a retrieval that has ended");
+        }
+        self.inbox.check_invariants()
+    }
+
     /// Whether a replay is due or running.
     #[inline]
     pub(super) fn is_active(&self, cx: &Context) -> bool {
@@ -145,6 +154,9 @@ impl Retrieval {
         replays.end_replay(&key(), base, net);
         net.cx.timers.set(Timer::CheckRetrieval, None);
         self.phase = if self.is_complete() { Phase::Idle } else { Phase::Due };
+        if self.phase == Phase::Idle {
+            net.cx.queues.retrieval.clear();
+        }
     }
 
     /// Handles a new path. `unaudited` is the start of the outage, if it awaits an audit.
@@ -167,15 +179,17 @@ impl Retrieval {
         self.start = self.start.min(start);
     }
 
-    /// Handles an audit's finding. `first` is the first missed event, or 0.0 if the audit could not name one.
+    /// Handles an audit's finding. `first` is the first missed event, if the audit could name one.
     /// A source that `is_absent` is asked for all messages of the outage when it returns.
-    pub(super) fn on_missed(&mut self, source: BrokerId, first: Position, is_absent: bool, cx: &mut Context) {
+    pub(super) fn on_missed(&mut self, source: BrokerId, first: Option<Position>, is_absent: bool, cx: &mut Context) {
         if self.path.joined.contains(&source)
-            && (first == Position::default() || self.inbox.has_passed(event_id(source, first)))
+            && first.is_none_or(|first| self.inbox.has_passed(event_id(source, first)))
         {
             return;
         }
-        if (is_absent || first != Position::default()) && self.findings.get(&source).is_none_or(|it| first < it.first) {
+        if let Some(first) = first.or(is_absent.then(Position::default))
+            && self.findings.get(&source).is_none_or(|it| first < it.first)
+        {
             self.findings.insert(source, Finding { first, found_at: cx.now, is_requested: false });
         }
         self.wake(cx);

@@ -15,10 +15,9 @@
 
 use super::Sources;
 use super::outlets::Outlets;
-use super::source::{ReaderState, Source};
+use super::source::{AnnouncedDelay, Moment, ReaderState, Source};
 use crate::common::{INITIAL_RETRY_DELAY, is_expired};
 use crate::context::Timer;
-use crate::envelope::reserved::BARRIER_INCARNATION;
 use crate::envelope::{Origin, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
@@ -26,16 +25,6 @@ use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use std::time::Duration;
-
-/// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
-/// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
-/// transit or wait for a lease.
-///
-/// No stream has this position, so the fetch is forwarded to the leaf. Release 0.1.1 responds immediately, without
-/// events. The number keeps a barrier from sharing the response to an earlier one.
-pub(crate) fn barrier(number: u64) -> Position {
-    Position { incarnation: BARRIER_INCARNATION, number }
-}
 
 impl Sources {
     /// Becomes the proxy for a stream that a leaf broker offers.
@@ -49,7 +38,7 @@ impl Sources {
     ) {
         self.end_leaf_fetches(origin, outlets, net);
         self.remove_readers_of(origin);
-        let head = (head, net.cx.uptime());
+        let head = Moment { at: head, time: net.cx.uptime() };
         self.streams[origin] = Source::of_leaf(prompt, head);
         self.prompt_for(origin, net.cx.identity.id, outlets.pacer, net);
         self.prompt_all(origin, outlets.pacer, net);
@@ -117,7 +106,7 @@ impl Sources {
         let readers = self.streams[origin].readers.iter();
         let readers: Vec<_> = readers.map(|(broker, reader)| (*broker, reader.prompt)).collect();
         for (broker, prompt) in readers {
-            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { prompt }, net);
+            outlets.pacer.send_to_reader(broker, origin, StreamMessage::ProxyEnded { prompt: Some(prompt) }, net);
         }
         self.remove_readers_of(origin);
         net.cx.timers.set(Timer::EvictEvents(origin), None);
@@ -148,7 +137,7 @@ impl Sources {
 
     /// Records the delay that a leaf has announced for its events up to a position.
     pub(crate) fn on_leaf_delay(&mut self, origin: Origin, upto: Position, delay: Duration) {
-        self.streams[origin].delay = (upto, delay);
+        self.streams[origin].delay = AnnouncedDelay { upto, length: delay };
     }
 
     /// The time for which an event that has just been pushed has waited at its leaf.

@@ -16,6 +16,7 @@
 
 use super::Sources;
 use super::outlets::Outlets;
+use super::source::Moment;
 use crate::capabilities::Capability;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage, Verdict, Witness};
 use crate::interest::Network;
@@ -72,7 +73,7 @@ impl Sources {
         if origin == net.cx.own_stream(Stream::Durable) {
             self.resume_own_stream(pacer, journal, net);
         } else if !self.serves(origin) {
-            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { prompt: verdict.prompt }, net);
+            pacer.send_message(from, origin, &StreamMessage::ProxyEnded { prompt: Some(verdict.prompt) }, net);
         }
     }
 
@@ -85,7 +86,7 @@ impl Sources {
         }
         let head = self.streams[own].head();
         self.streams[own].evict_up_to(at);
-        self.streams[own].evicted = Some((at, net.cx.uptime()));
+        self.streams[own].evicted = Some(Moment { at, time: net.cx.uptime() });
         self.make_readers_fetch(own, net);
         if net.interest.uplink.is_some() {
             self.send_stream_upstream(Stream::Durable, outlets, net);

@@ -5,15 +5,16 @@
 //! ends if they have all left before more credit arrives, and the reader then fetches again.
 
 use super::Sources;
-use super::leaf_proxy::barrier;
 use super::outlets::Outlets;
 use super::positions::Probe;
-use super::source::{ReaderState, Retained};
+use super::source::{Moment, ReaderState, Retained};
 use super::upstream::{is_unwanted, withholds_retained};
 use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, is_barrier,
+};
 use crate::interest::Network;
 use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
@@ -131,7 +132,7 @@ impl Response {
     }
 
     pub(super) fn is_barrier(&self) -> bool {
-        self.at == barrier(self.at.number)
+        is_barrier(self.at)
     }
 
     /// Whether both responses need the same page.
@@ -252,7 +253,7 @@ impl Sources {
         }
         let begin = since.map(|since| Time(net.cx.uptime().0.saturating_sub(since.min(FOREVER).as_micros() as u64)));
         let source = &self.streams[response.origin];
-        let (evicted, evicted_at) = source.evicted.unwrap_or_default();
+        let Moment { at: evicted, time: evicted_at } = source.evicted.unwrap_or_default();
         let is_evicted = match begin {
             Some(begin) => evicted.number > 0 && evicted_at >= begin,
             None => response.at < evicted,
@@ -416,8 +417,7 @@ impl Sources {
     /// Whether all later events of a response are in memory.
     pub(super) fn continues_in_memory(&self, response: &Response) -> bool {
         let source = &self.streams[response.origin];
-        source.evicted.is_none_or(|(evicted, _)| response.at >= evicted)
-            && (!source.is_partial || response.has_leaf_head)
+        source.evicted.is_none_or(|evicted| response.at >= evicted.at) && (!source.is_partial || response.has_leaf_head)
     }
 
     /// Sends the matching events in memory after the position of a response.

@@ -1,5 +1,6 @@
 //! A small simulated network in virtual time.
 
+use super::describe::{describe, describe_for_streams};
 use super::{Disk, Release, SECOND, identity};
 use enroute_broker::output::Output;
 use enroute_broker::*;
@@ -20,6 +21,9 @@ enum InFlight {
     /// A log read with its number, its start, its size limit and its filter.
     Read(u64, After, usize, Option<ReadFilter>),
 }
+
+/// The invariants are checked after each of the first inputs. Further checks would make a long backlog take quadratic time.
+const CHECKED_INPUTS: u64 = 2_000;
 
 /// The latency of a disk read or write.
 const DISK_LATENCY: Duration = Duration::from_millis(2);
@@ -103,6 +107,7 @@ pub(crate) struct World {
     /// The inputs in flight with their broker and link, ordered by arrival time and then by the order of sending.
     in_flight: BTreeMap<(Time, u64), (BrokerId, LinkId, InFlight)>,
     sent: u64,
+    inputs: u64,
     last_link: u64,
     dials: u64,
     pub(super) last_request: u64,
@@ -115,6 +120,8 @@ pub(crate) struct World {
     pub(crate) frame_bytes: BTreeMap<BrokerId, usize>,
     /// One line per output while a transcript is recorded.
     pub(crate) transcript: Option<Vec<String>>,
+    /// Whether that transcript shows the messages of streams, in place of those of the other protocols.
+    pub(crate) records_streams: bool,
     pub(crate) config: Config,
     pub(crate) config_ext: ConfigExt,
     /// The logs of the brokers that have one; they outlive crashes.
@@ -393,6 +400,10 @@ impl World {
     }
 
     fn dispatch(&mut self, id: BrokerId, out: Vec<Output>) {
+        self.inputs += 1;
+        if self.inputs <= CHECKED_INPUTS {
+            assert_eq!(self.brokers[&id].check_invariants(), Ok(()), "at {}", self.names[&id]);
+        }
         for output in out {
             self.output(id, output);
         }
@@ -400,8 +411,11 @@ impl World {
 
     fn output(&mut self, id: BrokerId, output: Output) {
         if self.transcript.is_some() {
-            let line = super::describe::describe(self, id, &output);
-            self.transcript.get_or_insert_default().push(line);
+            let line = match self.records_streams {
+                true => describe_for_streams(self, id, &output),
+                false => Some(describe(self, id, &output)),
+            };
+            self.transcript.get_or_insert_default().extend(line);
         }
         match output {
             Output::Send { link, message } => self.transmit(id, link, InFlight::Control(message)),
