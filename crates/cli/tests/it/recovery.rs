@@ -93,12 +93,16 @@ fn a_backup_is_written_into_a_mounted_volume() {
     fs::write(inside("left"), "").unwrap();
     backup().fails("not empty");
     let marker = fs::File::create(inside("backup.incomplete")).unwrap();
+    // An interrupted backup has not written this file, so the next one must not remove it.
+    backup().fails("not empty");
+    fs::remove_file(inside("left")).unwrap();
+    fs::write(inside("identity.key"), "half").unwrap();
     marker.lock().unwrap();
     backup().fails("another backup");
     marker.unlock().unwrap();
     backup().succeeds();
-    let is_present = ["left", "backup.incomplete", "lost+found"].map(|name| fs::exists(inside(name)).unwrap());
-    assert_eq!(is_present, [false, false, true]);
+    let is_present = ["backup.incomplete", "lost+found"].map(|name| fs::exists(inside(name)).unwrap());
+    assert_eq!(is_present, [false, true]);
     backup().fails("not empty");
     broker.running.kill();
     assert_eq!(consume(&Broker::start(&["--data-dir", &volume.path]), 5).stdout, lines(1..=5));

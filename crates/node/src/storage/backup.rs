@@ -44,7 +44,7 @@ pub fn backup(data_dir: impl AsRef<Path>, target: impl AsRef<Path>) -> Result<Ba
     require_data_dir(source)?;
     let target = target.as_ref();
     let target = Target::resolve(source, target).map_err(|error| failed("back up to", target, error))?;
-    let marker = begin(&target.work).map_err(|error| failed("create", &target.work, error))?;
+    let marker = target.begin().map_err(|error| failed("create", &target.work, error))?;
     match copy(source, &target.work) {
         Ok(report) => target.finish(marker).map(|()| report).map_err(|error| failed("create", &target.path, error)),
         Err(error) => {
@@ -65,6 +65,8 @@ pub(super) fn refuse_incomplete(data_dir: &Path) -> Result<(), NodeError> {
 
 /// The place of a backup.
 struct Target {
+    /// The data directory.
+    source: PathBuf,
     path: PathBuf,
     /// The directory that is written. It equals `path` if that cannot be replaced.
     work: PathBuf,
@@ -77,18 +79,21 @@ impl Target {
         if existing.canonicalize()?.starts_with(source.canonicalize()?) {
             return Err(io::Error::other("it is inside the data directory"));
         }
+        let source = source.to_owned();
         if path.exists() {
             let not_empty = || io::Error::new(ErrorKind::AlreadyExists, "it is not empty; choose a new directory");
             if !is_replaceable(&path) {
-                let is_usable = path.join(INCOMPLETE).exists() || contents(&path)?.is_empty();
-                return if is_usable { Ok(Target { work: path.clone(), path }) } else { Err(not_empty()) };
+                let (is_interrupted, entries) = (path.join(INCOMPLETE).exists(), contents(&path)?);
+                let target = Target { source, work: path.clone(), path };
+                let is_usable = entries.iter().all(|entry| is_interrupted && target.may_have_written(entry));
+                return if is_usable { Ok(target) } else { Err(not_empty()) };
             }
             if path.read_dir()?.next().is_some() {
                 return Err(not_empty());
             }
             path = path.canonicalize()?;
         }
-        Ok(Target { work: path.with_added_extension("partial"), path })
+        Ok(Target { source, work: path.with_added_extension("partial"), path })
     }
 
     fn finish(&self, marker: File) -> io::Result<()> {
@@ -108,34 +113,53 @@ impl Target {
 
     /// Removes the marker last, so that an interruption leaves nothing that looks complete.
     fn discard(&self, marker: File) -> io::Result<()> {
-        clear(&self.work)?;
+        self.clear()?;
         remove_marker(&self.work, marker)?;
         if self.work == self.path { Ok(()) } else { fs::remove_dir(&self.work) }
     }
-}
 
-/// Creates the directory with its marker, or empties one that an interrupted backup has left. Returns the locked marker.
-fn begin(work: &Path) -> io::Result<File> {
-    let path = work.join(INCOMPLETE);
-    let lock = |file: File| match file.try_lock() {
-        // A backup that has just finished has removed its marker.
-        Ok(()) if path.exists() => Ok(file),
-        Ok(()) | Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another backup is writing to it")),
-        Err(fs::TryLockError::Error(error)) => Err(error),
-    };
-    if let Ok(marker) = File::open(&path) {
-        let marker = lock(marker)?;
+    /// Creates the directory with its marker, or empties one that an interrupted backup has left. Returns the locked marker.
+    fn begin(&self) -> io::Result<File> {
+        let work = &self.work;
+        let path = work.join(INCOMPLETE);
+        let lock = |file: File| match file.try_lock() {
+            // A backup that has just finished has removed its marker.
+            Ok(()) if path.exists() => Ok(file),
+            Ok(()) | Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another backup is writing to it")),
+            Err(fs::TryLockError::Error(error)) => Err(error),
+        };
+        if let Ok(marker) = File::open(&path) {
+            let marker = lock(marker)?;
+            make_private(work);
+            return self.clear().map(|()| marker);
+        }
+        create(work)?;
+        if !contents(work)?.is_empty() {
+            return Err(io::Error::new(ErrorKind::AlreadyExists, "it exists and is not empty"));
+        }
+        let marker = lock(File::create_new(&path)?)?;
         make_private(work);
-        return clear(work).map(|()| marker);
+        sync_directory(work)?;
+        Ok(marker)
     }
-    create(work)?;
-    if !contents(work)?.is_empty() {
-        return Err(io::Error::new(ErrorKind::AlreadyExists, "it exists and is not empty"));
+
+    /// Whether a backup may have written an entry of the directory. Others can use a volume too.
+    fn may_have_written(&self, entry: &fs::DirEntry) -> bool {
+        let name = entry.file_name();
+        let stem = name.to_str().map(|name| name.strip_suffix(".new").unwrap_or(name));
+        let is_created = stem.is_some_and(|stem| [LOG_DIRECTORY, STATE_FILE, gaps::FILE].contains(&stem));
+        self.work != self.path || is_created || self.source.join(name).exists()
     }
-    let marker = lock(File::create_new(&path)?)?;
-    make_private(work);
-    sync_directory(work)?;
-    Ok(marker)
+
+    fn clear(&self) -> io::Result<()> {
+        let entries = contents(&self.work)?;
+        entries.iter().filter(|entry| self.may_have_written(entry)).try_for_each(|entry| {
+            match entry.file_type()?.is_dir() {
+                true => fs::remove_dir_all(entry.path()),
+                false => fs::remove_file(entry.path()),
+            }
+        })
+    }
 }
 
 /// The entries of a directory, except for the marker and what belongs to the file system.
@@ -143,13 +167,6 @@ fn contents(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
     let mut entries = dir.read_dir()?.collect::<io::Result<Vec<_>>>()?;
     entries.retain(|entry| entry.file_name() != INCOMPLETE && entry.file_name() != LOST_AND_FOUND);
     Ok(entries)
-}
-
-fn clear(dir: &Path) -> io::Result<()> {
-    contents(dir)?.iter().try_for_each(|entry| match entry.file_type()?.is_dir() {
-        true => fs::remove_dir_all(entry.path()),
-        false => fs::remove_file(entry.path()),
-    })
 }
 
 /// Closes the marker too, because Windows may keep a removed file in its directory while it is open.
