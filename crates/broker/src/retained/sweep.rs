@@ -91,7 +91,7 @@ impl Sweep {
         };
         self.next_expired = self.next_expired.and_then(|from| map.drop_payloads(from, cx.unix_micros(), is_due));
         let has_more = may_drop && map.drop_tombstones(self.horizon);
-        // This finds something only after the limit was lowered.
+        // Expired messages and a lowered limit cause an excess without a new deletion.
         let has_excess = streams.durables.retained.evict_excess_tombstones(&mut streams.journal, cx);
         if has_more || has_excess || self.next_expired.is_some() {
             cx.timers.start(Timer::SweepRetained, cx.now + PAGE_DELAY);

@@ -73,9 +73,6 @@ pub(crate) struct Shares {
     pub(crate) durable_cache: usize,
     /// Retained messages, sessions, filter sets and tables. It only refuses, and replaces none of their own limits.
     pub(crate) stored: usize,
-    /// The events of the tombstones of retained messages, as a checkpoint has them. No client can delete a tombstone, so
-    /// they must not fill the share of stored state. `None` if the operator has chosen a limit of the map.
-    pub(crate) tombstones: Option<usize>,
 }
 
 impl Shares {
@@ -86,7 +83,6 @@ impl Shares {
         // A share grows to hold any limit that the operator has changed.
         let changed = |value: usize, default: usize| if value == default { 0 } else { value };
         let defaults = NodeConfig::default();
-        let map_limits = |settings: &Settings| (settings.max_retained_messages, settings.max_retained_size);
         Ok(Some(Shares {
             limit,
             client_queues: part(limit, 8).max(changed(config.client_queue_bytes, defaults.client_queue_bytes)),
@@ -94,8 +90,13 @@ impl Shares {
             passing: part(limit, 16),
             durable_cache: part(limit, 32).min(Config::default().stream_bytes),
             stored: part(limit, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),
-            tombstones: (map_limits(settings) == map_limits(&Settings::default())).then(|| part(limit, 8)),
         }))
+    }
+
+    /// The events of the tombstones of retained messages, as a checkpoint has them. No client can delete a tombstone, so
+    /// they must not fill the share of stored state.
+    pub(crate) fn tombstones(&self) -> usize {
+        self.stored / 2
     }
 
     /// Lowers the core's limits on events that wait for the disk, for readers and for other brokers.
@@ -121,12 +122,9 @@ mod tests {
     fn shares_follow_the_limit_unless_a_setting_needs_more() {
         assert_eq!(shares("").unwrap(), None);
         let derived = shares("memory_limit = '160 MiB'").unwrap().unwrap();
-        assert_eq!((derived.client_queues, derived.stored, derived.tombstones), (20 << 20, 32 << 20, Some(20 << 20)));
+        assert_eq!((derived.client_queues, derived.stored, derived.tombstones()), (20 << 20, 32 << 20, 16 << 20));
         let raised = shares("memory_limit = '160 MiB'\nclient_queue_bytes = '50 MiB'\nmax_retained_size = '60 MiB'");
-        assert_eq!(
-            raised.unwrap(),
-            Some(Shares { client_queues: 50 << 20, stored: 60 << 20, tombstones: None, ..derived })
-        );
+        assert_eq!(raised.unwrap(), Some(Shares { client_queues: 50 << 20, stored: 60 << 20, ..derived }));
     }
 
     #[test]

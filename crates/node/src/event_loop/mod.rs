@@ -158,7 +158,7 @@ impl EventLoop {
         config.boot_clock = crate::platform::boot_clock(started);
         config.name = context.local.settings.display_name();
         config.passing_bytes = context.memory.shares.map(|shares| shares.passing);
-        config.tombstone_bytes = context.memory.shares.and_then(|shares| shares.tombstones);
+        config.tombstone_bytes = context.memory.shares.map(|shares| shares.tombstones());
         config.durable_cache_bytes = context.memory.shares.map(|shares| shares.durable_cache);
         broker.configure(config);
         broker.use_fan_out();

@@ -16,7 +16,7 @@
 //! memory.
 
 use super::memory::check_retained_memory;
-use crate::common::time_to_live;
+use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::output::Output;
@@ -71,8 +71,10 @@ pub(crate) struct RetainedStore {
     /// The positions and sizes of the entries that may still wait for the disk, and the sum of the sizes.
     unstored: VecDeque<(Position, usize)>,
     unstored_bytes: usize,
-    /// The highest version of a tombstone that was evicted as excess.
-    excess_version: u64,
+    /// The version of the entry that was evicted last.
+    last_evicted: Option<u64>,
+    /// Copied tombstones up to this version are not stored for unknown topics, because they would only replace others.
+    outdated_upto: u64,
     counts: RetainedStatus,
     /// The time of the last warning for each [`Overflow`].
     warned_at: [Option<Time>; 4],
@@ -164,7 +166,7 @@ impl RetainedStore {
     ) {
         let Some(topic) = retained_topic(event) else { return };
         // An expired message has lost its payload. Without a stated time, a replay would give it a new version.
-        let may_be_swept = !age.is_zero() && time_to_live(event).is_some();
+        let may_be_swept = is_expired(event, age);
         let is_known = |current: &Event| current == event || (may_be_swept && *current == without_payload(event));
         if journal.retained().get(topic).is_some_and(|current| is_known(&current.event)) {
             return;
@@ -191,9 +193,15 @@ impl RetainedStore {
         let is_plausible = version <= cx.unix_micros().saturating_add(MAX_VERSION_LEAD);
         let Some(topic) = retained_topic(event).filter(|_| is_plausible) else { return };
         // Two brokers would otherwise exchange the tombstones that each of them has just evicted, without end.
-        let is_excess = is_deletion(event) && version <= self.excess_version && journal.retained().get(topic).is_none();
-        if !is_excess {
-            self.merge_retained(topic, version, event, Urgency::Urgent, journal, cx);
+        if is_deletion(event) && version <= self.outdated_upto && journal.retained().get(topic).is_none() {
+            self.counts.evicted_tombstones += 1;
+            return;
+        }
+        self.last_evicted = None;
+        self.merge_retained(topic, version, event, Urgency::Urgent, journal, cx);
+        // Eviction follows the order of arrival, so the evicted entry may be newer than the copies that are still to come.
+        if let Some(evicted) = self.last_evicted {
+            self.outdated_upto = self.outdated_upto.max(evicted.min(version).min(cx.unix_micros()));
         }
     }
 
@@ -238,8 +246,7 @@ impl RetainedStore {
             return self.note_overflow(Overflow::Dropped, topic, cx);
         };
         for topic in evicted {
-            self.note_overflow(Overflow::EvictedTombstone, &topic, cx);
-            self.record_retained(RetainedRecord::Removed { topic }, None, journal, cx);
+            self.evict(topic, Overflow::EvictedTombstone, journal, cx);
         }
         let head = journal.retained().head();
         let changed = cx.own_position(1).max(Position { number: head.number + 1, ..head });
@@ -255,11 +262,15 @@ impl RetainedStore {
         for _ in 0..MAX_EVICTIONS {
             let Some(oldest) = journal.retained().tombstone_beyond(limit) else { return false };
             let Some(topic) = retained_topic(&oldest.event) else { return false };
-            self.excess_version = self.excess_version.max(oldest.version.min(cx.unix_micros()));
-            self.note_overflow(Overflow::ExcessTombstone, topic, cx);
-            self.record_retained(RetainedRecord::Removed { topic: topic.to_owned() }, None, journal, cx);
+            self.evict(topic.to_owned(), Overflow::ExcessTombstone, journal, cx);
         }
         true
+    }
+
+    fn evict(&mut self, topic: String, cause: Overflow, journal: &mut Journal, cx: &mut Context) {
+        self.last_evicted = journal.retained().get(&topic).map(|entry| entry.version);
+        self.note_overflow(cause, &topic, cx);
+        self.record_retained(RetainedRecord::Removed { topic }, None, journal, cx);
     }
 
     /// Applies a record, and appends it if there is a log.

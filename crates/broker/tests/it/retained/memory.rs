@@ -79,15 +79,35 @@ fn the_oldest_tombstones_give_way_at_their_own_limit_and_after_it_was_lowered() 
 
 #[test]
 fn two_brokers_that_are_full_of_different_tombstones_stop_exchanging_them() {
+    for (tombstone_bytes, max_messages) in [(Some(2_000), 1_000), (None, 12)] {
+        let mut world = World::new();
+        (world.config_ext.tombstone_bytes, world.config_ext.retained.max_messages) = (tombstone_bytes, max_messages);
+        let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
+        world.retain(a, "deleted", "1");
+        world.clear_topics(a, "first", 40);
+        world.clear_topics(b, "second", 40);
+        world.retain(b, "deleted", "");
+        world.link(a, b);
+        world.advance(CONVERGENCE_TIME);
+        assert_eq!([a, b].map(|broker| world.retained(broker).len()), [0, 0]);
+        assert_eq!(world.frames_in(HOUR), 0);
+    }
+}
+
+#[test]
+fn a_broker_that_evicts_a_recent_tombstone_still_copies_the_latest_of_a_peer() {
     let mut world = World::new();
+    let (large, absent) = (world.start_gateway("large"), world.start_gateway("absent"));
+    world.retain(absent, "jobs/0039", "1");
+    world.clear_topics(large, "jobs", 40);
+    world.turn_log_over(large);
     world.config_ext.tombstone_bytes = Some(2_000);
-    let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));
-    world.retain(a, "deleted", "1");
-    world.clear_topics(a, "first", 40);
-    world.clear_topics(b, "second", 40);
-    world.retain(b, "deleted", "");
-    world.link(a, b);
+    let small = world.start_gateway("small");
+    world.retain(small, "recent", "");
+    world.link(small, large);
     world.advance(CONVERGENCE_TIME);
-    assert_eq!([a, b].map(|broker| world.retained(broker).len()), [0, 0]);
-    assert_eq!(world.frames_in(HOUR), 0);
+    world.cut(small, large);
+    world.link(small, absent);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([small, absent].map(|broker| world.retained(broker).len()), [0, 0]);
 }

@@ -171,4 +171,10 @@ fn a_late_replay_does_not_revive_an_expired_message_that_states_no_time() {
         world.advance(SECOND);
         assert_eq!(world.map_status(b), swept);
     }
+    world.cut(source, b);
+    world.publish_retained(source, undated("t", "2").attribute("enroute.ttl", 60));
+    world.advance(SECOND);
+    world.link(source, b);
+    world.advance(10 * SECOND);
+    assert_eq!(world.retained(b), contents(&[("t", "2")]), "a later message has the same attributes");
 }
