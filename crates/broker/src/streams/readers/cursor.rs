@@ -67,7 +67,7 @@ pub(super) enum Phase {
     Live,
 }
 
-/// What a reader expects of a source's [absence](super::absence).
+/// The way in which a reader treats a source's [absence](super::absence).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Presence {
     /// The source is reachable, or is given up if it stays away beyond its timeout.
