@@ -230,7 +230,13 @@ impl Sessions {
         let mut places = Sessions::known_places(name, lower);
         for other in reported {
             match places.iter_mut().find(|place| place.home == other.home) {
-                Some(place) => place.floor = place.floor.max(other.floor),
+                Some(place) => {
+                    // Each broker knows an unreachable home as of their last contact.
+                    if !is_reachable(other.home) && place.standing.stamp < other.standing.stamp {
+                        place.standing = other.standing;
+                    }
+                    place.floor = place.floor.max(other.floor);
+                }
                 // A reachable home has told this broker itself which sessions it has.
                 None if is_reachable(other.home) => {}
                 None => places.push(*other),
