@@ -15,6 +15,9 @@ const WINDOW_SEQUENCES: u64 = 65_536;
 /// evicted.
 const MAX_WORDS: usize = 131_072;
 
+/// The time for which a leaf that has left its site recognises the events that it has received there.
+pub(super) const SITE_RETENTION: Duration = Duration::from_secs(3_600);
+
 /// The id and incarnation of a publishing broker.
 type OriginKey = (u64, u64);
 
@@ -34,6 +37,8 @@ pub(super) struct DuplicateWindow {
     words: usize,
     /// No origin expires before this time.
     pub(super) kept_until: Time,
+    /// The end of the last [`SITE_RETENTION`], which a new path does not shorten.
+    pub(super) site_kept_until: Time,
 }
 
 impl DuplicateWindow {

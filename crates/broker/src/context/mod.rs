@@ -128,7 +128,14 @@ impl Context {
     /// Lets the window for duplicates outlast a leaf's outage. An event that it has passed up can wait in another leaf's
     /// buffer for that long, and then come down a new path.
     pub(crate) fn note_path(&mut self, has_path: bool) {
-        self.duplicates.kept_until = if has_path { self.now + self.config.seen } else { Time(u64::MAX) };
+        let kept_until = if has_path { self.now + self.config.seen } else { Time(u64::MAX) };
+        self.duplicates.kept_until = kept_until.max(self.duplicates.site_kept_until);
+    }
+
+    /// Notes that this leaf has lost a parent which is a leaf too. That one may still have to upload events that it has
+    /// passed down, and they then arrive again on the new path.
+    pub(crate) fn note_departure_from_site(&mut self) {
+        self.duplicates.site_kept_until = self.now + duplicates::SITE_RETENTION;
     }
 
     /// The capabilities that this broker states. It states none if its start nonce shows them all.

@@ -134,6 +134,9 @@ impl Broker {
     pub(super) fn on_parent_gone(&mut self) {
         self.sessions.on_network_changed();
         self.retained.on_parent_gone();
+        if self.net.interest.uplink.as_ref().is_some_and(|it| it.parent().is_some() && it.path().len() != 1) {
+            self.net.cx.note_departure_from_site();
+        }
         self.net.cx.note_path(false);
         if let Some(parent) = self.net.interest.remove_parent(&mut self.net.cx) {
             self.streams.resync_streams(parent, &mut self.net);
