@@ -42,7 +42,7 @@ impl Broker {
         }
         streams.journal.begin_run(&mut net.cx);
         net.interest.clear_remote_interest(&net.router, &mut net.cx);
-        streams.remove_readers(net);
+        streams.on_jump(net);
         net.interest.announce_new_scope_version(&mut net.router, &mut net.cx);
         let publishers: Vec<BrokerId> = net.router.topology().publishers().map(|(broker, _)| broker).collect();
         for broker in publishers {

@@ -2,6 +2,7 @@
 
 use super::{Streams, lower, outlets};
 use crate::context::Context;
+use crate::envelope::Stream;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
@@ -84,8 +85,11 @@ impl Streams {
         self.sources.remove_reader(broker, &mut self.pacer);
     }
 
-    pub(crate) fn remove_readers(&mut self, net: &mut Network) {
+    /// Handles this broker's jump to a higher incarnation, which voids its prompts and the ids of its fetches.
+    pub(crate) fn on_jump(&mut self, net: &mut Network) {
         self.sources.remove_readers(&mut self.pacer, net);
+        let own = net.cx.own_stream(Stream::Durable);
+        self.replays.revalidate_replays(own.0, self.sources.head(own), true, base!(self), net);
     }
 
     pub(crate) fn remind_readers(&mut self, net: &mut Network) {
