@@ -108,6 +108,7 @@ impl Streams {
                 Some(before) => before.reliable_end != record.entry.reliable_end,
                 None => state == RosterState::Stopped && record.age(&net.cx) < self.journal.subscribed_since(&net.cx),
             };
+            let has_restarted = before.as_ref().is_some_and(|it| it.incarnation < incarnation);
             let before = before.map(|it| it.state);
             if is_leaf
                 && has_new_goodbye
@@ -116,6 +117,10 @@ impl Streams {
                 self.report_gap((broker, Stream::Reliable), skipped, local, &mut net.cx);
             }
             self.readers.end_at_goodbye(broker, &self.journal);
+            if is_leaf && has_restarted {
+                // A leaf that has stopped with a lost goodbye offers no reliable stream that would end the last one.
+                self.on_source_restarted(broker, incarnation, local, &mut net.cx);
+            }
             if state == RosterState::Stopped {
                 self.sources.note_goodbye(broker, &self.journal, &net.cx);
             }
@@ -159,10 +164,12 @@ impl Streams {
         }
         let is_reported = origins.iter().filter_map(|it| self.readers.cursors().get(it)).any(|it| it.is_given_up());
         let is_drained = self.readers.has_drained(broker, &self.journal, &net.cx);
+        let absence = self.listing(net).absence(broker).unwrap_or_default();
         if let Some(goodbye) = self.journal.goodbye_of(broker).filter(|_| is_drained) {
-            let absence = self.listing(net).absence(broker).unwrap_or_default();
             self.replays.retire_drained_source(broker, &goodbye, absence, net);
-        } else if was_listed && !is_reported {
+        } else if is_reported {
+            self.replays.retire_given_up_source(broker, absence, net);
+        } else if was_listed {
             // It may have begun a stream of which this broker has never heard.
             let unknown = GivenUp { offset: Position::default(), is_from_log: false };
             self.report_given_up((broker, Stream::Durable), unknown, local, net);

@@ -1,7 +1,7 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
 use super::fetch::START_MARGIN;
-use super::{Key, Namespace, ReplayOptions, Replays, Selection, Starts, Target};
+use super::{Key, Namespace, Replay, ReplayOptions, Replays, Selection, Starts, Target};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::{FeedItem, FeedRequest, Goodbye, Stream, StreamMessage, is_durable_copy};
@@ -114,6 +114,20 @@ impl Replays {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Handles the retirement of a source that was given up. The replays that have begun since then still wait for it.
+    pub(crate) fn retire_given_up_source(&mut self, source: BrokerId, absence: Duration, net: &mut Network) {
+        let lacks = |replay: &Replay| {
+            replay.sources.get(&source).is_some_and(|it| !it.is_live)
+                && replay.asks(source, &self.archive)
+                && !replay.starts_after(source, absence, net.cx.now)
+        };
+        let keys: Vec<Key> =
+            self.behind.iter().filter(|key| self.replays.get(key).is_some_and(lacks)).cloned().collect();
+        for key in keys {
+            self.report_unreachable(&key, source, Cause::Absence, net);
         }
     }
 
