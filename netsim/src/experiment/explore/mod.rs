@@ -31,7 +31,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The limit on simulation events per broker. It is far above any schedule's need, so it only catches message loops.
+/// The limit on simulation events per broker in a small network. It is far above any schedule's need, so it only catches
+/// message loops. In a line, each message crosses links in proportion to the brokers, so the limit grows with every ten.
 const MAX_EVENTS_PER_BROKER: u64 = 50_000;
 
 thread_local! {
@@ -210,7 +211,7 @@ fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
         let brokers = run.world_mut().broker_count() as u64;
-        run.world_mut().set_max_events(MAX_EVENTS_PER_BROKER * brokers);
+        run.world_mut().set_max_events(MAX_EVENTS_PER_BROKER * brokers * brokers.div_ceil(10));
         run.run_extended()
     };
     IS_PANIC_REPORTED.set(true);
