@@ -13,6 +13,7 @@
 //! | missed | source, after, until, first, microseconds; a [`RunScope`] may follow |
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
+//! | partition | its age in microseconds, or none at its end |
 //! | audited | id; since 0.1.4, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |
@@ -172,6 +173,8 @@ pub(crate) enum Signal {
         number: u64,
         is_lost: bool,
     },
+    /// The core broker has been cut off from the proxies of some sources for this long, or no longer is.
+    Partition(Option<Duration>),
     /// The leaf has the event that a report names as its first. The audit continues after it, under a new id.
     ContinueAudit {
         id: Position,
@@ -236,6 +239,7 @@ impl Signal {
             Signal::Outcome { inquiry, number, is_lost } => {
                 (OUTCOME, inquiry.numbers().chain([*number, u64::from(*is_lost)]).collect())
             }
+            Signal::Partition(age) => (PARTITION, age.map(micros).into_iter().collect()),
             Signal::Missed(missed, _) => (MISSED, missed.numbers().collect()),
             Signal::NarrowMissed(missed) => (NARROW_MISSED, missed.numbers().collect()),
             Signal::ContinueAudit { id, source, after } => {
@@ -276,6 +280,7 @@ impl Signal {
                 number: numbers.number()?,
                 is_lost: numbers.number()? != 0,
             },
+            PARTITION => Signal::Partition(numbers.duration()),
             CONTINUE_AUDIT => Signal::ContinueAudit {
                 id: numbers.position()?,
                 source: BrokerId(numbers.number()?),

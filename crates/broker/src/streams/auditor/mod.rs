@@ -16,9 +16,12 @@
 mod fetch;
 mod invariants;
 mod narrow;
+mod partition;
 mod scope;
 #[cfg(test)]
 mod tests;
+
+pub(super) use partition::announce_partition;
 
 use super::archive::Archive;
 use super::base::Base;
@@ -37,6 +40,7 @@ use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
 use fetch::AuditFetch;
 use narrow::{Narrow, PlainFilters};
+use partition::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +73,7 @@ pub(crate) struct Auditor {
     suspected: BTreeSet<BrokerId>,
     /// The audits that stay open during [`DISCOVERY_TIME`], each under a number of its own.
     held: BTreeMap<u64, Origin>,
+    partition: Option<Partition>,
 }
 
 #[derive(Debug)]
@@ -180,6 +185,10 @@ impl Auditor {
                 plain_filters,
             },
         );
+        if let Some(partition) = self.partition.as_ref().filter(|_| audit.reports_delays) {
+            let age = net.cx.now.since(partition.since);
+            base.pacer.send_signal(leaf, (leaf, stream), Signal::Partition(Some(age)), net);
+        }
         for origin in origins.iter().filter(|it| cursors.get(it).is_some_and(|it| it.is_given_up_since(start))) {
             report_delay(&audit, *origin, base.pacer, net);
         }

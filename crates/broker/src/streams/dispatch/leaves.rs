@@ -9,7 +9,7 @@ use crate::envelope::{
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
-use crate::streams::auditor::send_to_leaves;
+use crate::streams::auditor::{announce_partition, send_to_leaves};
 use crate::streams::base::base;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::leaf::Concerned;
@@ -112,6 +112,10 @@ impl Streams {
                 send_to_leaves(stream, missed, scope.as_ref(), net);
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
                 self.on_gap_from_parent(stream, missed, local, net);
+            }
+            StreamMessage::Signal(Signal::Partition(age)) if named.is_none() => {
+                announce_partition(age, net);
+                self.leaf_streams.note_partition(age, net);
             }
             StreamMessage::Signal(signal) => {
                 self.on_signal(from, [own; 2], signal, local, net);

@@ -319,6 +319,7 @@ impl Streams {
                 let supply = if is_lost { Supply::Lost } else { Supply::Complete };
                 self.leaf_streams.inquiries.on_answer(((inquiry.source, stream), inquiry.feed), supply, number)
             }
+            Signal::Partition(age) if is_leaf => self.leaf_streams.note_partition(age, net),
             Signal::Audited(id, _) if is_leaf => self.leaf_streams.on_audited(stream, id, net),
             Signal::Standby(question) if is_leaf => self.sources.on_standby_question(question, &mut self.pacer, net),
             Signal::Standby(question) if is_from_leaf => self.replays.on_standby(from, question, base!(self), net),
@@ -358,6 +359,7 @@ impl Streams {
             | Signal::Missed(..)
             | Signal::Inquiry(_)
             | Signal::Outcome { .. }
+            | Signal::Partition(_)
             | Signal::Audited(..)
             | Signal::NarrowMissed(_)
             | Signal::Witness(_) => net.cx.counters.strays += 1,

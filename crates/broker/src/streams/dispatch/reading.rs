@@ -211,6 +211,7 @@ impl Streams {
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
         let first = self.readers.mark_caught_up(origin, net.cx.now);
         self.auditor.release_findings(origin, base!(self), net);
+        self.auditor.review_partition(origin, &self.readers, net);
         if origin.1 == Stream::Durable {
             self.replays.archive_last_position(origin.0, &base!(owned self));
         }
@@ -261,6 +262,7 @@ impl Streams {
         if let Some(given_up) = self.readers.give_up(origin, &self.sources, &mut self.journal, net) {
             self.report_given_up(origin, given_up, local, net);
         }
+        self.auditor.review_partition(origin, &self.readers, net);
         if origin.1 == Stream::Durable
             && self.readers.cursors().get(&origin).is_some_and(|it| it.is_given_up() || it.is_final())
         {

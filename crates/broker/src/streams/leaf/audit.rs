@@ -18,7 +18,7 @@ use crate::envelope::{FeedRequest, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::pacing::Pacer;
-use crate::streams::shared::{FOREVER, core_of, event_id};
+use crate::streams::shared::{FOREVER, before, core_of, event_id};
 use crate::streams::signals::transit_margin;
 use crate::streams::sources::Sources;
 use crate::subscribers::Passage;
@@ -51,6 +51,8 @@ pub(super) struct Audits {
     pub(super) reported: BTreeMap<BrokerId, [Position; 2]>,
     /// The incarnation of the core broker that this leaf has last heard from.
     core_run: u64,
+    /// The start of the partition that the core broker has announced on this path.
+    partition: Option<Time>,
     /// The requests of lower leaves that wait until the parent has acknowledged their interest.
     held: BTreeMap<Origin, HeldAudit>,
 }
@@ -128,6 +130,14 @@ impl LeafStreams {
         for outage in &mut self.audits.outages {
             *outage = Some(Outage::begin(outage.take(), net));
         }
+        if let Some(outage) = &mut self.audits.outages[Stream::Durable as usize] {
+            outage.partition = outage.partition.into_iter().chain(self.audits.partition.take()).min();
+        }
+    }
+
+    /// Records for how long the core broker has been cut off from some sources.
+    pub(crate) fn note_partition(&mut self, age: Option<Duration>, net: &Network) {
+        self.audits.partition = age.map(|age| before(earliest_start(net), age));
     }
 
     /// Notes the incarnation of the core broker. Returns whether an audit has to be requested again, further back.

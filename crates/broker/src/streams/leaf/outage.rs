@@ -10,6 +10,8 @@ use std::time::Duration;
 const QUEUEING_MARGIN: Duration = Duration::from_secs(15);
 /// The time for which the audit of a new or restarted core broker stays provisional.
 const DISCOVERY_TIME: Duration = Duration::from_secs(300);
+/// An audit includes at most this much of a partition before its outage.
+const MAX_PARTITION_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// An outage, for one kind of stream.
 #[derive(Debug)]
@@ -19,6 +21,8 @@ pub(super) struct Outage {
     /// Whether that broker has restarted since, and so may not know what it had yet to read.
     pub(super) has_core_restarted: bool,
     start: Time,
+    /// The time since which that broker had been cut off from some sources without a gap.
+    pub(super) partition: Option<Time>,
     provisional: Option<Provisional>,
     pub(super) phase: Phase,
 }
@@ -55,7 +59,7 @@ impl Outage {
         };
         let core = net.interest.uplink.as_ref().and_then(|uplink| uplink.last_path().last().copied());
         let start = if core.is_some() { earliest_start(net) } else { net.cx.started_at };
-        Outage { core, has_core_restarted: false, start, provisional, phase: Phase::Offline }
+        Outage { core, has_core_restarted: false, start, partition: None, provisional, phase: Phase::Offline }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -74,7 +78,11 @@ impl Outage {
     pub(super) fn audited_from(&self, stream: Stream, net: &Network) -> Time {
         // The former core broker may have been cut off from a source for this long without reporting it.
         let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
-        let own = if self.core.is_none() || self.has_same_core(net) { self.start } else { before(self.start, lag) };
+        let mut own = self.start;
+        if self.core.is_some() && !self.has_same_core(net) {
+            let partition = self.partition.map(|since| since.max(before(self.start, MAX_PARTITION_AGE)));
+            own = before(self.start, lag).min(partition.unwrap_or(self.start));
+        }
         self.provisional.map_or(own, |it| own.min(it.from))
     }
 
@@ -85,7 +93,7 @@ impl Outage {
             // A leaf that keeps changing its core broker must not reach back ever further.
             let from = from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME));
             self.provisional = Some(Provisional { from, until });
-            (self.core, self.has_core_restarted) = (Some(core_of(net)), false);
+            (self.core, self.has_core_restarted, self.partition) = (Some(core_of(net)), false, None);
         }
     }
 }

@@ -214,6 +214,11 @@ impl Cursor {
         self.presence == Presence::Awaited
     }
 
+    /// The time at which the proxy of an awaited source became unreachable, unless it has reported the source's absence.
+    pub(crate) fn cut_off_since(&self) -> Option<Time> {
+        self.interruptions.current().filter(|_| self.is_awaited() && self.proxy.is_some()).map(|it| it.since)
+    }
+
     /// Whether an unreachable source is not expected to serve the events up to the cursor again.
     pub(crate) fn is_final(&self) -> bool {
         self.presence == Presence::Dismissed || self.ending.is_some_and(|it| it.next == self.offset)

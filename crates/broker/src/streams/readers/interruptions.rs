@@ -29,6 +29,10 @@ impl Interruptions {
         self.current.get_or_insert(Interruption { since, offset });
     }
 
+    pub(super) fn current(&self) -> Option<Interruption> {
+        self.current
+    }
+
     pub(super) fn end(&mut self, now: Time) {
         self.ended.extend(self.current.take().filter(|it| now.since(it.since) >= MIN_LENGTH).map(|it| (it, now)));
         if self.ended.len() > MAX_KEPT {
