@@ -30,7 +30,7 @@
 //!    source that it has never read, and a source's downtime counts only towards an event's age.
 //! 10. A source that restarts reports its unconfirmed reliable events, even to readers that never heard of them.
 //!
-//! On slow links, [pacing] keeps a backlog at its source, and [signals] ensure that no timeout sends an event twice.
+//! On slow links, [pacing] keeps a backlog at its source, and the rules of a [fetch] ensure that no timeout sends an event twice.
 //!
 //! # Owners
 //!
@@ -61,6 +61,7 @@ mod auditor;
 mod base;
 mod dispatch;
 mod durable;
+mod fetch;
 #[cfg(test)]
 mod fixtures;
 mod gaps;

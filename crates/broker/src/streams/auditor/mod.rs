@@ -25,11 +25,11 @@ pub(super) use partition::announce_partition;
 
 use super::archive::Archive;
 use super::base::Base;
+use super::fetch::RESPONSE_SILENCE;
 use super::pacing::Pacer;
 use super::readers::Cursor;
 use super::replay::Finding;
 use super::shared::{FOREVER, before};
-use super::signals::RESPONSE_SILENCE;
 use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::common::PeerFilter;

@@ -5,8 +5,9 @@ use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, is_same_run};
+use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, is_same_run};
 use crate::interest::Network;
+use crate::streams::fetch::Credit;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
 use crate::{BrokerId, Gap, Position, Time};
@@ -48,8 +49,7 @@ pub(crate) enum FollowUp {
     Nothing,
     Ack,
     AckLater,
-    /// Grants credit to the response to a fetch.
-    Credit(Position, u64),
+    Credit(Credit),
     FetchMore,
     Resync,
     /// Ends the fetch. The caller [marks the cursor](Readers::mark_caught_up) first.
@@ -233,11 +233,11 @@ impl Readers {
             cursor.downtime = Downtime { fetch_id: part.fetch_id, length };
         }
         // The end of an earlier response is no reason to fetch while a later one is pending.
-        let is_latest = cursor.incoming().is_none() || part.fetch_id.number == cursor.last_fetch;
+        let is_latest = cursor.pending_fetch().is_none_or(|it| it.number() == part.fetch_id.number);
         let credit = match &mut cursor.phase {
-            Phase::Fetching(incoming) if is_latest => {
-                incoming.note(part, cx.now);
-                incoming.take_credit()
+            Phase::Fetching(fetch) if is_latest => {
+                fetch.note(part, cx.now);
+                fetch.take_credit(part.fetch_id)
             }
             Phase::Fetching(_) | Phase::Behind | Phase::Live => None,
         };
@@ -261,9 +261,7 @@ impl Readers {
             FetchStatus::CaughtUp if is_here => FollowUp::GoLive,
             FetchStatus::Continues if reminds && is_here => FollowUp::Ack,
             _ if !is_latest => FollowUp::Nothing,
-            FetchStatus::Continues | FetchStatus::Gap if is_here => {
-                credit.map_or(FollowUp::Nothing, |size| FollowUp::Credit(part.fetch_id, size))
-            }
+            FetchStatus::Continues | FetchStatus::Gap if is_here => credit.map_or(FollowUp::Nothing, FollowUp::Credit),
             // The response has ended, or an earlier message is missing.
             _ => FollowUp::FetchMore,
         };
@@ -291,9 +289,8 @@ impl Readers {
             FollowUp::Nothing => {}
             FollowUp::Ack => self.send_ack(origin, pacer, net),
             FollowUp::AckLater => _ = net.cx.timers.start(Timer::SendAck(origin.0, origin.1), net.cx.now + ACK_DELAY),
-            FollowUp::Credit(fetch_id, size) => {
-                let credit = Signal::Credit(Request::Fetch(fetch_id), size);
-                pacer.send_signal(self.proxy_or_source(origin), origin, credit, net);
+            FollowUp::Credit(credit) => {
+                credit.grant(self.proxy_or_source(origin), origin, pacer, net);
                 self.send_ack(origin, pacer, net);
             }
             FollowUp::FetchMore => self.fetch_more(origin, pacer, journal, net),

@@ -7,7 +7,7 @@ use super::interruptions::{Interruption, Interruptions};
 use crate::common::Backoff;
 use crate::envelope::{Trail, is_same_run};
 use crate::interest::Network;
-use crate::streams::signals::Incoming;
+use crate::streams::fetch::Fetch;
 use crate::{BrokerId, Gap, Position, Time};
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ pub(super) enum Phase {
     #[default]
     Behind,
     /// The response to the last fetch has neither ended nor is known to be lost.
-    Fetching(Incoming),
+    Fetching(Fetch),
     /// The cursor has caught up, and accepts live events.
     Live,
 }
@@ -180,10 +180,9 @@ impl Cursor {
         matches!(self.phase, Phase::Live)
     }
 
-    /// The pending response, if there is one.
-    pub(super) fn incoming(&self) -> Option<Incoming> {
+    pub(super) fn pending_fetch(&self) -> Option<Fetch> {
         match self.phase {
-            Phase::Fetching(incoming) => Some(incoming),
+            Phase::Fetching(fetch) => Some(fetch),
             Phase::Behind | Phase::Live => None,
         }
     }

@@ -14,7 +14,7 @@ impl Readers {
                 "the cursor in {origin:?} would ignore the response to its next fetch"
             );
             ensure!(
-                cursor.incoming().is_none() || cursor.first_valid_fetch <= cursor.last_fetch,
+                cursor.pending_fetch().is_none() || cursor.first_valid_fetch <= cursor.last_fetch,
                 "the cursor in {origin:?} waits for a response that it would ignore"
             );
             if let Some(proxy) = cursor.proxy.filter(|proxy| *proxy != source) {

@@ -19,9 +19,9 @@ pub(crate) use cursor::Cursor;
 pub(crate) use trail::request_prompt;
 pub(crate) use unreachable::{GivenUp, Supply};
 
+use super::fetch::{Fetch, Step};
 use super::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
 use super::pacing::{PACED_ACK_DELAY, Pacer};
-use super::signals::Incoming;
 use super::sources::Sources;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, Request, Signal, Stream, StreamMessage};
@@ -165,14 +165,14 @@ impl Readers {
         };
         let retry = net.retry_delay(proxy, cursor.retry.advance());
         net.cx.timers.set(Timer::RetryFetch(source, stream), Some(net.cx.now + retry));
-        if cursor.incoming().is_some() && pacer.is_paced(proxy) {
-            let request = Request::Fetch(net.cx.own_position(cursor.last_fetch));
-            return pacer.send_signal(proxy, origin, Signal::Query(request), net);
+        if let Some(pending) = cursor.pending_fetch().filter(|_| pacer.is_paced(proxy)) {
+            return pending.query(proxy, origin, pacer, net);
         } else if !journal.may_store(&net.cx) {
             // The response would be discarded.
             return;
         }
-        (cursor.last_fetch, cursor.phase) = (cursor.last_fetch + 1, Phase::Fetching(Incoming::default()));
+        cursor.last_fetch += 1;
+        cursor.phase = Phase::Fetching(Fetch::of_cursor(cursor.last_fetch));
         let (prompt, fetch_id, after) = (cursor.prompt, net.cx.own_position(cursor.last_fetch), cursor.offset);
         let stated = net.cx.stated_capabilities();
         pacer.send_message(proxy, origin, &StreamMessage::Fetch { prompt, fetch_id, after, since, stated }, net);
@@ -180,10 +180,11 @@ impl Readers {
 
     /// Handles the timeout of a fetch, which is postponed while its response progresses.
     pub(super) fn on_fetch_due(&mut self, origin: Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
-        let incoming = self.cursors.get(&origin).and_then(Cursor::incoming);
-        match incoming.and_then(|incoming| incoming.progresses_until(self.proxy_or_source(origin), net)) {
-            Some(until) => net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), Some(until)),
-            None => self.fetch(origin, pacer, journal, net),
+        let (pending, proxy) =
+            (self.cursors.get(&origin).and_then(Cursor::pending_fetch), self.proxy_or_source(origin));
+        match pending.map(|it| it.on_timeout(proxy, pacer.is_paced(proxy), net)) {
+            Some(Step::Wait(until)) => net.cx.timers.set(Timer::RetryFetch(origin.0, origin.1), Some(until)),
+            Some(Step::Query | Step::Repeat) | None => self.fetch(origin, pacer, journal, net),
         }
     }
 
@@ -196,8 +197,8 @@ impl Readers {
         journal: &Journal,
         net: &mut Network,
     ) {
-        let cursor = self.cursors.get(&origin);
-        if cursor.is_some_and(|cursor| cursor.incoming().is_some() && id == net.cx.own_position(cursor.last_fetch)) {
+        let pending = self.cursors.get(&origin).and_then(Cursor::pending_fetch);
+        if pending.is_some_and(|it| it.request(&net.cx) == Request::Fetch(id)) {
             self.fetch_more(origin, pacer, journal, net);
         }
     }

@@ -92,7 +92,7 @@ impl Replays {
             (reading.asks_all, reading.named) = (asks_leaves, named.collect());
         } else if target != Target::Archive {
             let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);
-            sources.extend(known.map(|source| (source, Progress::after(Position::default()))));
+            sources.extend(known.map(|source| (source, Progress::by_time())));
         }
         // A source's last position counts. Earlier ones name runs that the client has read and a restore may bring back.
         let (mut trails, mut named) = (BTreeMap::<BrokerId, Trail>::new(), BTreeMap::new());

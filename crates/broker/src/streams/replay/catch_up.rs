@@ -43,7 +43,7 @@ impl Replays {
         }
         let Some(replay) = self.replays.get_mut(key) else { return };
         for (leaf, _) in silent {
-            replay.sources.entry(leaf).or_insert(Progress::after(Position::default()));
+            replay.sources.entry(leaf).or_insert(Progress::by_time());
         }
         // Durable subscriptions wait for a source until it is given up.
         let is_given_up =

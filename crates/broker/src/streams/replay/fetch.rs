@@ -1,17 +1,18 @@
 //! A replay's fetches from its sources, and the handling of their responses.
 
 use super::standby::answer_timeout;
-use super::{Barrier, Key, Progress, Replays, Target};
+use super::{Barrier, Fetching, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
 use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, Request, Signal, Stream, barrier};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
+use crate::streams::fetch::{Fetch, Step};
 use crate::streams::gaps::Cause;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
-use crate::streams::signals::{Incoming, Margin, transit_margin};
+use crate::streams::signals::{Margin, transit_margin};
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Event;
 use std::time::Duration;
@@ -55,7 +56,7 @@ impl Replays {
         cx.timers.set(Timer::RetryReplay(fetch_id), None);
         let (key, source) = self.fetches.remove(&fetch_id)?;
         let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
-        (progress.fetch_id, progress.incoming) = (None, None);
+        progress.fetching = Fetching::Idle;
         Some((key, source))
     }
 }
@@ -74,7 +75,7 @@ impl Replays {
             if let Some(replay) =
                 self.replays.get_mut(&key).filter(|it| it.target.leaf().is_none_or(|(leaf, _)| leaf != source))
             {
-                replay.sources.entry(source).or_insert(Progress::after(Position::default()));
+                replay.sources.entry(source).or_insert(Progress::by_time());
             }
         }
         self.fetch_for_replays(source, base, net);
@@ -113,15 +114,14 @@ impl Replays {
         let window = replay.window_length(net.cx.now);
         let filter = replay.filter.clone();
         let needs_barrier = proxy != source && replay.needs_barriers();
-        let idle = |it: &&mut Progress| !it.is_live && it.fetch_id.is_none();
+        let idle = |it: &&mut Progress| !it.is_live && matches!(it.fetching, Fetching::Idle);
         let Some(progress) = replay.sources.get_mut(&source).filter(idle) else { return };
         let number = base.readers.next_fetch_number();
-        (progress.fetch_id, progress.downtime) = (Some(number), Duration::ZERO);
+        (progress.fetching, progress.downtime) = (Fetching::Open(Fetch::with_filter(number)), Duration::ZERO);
         self.fetches.insert(number, (key.clone(), source));
         let retry = net.retry_delay(proxy, progress.retry.advance());
         let margin = transit_margin(progress.margin.length, source, net);
-        (progress.incoming, progress.margin) =
-            (Some(Incoming::default()), Margin { sent_at: net.cx.now, length: margin });
+        progress.margin = Margin { sent_at: net.cx.now, length: margin };
         progress.barrier = match progress.barrier {
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
@@ -139,19 +139,22 @@ impl Replays {
 
     /// Handles the timeout of a fetch. It is repeated only if its response cannot be on its way.
     pub(crate) fn on_replay_due(&mut self, fetch_id: u64, base: &mut Base, net: &mut Network) {
-        let Some((source, &mut Progress { incoming, .. })) = self.progress_of(fetch_id) else { return };
+        let Some((source, &mut Progress { fetching, .. })) = self.progress_of(fetch_id) else { return };
         let (origin, request) = ((source, Stream::Durable), Request::Replay(net.cx.own_position(fetch_id)));
         let proxy = base.readers.proxy_or_source(origin);
-        if let Some(until) = incoming.and_then(|incoming| incoming.progresses_until(proxy, net)) {
+        let is_local = proxy == net.cx.identity.id;
+        let can_query = is_local || base.pacer.is_paced(proxy) && base.readers.is_reachable(source, base.sources, net);
+        let step = match fetching {
+            Fetching::Open(fetch) => fetch.on_timeout(proxy, can_query, net),
+            Fetching::Idle | Fetching::Resting(_) => Step::Repeat,
+        };
+        if let Step::Wait(until) = step {
             return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(until));
         }
-        let may_be_pending = match proxy == net.cx.identity.id {
-            true => base.is_responding_to(self, origin, request, net),
-            false => base.pacer.is_paced(proxy) && base.readers.is_reachable(source, base.sources, net),
-        };
+        let has_ended = is_local && !base.is_responding_to(self, origin, request, net);
         let is_overdue = self.is_overdue(source, &net.cx);
         let Some((_, progress)) = self.progress_of(fetch_id) else { return };
-        if incoming.is_none() || !may_be_pending || progress.barrier.has_expired(source, is_overdue, net) {
+        if step == Step::Repeat || has_ended || progress.barrier.has_expired(source, is_overdue, net) {
             return self.repeat_fetch(fetch_id, base, net);
         }
         let retry = net.retry_delay(proxy, progress.retry.advance());
@@ -161,7 +164,7 @@ impl Replays {
 
     /// Handles the source's answer that no further message belongs to a fetch.
     pub(crate) fn on_replay_fetch_ended(&mut self, id: Position, base: &mut Base, net: &mut Network) {
-        let is_open = self.progress_of(id.number).is_some_and(|(_, progress)| progress.incoming.is_some());
+        let is_open = self.progress_of(id.number).is_some_and(|(_, progress)| progress.fetching.is_open());
         if is_open && id.incarnation == net.cx.identity.incarnation {
             self.repeat_fetch(id.number, base, net);
         }
@@ -169,7 +172,7 @@ impl Replays {
 
     /// Replaces a fetch with one that continues after the position reached.
     fn repeat_fetch(&mut self, fetch_id: u64, base: &mut Base, net: &mut Network) {
-        let is_open = self.progress_of(fetch_id).is_some_and(|(_, progress)| progress.incoming.is_some());
+        let is_open = self.progress_of(fetch_id).is_some_and(|(_, progress)| progress.fetching.is_open());
         if let Some((key, source)) = self.close_fetch(fetch_id, &mut net.cx) {
             let origin = (source, Stream::Durable);
             if is_open {
@@ -224,15 +227,15 @@ impl Replays {
             }
             return;
         }
-        let Some(incoming) = &mut progress.incoming else { return };
-        let begins_by_time = has_margin && progress.offset == Position::default() && incoming.heard_at.is_none();
+        let Fetching::Open(fetch) = &mut progress.fetching else { return };
+        let begins_by_time = has_margin && progress.offset == Position::default() && fetch.heard_at().is_none();
         if let Some(waited) = progress.margin.exceeded_by(net.cx.now).filter(|_| begins_by_time) {
             // The fetch may have arrived so late that the response begins after the start of the window.
             progress.margin.length = 2 * waited;
             return self.repeat_fetch(number, base, net);
         }
-        incoming.note(&part, net.cx.now);
-        let credit = if keeps_up { incoming.take_credit() } else { None };
+        fetch.note(&part, net.cx.now);
+        let credit = if keeps_up { fetch.take_credit(part.fetch_id) } else { None };
         if let Some(downtime) = part.downtime() {
             progress.downtime = downtime;
             return;
@@ -291,9 +294,9 @@ impl Replays {
                 self.send_position(&key, id);
             }
             self.on_replay_response_end(&key, source, number, part.status == FetchStatus::CaughtUp, base, net);
-        } else if let Some(size) = credit {
-            let (origin, credit) = ((source, Stream::Durable), Signal::Credit(Request::Replay(part.fetch_id), size));
-            base.pacer.send_signal(base.readers.proxy_or_source(origin), origin, credit, net);
+        } else if let Some(credit) = credit {
+            let origin = (source, Stream::Durable);
+            credit.grant(base.readers.proxy_or_source(origin), origin, base.pacer, net);
         }
     }
 
@@ -312,7 +315,7 @@ impl Replays {
         let read = cursor.map_or(Position::default(), Cursor::offset);
         let replay = self.replays.get_mut(key);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) {
-            progress.incoming = None;
+            progress.fetching = progress.fetching.number().map_or(Fetching::Idle, Fetching::Resting);
             // If the cursor has not moved since the previous response, the range up to it holds no event.
             let had_passed = std::mem::replace(&mut progress.passed, read);
             progress.is_live = is_all && (read <= progress.offset || read == had_passed);
@@ -382,7 +385,7 @@ impl Replays {
             let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source)) else { continue };
             progress.is_live &= progress.offset <= read;
             progress.last_gap = None;
-            if let Some(fetch_id) = progress.fetch_id.filter(|_| was_known) {
+            if let Some(fetch_id) = progress.fetching.number().filter(|_| was_known) {
                 self.close_fetch(fetch_id, &mut net.cx);
             }
             self.fetch_for_replay(&key, source, base, net);

@@ -11,7 +11,7 @@ impl Replays {
         for (number, (key, source)) in &self.fetches {
             let progress = self.replays.get(key).and_then(|replay| replay.sources.get(source));
             ensure!(
-                progress.is_some_and(|it| it.fetch_id == Some(*number)),
+                progress.is_some_and(|it| it.fetching.number() == Some(*number)),
                 "{key:?} has forgotten its fetch from {source}"
             );
         }
@@ -28,14 +28,10 @@ impl Replays {
             "{key:?} awaits more acknowledgements than it has sent"
         );
         for (source, progress) in &replay.sources {
-            let fetch = progress.fetch_id.map(|number| self.fetches.get(&number));
+            let fetch = progress.fetching.number().map(|number| self.fetches.get(&number));
             ensure!(
                 fetch.is_none_or(|it| it.is_some_and(|(owner, from)| (owner, from) == (key, source))),
                 "{key:?} waits for a fetch from {source} that has been closed"
-            );
-            ensure!(
-                fetch.is_some() || progress.incoming.is_none(),
-                "{key:?} expects a response of {source} without a fetch"
             );
         }
         if let Some(relay) = &replay.relay {

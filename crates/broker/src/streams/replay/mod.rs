@@ -38,10 +38,11 @@ pub(crate) use resume::Reach;
 
 use super::archive::Archive;
 use super::base::Base;
+use super::fetch::Fetch;
 use super::gaps::{Audience, Cause, report};
 use super::pacing::{Flow, Outgoing};
 use super::shared::{event_id, gap_of};
-use super::signals::{Incoming, Margin};
+use super::signals::Margin;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
@@ -216,11 +217,8 @@ impl Replay {
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
     offset: Position,
-    /// The number of the pending fetch.
-    fetch_id: Option<u64>,
-    /// The response to that fetch, until it has ended.
-    incoming: Option<Incoming>,
-    /// The margin of that fetch beyond the window.
+    fetching: Fetching,
+    /// The margin of the last fetch beyond the window.
     margin: Margin,
     retry: Backoff,
     is_live: bool,
@@ -241,6 +239,31 @@ struct Progress {
     needs_mark: bool,
 }
 
+/// The state of a replay's last fetch from a source.
+#[derive(Clone, Copy, Debug, Default)]
+enum Fetching {
+    #[default]
+    Idle,
+    Open(Fetch),
+    /// The response to the fetch with this number has ended behind the broker's cursor. The next one follows its timeout.
+    Resting(u64),
+}
+
+impl Fetching {
+    /// The number under which [`Replays::fetches`] lists the fetch.
+    fn number(self) -> Option<u64> {
+        match self {
+            Fetching::Idle => None,
+            Fetching::Open(fetch) => Some(fetch.number()),
+            Fetching::Resting(number) => Some(number),
+        }
+    }
+
+    fn is_open(self) -> bool {
+        matches!(self, Fetching::Open(_))
+    }
+}
+
 /// The state of the [barrier](crate::envelope::barrier) that precedes the first fetch from a leaf broker's stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Barrier {
@@ -259,6 +282,11 @@ fn report_drops(target: Target, events: u64, cx: &mut Context) {
 }
 
 impl Progress {
+    /// The progress in a source whose events are selected by their time.
+    fn by_time() -> Progress {
+        Progress::after(Position::default())
+    }
+
     fn after(offset: Position) -> Progress {
         Progress { offset, is_before_window: offset == Position::default(), ..Progress::default() }
     }
@@ -485,7 +513,7 @@ impl Replays {
             }
             let has_room = !is_durable || replay.window.has_room();
             if is_durable {
-                let progress = replay.sources.entry(id.origin).or_insert(Progress::after(Position::default()));
+                let progress = replay.sources.entry(id.origin).or_insert(Progress::by_time());
                 if !progress.is_live {
                     late.push(key);
                     continue;
@@ -558,7 +586,7 @@ impl Replays {
             base.pacer.drop_flow((leaf, Stream::Durable), Flow::Feed(feed));
         }
         for (source, progress) in replay.sources {
-            let Some(fetch_id) = progress.fetch_id else { continue };
+            let Some(fetch_id) = progress.fetching.number() else { continue };
             self.fetches.remove(&fetch_id);
             net.cx.timers.set(Timer::RetryReplay(fetch_id), None);
             base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);

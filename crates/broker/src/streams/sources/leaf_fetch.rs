@@ -15,8 +15,8 @@ use crate::capabilities::Capability;
 use crate::context::Timer;
 use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
+use crate::streams::fetch::{Fetch, RESPONSE_SILENCE};
 use crate::streams::pacing::Pacer;
-use crate::streams::signals::{Incoming, RESPONSE_SILENCE};
 use crate::{BrokerId, LinkId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
@@ -38,14 +38,30 @@ const MAX_KEPT_BYTES: usize = 4 << 20;
 pub(super) const LEGACY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a fetch checks whether the leaf has acknowledged the interest.
 const INTEREST_POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The interest version of a fetch that no further response may join.
-const EXPIRED_SELECTION: u64 = u64::MAX;
 
-/// Identifies a fetch by its stream, whether it has a filter, and its number.
-type Key = (Origin, bool, u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    origin: Origin,
+    has_filter: bool,
+    number: u64,
+}
 
 fn keys_of(origin: Origin) -> RangeInclusive<Key> {
-    (origin, false, 0)..=(origin, true, u64::MAX)
+    Key { origin, has_filter: false, number: 0 }..=Key { origin, has_filter: true, number: u64::MAX }
+}
+
+fn unfiltered_keys_of(origin: Origin) -> RangeInclusive<Key> {
+    Key { origin, has_filter: false, number: 0 }..=Key { origin, has_filter: false, number: u64::MAX }
+}
+
+/// The events that a leaf selects for a fetch. Only responses with the same selection can share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Selection {
+    All,
+    /// The stream is partial, and the leaf has this version of the interest.
+    Interest(u64),
+    /// The selection has changed since, so no further response may join.
+    Expired,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,11 +92,10 @@ impl Item {
 struct LeafFetch {
     state: State,
     filter: Option<Arc<Filter>>,
-    /// For a partial stream, the version of the interest by which the leaf selects events. Otherwise 0.
-    interest_version: u64,
+    selection: Selection,
     requested_at: Time,
     queried_at: Time,
-    incoming: Incoming,
+    sent: Fetch,
     /// The downtime that the leaf has last announced.
     downtime: Duration,
     /// The position before `items`.
@@ -98,11 +113,11 @@ impl LeafFetch {
 
     /// The index of the next item for a response, if this fetch can serve it. The position must match exactly, because
     /// only the leaf can validate any other.
-    fn next_index(&self, response: &Response, interest_version: u64) -> Option<usize> {
+    fn next_index(&self, response: &Response, selection: Selection) -> Option<usize> {
         let filter = response.filter.as_ref().map(|filter| &filter.requested);
         let fits = self.filter.as_ref().map_or_else(|| !response.wants_expired(), |own| Some(own) == filter);
         let has_position = response.at != Position::default() && !response.is_barrier();
-        if !fits || !has_position || self.interest_version != interest_version {
+        if !fits || !has_position || self.selection != selection {
             return None;
         }
         let found = self.items.binary_search_by_key(&response.at, |item| item.at).ok().map(|index| index + 1);
@@ -147,7 +162,7 @@ impl LeafFetches {
     pub(super) fn drop_ended(&mut self, origin: Origin, kept: usize) {
         let ended = self.fetches.range(keys_of(origin)).filter(|(_, fetch)| fetch.has_ended());
         let mut ended: Vec<Key> = ended.map(|(key, _)| *key).collect();
-        ended.sort_by_key(|(_, _, number)| *number);
+        ended.sort_by_key(|key| key.number);
         for key in &ended[..ended.len().saturating_sub(kept)] {
             self.fetches.remove(key);
         }
@@ -156,7 +171,8 @@ impl LeafFetches {
     /// The open fetch with this id.
     fn key_of(&self, origin: Origin, id: Position, net: &Network) -> Option<Key> {
         let is_open = |key: &Key| self.fetches.get(key).is_some_and(|fetch| fetch.state == State::Open);
-        let key = [false, true].map(|is_filtered| (origin, is_filtered, id.number)).into_iter().find(is_open);
+        let key =
+            [false, true].map(|has_filter| Key { origin, has_filter, number: id.number }).into_iter().find(is_open);
         key.filter(|_| id.incarnation == net.cx.identity.incarnation)
     }
 
@@ -164,18 +180,18 @@ impl LeafFetches {
     fn serving(
         &self,
         response: &Response,
-        version: u64,
+        selection: Selection,
         keys: RangeInclusive<Key>,
         except: Option<Key>,
     ) -> Option<(Key, usize)> {
         let mut others = self.fetches.range(keys).filter(|(key, _)| Some(**key) != except);
-        others.find_map(|(key, fetch)| Some((*key, fetch.next_index(response, version)?)))
+        others.find_map(|(key, fetch)| Some((*key, fetch.next_index(response, selection)?)))
     }
 }
 
 impl Sources {
-    fn interest_version_for(&self, origin: Origin, net: &Network) -> u64 {
-        if self.streams[origin].is_partial { net.interest.version() } else { 0 }
+    fn selection_for(&self, origin: Origin, net: &Network) -> Selection {
+        if self.streams[origin].is_partial { Selection::Interest(net.interest.version()) } else { Selection::All }
     }
 
     /// Keeps later responses from sharing the fetches that the partial streams below a link have begun to answer. A
@@ -185,7 +201,7 @@ impl Sources {
             let origin = (leaf, Stream::Durable);
             for (_, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
                 if self.streams[origin].is_partial && !matches!(fetch.state, State::Unsent(_)) {
-                    fetch.interest_version = EXPIRED_SELECTION;
+                    fetch.selection = Selection::Expired;
                 }
             }
         }
@@ -201,18 +217,17 @@ impl Sources {
     ) {
         let (origin, now) = (response.origin, net.cx.now);
         self.check_leaf_fetches(origin, outlets.pacer, net);
-        let interest_version = self.interest_version_for(origin, net);
+        let selection = self.selection_for(origin, net);
         // A reader has one fetch at a time, and a replay of an older release retries with a new id.
         let may_be_retry =
             response.filter.is_none() || !(outlets.pacer.is_paced(response.to) || response.to == net.cx.identity.id);
         let all = self.leaf_fetches.fetches.range_mut(keys_of(origin)).map(|(_, fetch)| fetch);
-        let mut waiting =
-            all.filter(|it| may_be_retry && it.interest_version == interest_version).flat_map(|it| &mut it.waiting);
+        let mut waiting = all.filter(|it| may_be_retry && it.selection == selection).flat_map(|it| &mut it.waiting);
         if let Some(earlier) = waiting.find(|earlier| earlier.needs_same_page(&response)) {
             *earlier = response;
             return;
         }
-        if let Some((key, index)) = self.leaf_fetches.serving(&response, interest_version, keys_of(origin), None) {
+        if let Some((key, index)) = self.leaf_fetches.serving(&response, selection, keys_of(origin), None) {
             return self.follow_fetch(response, key, index, outlets, net);
         }
         let fetches = &self.leaf_fetches.fetches;
@@ -221,14 +236,14 @@ impl Sources {
         }
         self.leaf_fetches.last_number += 1;
         let filter = response.filter.as_ref().map(|filter| filter.requested.clone());
-        let key = (origin, filter.is_some(), self.leaf_fetches.last_number);
+        let key = Key { origin, has_filter: filter.is_some(), number: self.leaf_fetches.last_number };
         let fetch = LeafFetch {
             state: State::Unsent(since),
             filter,
-            interest_version,
+            selection,
             requested_at: now,
             queried_at: now,
-            incoming: Incoming::default(),
+            sent: Fetch::with_filter(key.number),
             downtime: Duration::ZERO,
             after: response.at,
             items: VecDeque::new(),
@@ -245,10 +260,11 @@ impl Sources {
         let ((leaf, stream), mut requests) = (origin, Vec::new());
         let leaves = &net.interest.leaves;
         let child = leaves.link_to_source(leaf).and_then(|link| leaves.control_capable_leaf(link));
-        for (&(_, _, number), fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
+        for (&Key { number, .. }, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
             let State::Unsent(since) = fetch.state else { continue };
-            let has_acked = |child| leaves.has_acked(child, fetch.interest_version, net.cx.now);
-            if self.streams[origin].is_partial && child.and_then(has_acked) == Some(false) {
+            if let Selection::Interest(version) = fetch.selection
+                && child.and_then(|child| leaves.has_acked(child, version, net.cx.now)) == Some(false)
+            {
                 net.cx.timers.start(Timer::Resume(leaf, stream), net.cx.now + INTEREST_POLL_INTERVAL);
                 continue;
             }
@@ -324,10 +340,10 @@ impl Sources {
             // longer have the events that it offered, so fetching them would never end. It offers what it has again.
             return self.stop_serving(origin, outlets, net);
         }
-        let version = self.interest_version_for(origin, net);
+        let selection = self.selection_for(origin, net);
         let Some(fetch) = self.leaf_fetches.fetches.get_mut(&key) else { return };
-        let is_first = fetch.incoming.heard_at.is_none();
-        fetch.incoming.note(&part, net.cx.now);
+        let is_first = fetch.sent.heard_at().is_none();
+        fetch.sent.note(&part, net.cx.now);
         if let Some(announced) = part.downtime() {
             fetch.downtime = announced;
             for response in if is_first { fetch.waiting.clone() } else { Vec::new() } {
@@ -365,10 +381,11 @@ impl Sources {
             }
             self.respond_with_item(&mut response, &item, outlets, net);
             response.has_leaf_head |= status == FetchStatus::CaughtUp;
-            let unfiltered = (origin, false, 0)..=(origin, false, u64::MAX);
+            let unfiltered = unfiltered_keys_of(origin);
             if self.continues_in_memory(&response) {
                 self.respond_after_position(response, outlets, net);
-            } else if let Some((other, index)) = self.leaf_fetches.serving(&response, version, unfiltered, Some(key)) {
+            } else if let Some((other, index)) = self.leaf_fetches.serving(&response, selection, unfiltered, Some(key))
+            {
                 self.follow_fetch(response, other, index, outlets, net);
             } else {
                 is_expected |= response.is_full();
@@ -379,15 +396,15 @@ impl Sources {
         if fetch.has_ended() || fetch.waiting.is_empty() && !is_expected {
             self.end_leaf_fetch(key, outlets.pacer, net);
         } else if !fetch.waiting.is_empty()
-            && let Some(size) = fetch.incoming.take_credit()
+            && let Some(credit) = fetch.sent.take_credit(part.fetch_id)
         {
-            outlets.pacer.send_signal(origin.0, origin, Signal::Credit(Request::Replay(part.fetch_id), size), net);
+            credit.grant(origin.0, origin, outlets.pacer, net);
         }
     }
 
     /// Ends a fetch, and keeps its events for a while. The responses that still wait for it are dropped.
     fn end_leaf_fetch(&mut self, key: Key, pacer: &mut Pacer, net: &mut Network) {
-        let (origin, _, number) = key;
+        let Key { origin, number, .. } = key;
         let Some(fetch) = self.leaf_fetches.fetches.get_mut(&key) else { return };
         let was_open = fetch.state == State::Open;
         if !fetch.has_ended() {
@@ -438,17 +455,15 @@ impl Sources {
         let timeout = net.retry_delay(leaf, if is_paced { RESPONSE_SILENCE } else { LEGACY_TIMEOUT });
         let mut silent = Vec::new();
         for (key, fetch) in self.leaf_fetches.fetches.range_mut(keys_of(origin)) {
-            let active_at = fetch.queried_at.max(fetch.incoming.heard_at.unwrap_or_default());
+            let active_at = fetch.queried_at.max(fetch.sent.heard_at().unwrap_or_default());
             if fetch.state == State::Open && now.since(active_at) >= timeout {
                 fetch.queried_at = now;
-                silent.push(*key);
+                silent.push((*key, fetch.sent));
             }
         }
-        for key in silent {
+        for (key, fetch) in silent {
             match is_paced {
-                true => {
-                    pacer.send_signal(leaf, origin, Signal::Query(Request::Replay(net.cx.own_position(key.2))), net)
-                }
+                true => fetch.query(leaf, origin, pacer, net),
                 false => self.end_leaf_fetch(key, pacer, net),
             }
         }

@@ -1,4 +1,4 @@
-//! The source's side of the [signals](crate::streams::signals) about a request: queries, credit and cancellation.
+//! The source's side of a [fetch](crate::streams::fetch): queries, credit and cancellation.
 
 use super::Sources;
 use super::outlets::Outlets;
@@ -6,8 +6,8 @@ use super::response::Response;
 use crate::BrokerId;
 use crate::envelope::{Origin, Request, Signal, StreamMessage};
 use crate::interest::Network;
+use crate::streams::fetch::size_of_part;
 use crate::streams::pacing::{Flow, Outgoing, Pacer};
-use crate::streams::signals::size_of_part;
 
 fn flow_of(origin: Origin, request: Request) -> Flow {
     match request {

@@ -16,10 +16,10 @@ use crate::envelope::{
     Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, is_barrier,
 };
 use crate::interest::Network;
+use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
 use crate::streams::shared::FOREVER;
-use crate::streams::signals::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::{After, BrokerId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;

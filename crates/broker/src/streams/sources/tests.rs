@@ -1,8 +1,8 @@
 use super::leaf_fetch::LEGACY_TIMEOUT;
 use super::*;
 use crate::capabilities::{Capabilities, Capability};
+use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::fixtures::{PEER, at, event, network};
-use crate::streams::signals::{MAX_RESPONSE_SIZE, size_of_event};
 use enroute_filter::Filter;
 use std::time::Duration;
 

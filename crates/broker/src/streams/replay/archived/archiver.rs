@@ -64,10 +64,10 @@ impl Replays {
         }
         let Some(archiver) = self.replays.get_mut(&key()) else { return };
         let previous = match is_covered && offer.is_some_and(|(proxy, _)| proxy == own) {
-            true => archiver.sources.insert(source, Progress::after(Position::default())),
+            true => archiver.sources.insert(source, Progress::by_time()),
             false => archiver.sources.remove(&source),
         };
-        if let Some(fetch_id) = previous.and_then(|it| it.fetch_id) {
+        if let Some(fetch_id) = previous.and_then(|it| it.fetching.number()) {
             self.close_fetch(fetch_id, &mut net.cx);
             base.readers.cancel_fetch((source, Stream::Durable), fetch_id, base.sources, base.pacer, net);
         }

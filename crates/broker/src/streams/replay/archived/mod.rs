@@ -206,7 +206,7 @@ impl Replays {
         // No wall clock decides what durable subscriptions get.
         let is_old = if is_feed { age.running } else { age.total() } > replay.window_length(net.cx.now);
         let Some(reading) = &mut replay.reading else { return };
-        let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::after(Position::default()));
+        let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::by_time());
         let head = index.head(source).at;
         if head < progress.offset && base.readers.is_above_offer(source, progress.offset) {
             // The archive has never had the replay's run, which a restore has abandoned. The source leads it back.

@@ -122,7 +122,7 @@ impl Replays {
                     && let Entry::Vacant(entry) = reading.detached.entry(source)
                 {
                     entry.insert(Detachment::Shortcut);
-                    let progress = sources.entry(source).or_insert(Progress::after(Position::default()));
+                    let progress = sources.entry(source).or_insert(Progress::by_time());
                     progress.offset = progress.offset.max(head(source));
                     self.askers.insert(key.clone());
                 }
@@ -139,7 +139,7 @@ impl Replays {
                 .collect()
         };
         for source in asked.into_iter().filter(|source| target.leaf().is_none_or(|(leaf, _)| leaf != *source)) {
-            sources.entry(source).or_insert(Progress::after(Position::default()));
+            sources.entry(source).or_insert(Progress::by_time());
         }
     }
 
@@ -189,7 +189,7 @@ impl Replays {
                 self.findings.push((leaf, Finding::Suspect(source)));
             } else if target.leaf().is_none_or(|(leaf, _)| leaf != source)
                 && (until < head.last || !base.readers.is_source_retired(source, base.journal, &net.cx))
-                && sources.entry(source).or_insert(Progress::after(Position::default())).offset < head.at
+                && sources.entry(source).or_insert(Progress::by_time()).offset < head.at
             {
                 reading.detach(source);
             }
