@@ -3,7 +3,7 @@
 //! A client gets its results as outputs. A subsystem is in a higher layer than the code that produces them, so it gets
 //! them in a queue, which the dispatcher lets it empty before the input ends.
 
-use crate::envelope::reserved::INTAKE_CLIENT;
+use crate::envelope::is_intake;
 use crate::{ClientId, EventId, Gap, Position, Time};
 use bytes::Bytes;
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl Receiver {
     /// The receiver of a plain subscription. The intake has one at a leaf, which the matcher lists under a client id.
     #[inline]
     pub(crate) fn of(subscriber: ClientId) -> Receiver {
-        if subscriber == INTAKE_CLIENT { Receiver::Internal(Subsystem::Intake) } else { Receiver::Client(subscriber) }
+        if is_intake(subscriber) { Receiver::Internal(Subsystem::Intake) } else { Receiver::Client(subscriber) }
     }
 
     pub(crate) fn client(self) -> Option<ClientId> {

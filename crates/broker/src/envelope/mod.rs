@@ -12,6 +12,7 @@ mod lane;
 mod lookup;
 mod marker;
 mod numbers;
+mod position;
 mod reply;
 pub(crate) mod reserved;
 mod retained;
@@ -37,7 +38,8 @@ pub(crate) use marker::{
     GroupMarker, MAX_GROUP_NAME_BYTES, has_group_marker, has_reserved_constraint, round_member_count,
     uses_reserved_attribute, without_marker,
 };
-pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier};
+pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier, is_core_owner, is_intake};
+pub(crate) use position::PositionKind;
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;

@@ -1,7 +1,9 @@
 //! The meaning of the numbers that carry a flag, in messages of a release that had no field for it.
 
-use super::reserved::{BARRIER_INCARNATION, LEASE_SECONDS_SHIFT, MATCH_ALL_BIT, PARTIAL_STREAM_BIT};
-use crate::Position;
+use super::reserved::{
+    BARRIER_INCARNATION, INTAKE_CLIENT, LEASE_SECONDS_SHIFT, MATCH_ALL_BIT, PARENT, PARTIAL_STREAM_BIT,
+};
+use crate::{BrokerId, ClientId, Position};
 
 /// The position that turns a replay's fetch into a **barrier**, which a leaf broker answers only when it has sent all
 /// its events upstream. Without it, the leaf's proxy would respond from memory and omit acknowledged events that are in
@@ -15,6 +17,17 @@ pub(crate) fn barrier(number: u64) -> Position {
 
 pub(crate) fn is_barrier(at: Position) -> bool {
     at.incarnation == BARRIER_INCARNATION
+}
+
+/// Whether the owner of remote filters is a core broker, and not the [`PARENT`] of a leaf.
+pub(crate) fn is_core_owner(owner: BrokerId) -> bool {
+    owner != PARENT
+}
+
+/// Whether a plain subscriber is the intake of retained messages, and not a client.
+#[inline]
+pub(crate) fn is_intake(subscriber: ClientId) -> bool {
+    subscriber == INTAKE_CLIENT
 }
 
 /// The events that a leaf sends to its proxy unasked. Its offer states this, and the proxy's prompts repeat it.

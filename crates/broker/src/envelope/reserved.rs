@@ -28,7 +28,7 @@
 //! | prompt 0.0 | a [signal](signal_kind) |
 //! | an echo of probe 0 | a statement of [capabilities](crate::capabilities) |
 //! | prompt numbers with [`PARTIAL_STREAM_BIT`] | a leaf broker that skips unwanted events |
-//! | position 0.0 | downtime in a response, a further [item of a feed](super::FeedItem), or no position |
+//! | position 0.0 | downtime in a response, a further [item of a feed](super::FeedItem), or [no position](super::position) |
 //! | incarnation [`BARRIER_INCARNATION`] | a replay's barrier at a leaf broker |
 //! | incarnations with [`BOOKMARK_BIT`] | a position in a hub's archive |
 //! | feed numbers from [`FIRST_RELAY_NUMBER`] | a relay, not a feed |

@@ -5,8 +5,8 @@
 //! is its length in four bytes followed by its bincode. Released variants never change, and new ones are added at the
 //! end. [`Change`] and [`Place`] are in the log too.
 
-use super::reserved::CONTROL_MARKER;
 use super::reserved::session_kind::{DECLINED, SEGMENT};
+use super::reserved::{CLEAN_START_KEY, CONTROL_MARKER};
 use crate::{BrokerId, EventId, Position, Refusal};
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bytes::Bytes;
@@ -307,6 +307,28 @@ pub(crate) struct SessionDelivery {
     pub(crate) age: Duration,
     pub(crate) is_durable: bool,
     pub(crate) is_redelivery: bool,
+}
+
+impl SessionDelivery {
+    /// Its sequence number, if it is in the queue.
+    pub(crate) fn queued_as(&self) -> Option<u64> {
+        (self.sequence > 0).then_some(self.sequence)
+    }
+}
+
+/// The owner of a session's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyKind {
+    /// A holder has stored it.
+    Visible,
+    /// It is the stamp of the clean start with which the session began.
+    CleanStart,
+}
+
+impl KeyKind {
+    pub(crate) fn of(key: &str) -> KeyKind {
+        if key == CLEAN_START_KEY { KeyKind::CleanStart } else { KeyKind::Visible }
+    }
 }
 
 impl SessionMessage {

@@ -23,8 +23,9 @@
 //! | roster | none; a [`RosterMessage`] follows |
 //! | archive | none; an [`ArchiveMessage`] follows |
 
+use super::reserved::PARENT;
 use super::reserved::signal_kind::*;
-use super::stream::{FeedRequest, FeedStart, Numbers, micros};
+use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
 use super::{ArchiveMessage, content};
 use super::{RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
@@ -57,6 +58,14 @@ pub(crate) struct Missed {
 }
 
 impl Missed {
+    /// The end of the range of an unreachable source.
+    pub(crate) const NO_END: Position = Position { incarnation: u64::MAX, number: u64::MAX };
+
+    /// The report of a source that is unreachable.
+    pub(crate) fn unreachable(source: BrokerId) -> Missed {
+        Missed { source, after: Position::default(), until: Missed::NO_END, first: None, age: Duration::ZERO }
+    }
+
     fn numbers(self) -> impl Iterator<Item = u64> {
         let positions = [self.after, self.until, self.first.unwrap_or_default()]
             .into_iter()
@@ -134,6 +143,13 @@ pub(crate) struct Inquiry {
 }
 
 impl Inquiry {
+    /// The subject of a question about the durable streams of all sources.
+    pub(crate) const NETWORK: Origin = (PARENT, Stream::Durable);
+
+    pub(crate) fn is_about_network(subject: Origin) -> bool {
+        subject == Inquiry::NETWORK
+    }
+
     fn numbers(self) -> impl Iterator<Item = u64> {
         let feed = self.feed.unwrap_or_default();
         [self.source.0, feed.incarnation, feed.number].into_iter()

@@ -6,6 +6,7 @@ use super::filters::RemoteFilters;
 use super::sync::receiver::{InterestReceiver, Progress, Step};
 use crate::common::CleanupBudget;
 use crate::context::{Context, Timer, stretch};
+use crate::envelope::is_core_owner;
 use crate::envelope::may_be_widened;
 use crate::envelope::reserved::PARENT;
 use crate::output::Output;
@@ -61,7 +62,7 @@ impl RemoteInterest {
 
     /// The number of filters that all core brokers have announced.
     pub(crate) fn total(&self) -> u64 {
-        self.peers.keys().filter(|broker| **broker != PARENT).map(|&broker| self.count(broker)).sum()
+        self.peers.keys().filter(|broker| is_core_owner(**broker)).map(|&broker| self.count(broker)).sum()
     }
 
     /// Whether a broker has announced its interest for this version of the scope, with a correct digest.

@@ -524,7 +524,7 @@ impl Sessions {
             let (holder, bytes) = (&mut holders[index], delivery.event.as_bytes().len());
             holder.untaken.push_back(bytes);
             holder.untaken_bytes += bytes;
-            if is_shared(holder.access) && delivery.sequence > 0 {
+            if is_shared(holder.access) && delivery.queued_as().is_some() {
                 holder.unacknowledged.insert(delivery.sequence);
             }
             let circuit = holder.circuit;

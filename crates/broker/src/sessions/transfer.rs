@@ -267,10 +267,10 @@ impl Sessions {
             && let Some(event) = lower.streams.durables.sessions.next_delivery(name, journal, &mut lower.net.cx)
         {
             let is_owed = transfer.aftermath.as_ref().is_some_and(|it| it.owes(&event, lower.net));
-            match event.sequence {
-                0 => {}
-                sequence if transfer.progress.covers(&event) && !is_owed => covered.push(sequence),
-                _ => transfer.batch.push(event),
+            match event.queued_as() {
+                None => {}
+                Some(sequence) if transfer.progress.covers(&event) && !is_owed => covered.push(sequence),
+                Some(_) => transfer.batch.push(event),
             }
         }
         let is_drained = lower.streams.durables.sessions.has_delivered_all(name, journal);

@@ -3,6 +3,7 @@
 //! It accepts each number once and in order. A missing message is never repeated: the leaf requests a new feed or relay
 //! after its positions, with a new receiver.
 
+use crate::Position;
 use crate::envelope::{Age, FeedItem};
 use std::time::Duration;
 
@@ -19,6 +20,13 @@ pub(super) struct NumberedReceiver {
     bytes: usize,
     /// The source's downtime for the following events.
     downtime: Duration,
+}
+
+/// The number of messages that a feed or relay has brought.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FlowProgress {
+    pub(crate) feed: Position,
+    pub(crate) received: u64,
 }
 
 impl NumberedReceiver {

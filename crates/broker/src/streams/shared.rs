@@ -2,7 +2,7 @@
 
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::envelope::reserved::PARENT;
-use crate::envelope::{FeedRequest, LostRange};
+use crate::envelope::{FeedRequest, LostRange, PositionKind};
 use crate::envelope::{from_bookmark, is_bookmark};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Gap, Position, Time};
@@ -30,7 +30,7 @@ fn gap_between(source: BrokerId, before: Position, resume: Position) -> Gap {
         return Gap { after: event_id(source, before), until: event_id(source, resume) };
     }
     // The source has gone back, and the point where the two histories diverge is unknown.
-    let until = Position { incarnation: before.incarnation.saturating_add(1).min(u64::MAX - 1), number: 0 };
+    let until = Position::start_of(before.incarnation.saturating_add(1).min(u64::MAX - 1));
     Gap { after: event_id(source, Position::default()), until: event_id(source, until) }
 }
 

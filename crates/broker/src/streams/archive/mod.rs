@@ -18,7 +18,7 @@ mod stand_in;
 
 use super::journal::{Entry, Journal, LogRecord, OnCommit};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, ArchiveEntry, EntryKind};
+use crate::envelope::{Age, ArchiveEntry, EntryKind, PositionKind};
 use crate::interest::Network;
 use crate::{BrokerId, Position, Time};
 use enroute_filter::Event;
@@ -124,7 +124,7 @@ impl Archive {
     pub(super) fn set_active(&mut self, is_active: bool, cx: &mut Context) {
         (self.is_active, self.unsettled_since) = (is_active, is_active.then_some(cx.now));
         (self.growth, self.stand_in) = (Growth::since(cx.now), StandIn::default());
-        self.was_empty = self.last() == Position::default();
+        self.was_empty = self.last().is_unset();
         cx.timers.set(Timer::SettleArchive, Some(cx.now));
     }
 
@@ -196,7 +196,7 @@ impl Archive {
     pub(super) fn position_at(&self, time: Time) -> Option<Position> {
         let Tail { after, complete_since, items, .. } = &self.tail;
         match items.partition_point(|item| item.stored < time) {
-            0 => (*complete_since < time || *after == Position::default()).then_some(*after),
+            0 => (*complete_since < time || after.is_unset()).then_some(*after),
             index => Some(items[index - 1].at),
         }
     }

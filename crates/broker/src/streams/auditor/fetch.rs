@@ -1,10 +1,10 @@
 //! The fetch with which an audit searches one source, and the report of its finding.
 
 use super::narrow::Narrow;
-use super::{Audit, Auditor, ENDLESS, MAX_AWAITED_AGE, scope};
+use super::{Audit, Auditor, MAX_AWAITED_AGE, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, Request, Signal, Stream};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::RESPONSE_SILENCE;
@@ -108,8 +108,8 @@ impl Auditor {
         let cursor = base.readers.cursors().get(&fetch.origin);
         // After a restart, only the roster knows where the source's last reliable run has ended.
         let end = base.journal.roster_record(fetch.origin.0).map(|it| it.entry.reliable_end);
-        let end = end.filter(|end| fetch.origin.1 == Stream::Reliable && end.number > 0 && *end == fetch.scanned);
-        let after_end = end.map(|end| Position { incarnation: end.incarnation.saturating_add(1), number: 0 });
+        let end = end.filter(|end| fetch.origin.1 == Stream::Reliable && end.is_entry() && *end == fetch.scanned);
+        let after_end = end.map(|end| Position::start_of(end.incarnation.saturating_add(1)));
         if let Some(next) = cursor.and_then(|it| it.after_ended_run(fetch.scanned, fetch.audit.start())).or(after_end) {
             (fetch.after, fetch.scanned) = (next, next);
         }
@@ -119,8 +119,8 @@ impl Auditor {
         let is_paced =
             [fetch.origin.0, base.readers.proxy_or_source(fetch.origin)].iter().any(|it| base.pacer.is_paced(*it));
         let deadline = if is_paced { fetch.deadline + CONGESTION_TIME } else { fetch.deadline };
-        let may_lack_ended_run = fetch.scanned == Position::default()
-            && cursor.is_some_and(|it| it.has_ended_run_since(fetch.audit.start()));
+        let may_lack_ended_run =
+            fetch.scanned.is_unset() && cursor.is_some_and(|it| it.has_ended_run_since(fetch.audit.start()));
         if loss_during(&fetch, base.readers).is_some() || may_lack_ended_run || is_reachable && net.cx.now >= deadline {
             self.report_missed(number, None, base, net);
             return None;
@@ -150,7 +150,7 @@ impl Auditor {
         let AuditFetch { origin, ref audit, scanned: after, lead, .. } = fetch;
         // The source measures from the arrival of the fetch. The events that the margin adds are skipped by their age.
         let margin = transit_margin(fetch.margin, origin.0, net);
-        let sent_at = (after == Position::default() && origin.0 != net.cx.identity.id).then_some(net.cx.now);
+        let sent_at = (after.is_unset() && origin.0 != net.cx.identity.id).then_some(net.cx.now);
         self.fetches.entry(number).and_modify(|it| (it.margin, it.sent_at) = (margin, sent_at));
         let (since, filter) =
             (audit.age(&net.cx) + lead.unwrap_or_default() + margin, fetch.filter().requested.clone());
@@ -262,7 +262,7 @@ impl Auditor {
         };
         let until = match base.readers.cursors().get(&origin) {
             Some(cursor) if !base.sources.knows_head(origin) => {
-                Position { incarnation: cursor.prompt().incarnation.saturating_add(1), number: 0 }
+                Position::start_of(cursor.prompt().incarnation.saturating_add(1))
             }
             _ => base.sources.head(origin),
         };
@@ -299,5 +299,7 @@ impl Fetcher for Auditor {
 /// The end of the gaps that this broker has had in a fetch's stream since the leaf's outage began.
 fn loss_during(fetch: &AuditFetch, readers: &Readers) -> Option<Position> {
     let (cursor, start) = (readers.cursors().get(&fetch.origin)?, fetch.audit.start());
-    cursor.lost_since(start).or((cursor.is_given_up_since(start) && !fetch.audit.reports_delays).then_some(ENDLESS))
+    cursor
+        .lost_since(start)
+        .or((cursor.is_given_up_since(start) && !fetch.audit.reports_delays).then_some(Missed::NO_END))
 }

@@ -53,9 +53,6 @@ pub(super) const MAX_AWAITED_AGE: Duration = Duration::from_secs(24 * 3600);
 /// fails meanwhile, the leaf repeats the request elsewhere.
 const DISCOVERY_TIME: Duration = Duration::from_secs(15);
 
-/// The end of the gap for an unreachable source.
-const ENDLESS: Position = Position { incarnation: u64::MAX, number: u64::MAX };
-
 /// The audits that this core broker runs for its leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
@@ -358,8 +355,7 @@ impl Auditor {
 /// Repeats the gap of a source that was given up, if rule 7 makes that a delay.
 fn report_delay(audit: &Audit, (source, stream): Origin, pacer: &mut Pacer, net: &mut Network) {
     if audit.reports_delays {
-        let missed = Missed { source, after: Position::default(), until: ENDLESS, first: None, age: Duration::ZERO };
-        pacer.send_signal(audit.leaf, (audit.leaf, stream), Signal::Missed(missed, None), net);
+        pacer.send_signal(audit.leaf, (audit.leaf, stream), Signal::Missed(Missed::unreachable(source), None), net);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The scope of the reliable events that an audit has found, so that the leaf can spare its other subscriptions the gap.
 
-use crate::envelope::{MAX_RUN_SCOPE_BYTES, Missed, Origin, RunScope, Stream};
+use crate::envelope::{MAX_RUN_SCOPE_BYTES, Missed, Origin, PositionKind, RunScope, Stream};
 use crate::interest::Network;
 use crate::routing::ScopeView;
 use crate::streams::base::Base;
@@ -29,7 +29,7 @@ pub(super) fn of_finding(
     // A finding has no start if the leaf has no position, or if this broker has had a gap itself.
     let own_gap = base.readers.cursors().get(&origin).and_then(|cursor| cursor.last_gap());
     let is_only_loss = scope.follows_clean_stop && own_gap.is_none_or(|gap| scope.covers(gap));
-    Some(if is_only_loss && missed.after == Position::default() { RunScope { first_run: 0, ..scope } } else { scope })
+    Some(if is_only_loss && missed.after.is_unset() { RunScope { first_run: 0, ..scope } } else { scope })
 }
 
 /// The current scope of a directly attached leaf, which does not narrow while that leaf retains events.

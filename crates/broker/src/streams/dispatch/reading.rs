@@ -3,7 +3,7 @@
 use super::Streams;
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, Verdict, is_same_run};
+use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, Verdict, is_same_run};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
@@ -11,7 +11,7 @@ use crate::streams::base::base;
 use crate::streams::durable::Arrival;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::CURSOR_STORE_INTERVAL;
-use crate::streams::readers::{FollowUp, GivenUp, Moved, Prompted, Skipped};
+use crate::streams::readers::{FollowUp, GivenUp, HeldPrompt, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
 use crate::streams::sources::is_same_offer;
 use crate::subscribers::Passage;
@@ -39,7 +39,7 @@ impl Streams {
         match origin.1 {
             // A held prompt may be the only sign of its run, so that of another run must not replace it.
             Stream::Reliable
-                if let Some(&(_, held)) = self.readers.held_prompts.get(&origin.0)
+                if let Some(&HeldPrompt { prompt: held, .. }) = self.readers.held_prompts.get(&origin.0)
                     && held.incarnation != prompt.incarnation =>
             {
                 self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx);
@@ -51,7 +51,7 @@ impl Streams {
                 if net.supports(origin.0, Capability::Roster)
                     && self.readers.awaits_roster(origin.0, prompt.incarnation, &self.journal, &net.cx) =>
             {
-                self.readers.held_prompts.insert(origin.0, (proxy, prompt));
+                self.readers.held_prompts.insert(origin.0, HeldPrompt { proxy, prompt });
                 return self.on_source_restarted(origin.0, prompt.incarnation, local, &mut net.cx);
             }
             Stream::Reliable => self.end_reliable_stream(origin.0, prompt.incarnation, local, &mut net.cx),
@@ -79,7 +79,7 @@ impl Streams {
             self.replays.fetch_for_replays(origin.0, base!(self), net);
         }
         if origin.1 == Stream::Durable && known.incarnation != prompt.incarnation {
-            self.replays.revalidate_replays(origin.0, read, known.number > 0, base!(self), net);
+            self.replays.revalidate_replays(origin.0, read, known.is_entry(), base!(self), net);
         }
         if !self.readers.is_source_reachable(origin, &self.sources, net) {
             // The route has vanished while the prompt was on its way.
@@ -112,7 +112,7 @@ impl Streams {
 
     /// Handles the prompt that has waited for a source's roster entry, if there is one.
     pub(super) fn release_prompt(&mut self, source: BrokerId, local: &Recipients, net: &mut Network) {
-        if let Some((proxy, prompt)) = self.readers.held_prompts.remove(&source) {
+        if let Some(HeldPrompt { proxy, prompt }) = self.readers.held_prompts.remove(&source) {
             self.on_prompt((source, Stream::Reliable), proxy, prompt, local, net);
         }
     }
@@ -191,7 +191,7 @@ impl Streams {
             }
             if part.status == FetchStatus::Gap && stream == Stream::Durable {
                 self.replays.resume_live_replays(source, from, base!(self), net);
-            } else if from == Position::default() && stream == Stream::Durable {
+            } else if from.is_unset() && stream == Stream::Durable {
                 self.replays.refetch_before(event_id(source, part.at), base!(self), net);
             }
             if has_left_run {

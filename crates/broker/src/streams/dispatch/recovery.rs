@@ -6,7 +6,6 @@
 use super::Streams;
 use crate::capabilities::Capability;
 use crate::context::{Delay, Timer, Waiter};
-use crate::envelope::reserved::PARENT;
 use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -22,8 +21,6 @@ use std::time::Duration;
 
 /// The interval of checks without any input, which notice that a source is no longer expected.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// Stands for the durable streams of all sources.
-const NETWORK: Origin = (PARENT, Stream::Durable);
 
 impl Streams {
     pub(super) fn check_delays(&mut self, local: &Recipients, net: &mut Network) {
@@ -44,7 +41,7 @@ impl Streams {
                 Supply::Complete | Supply::Lost => self.end_delay(&waiter, origin, delay, supply == Supply::Lost, net),
             }
         }
-        if !net.cx.delays.open.values().any(|open| open.contains_key(&NETWORK)) {
+        if !net.cx.delays.open.values().any(|open| open.contains_key(&Inquiry::NETWORK)) {
             self.replays.end_roll_call(base!(self), net);
         }
         let cx = &mut net.cx;
@@ -94,7 +91,8 @@ impl Streams {
     fn supply_of_network(&mut self, feed: Option<&Key>, delay: Delay, net: &mut Network) -> Supply {
         let is_complete = if net.interest.uplink.is_some() {
             let own_feed = self.leaf_streams.feed_progress(&net.cx);
-            self.leaf_streams.inquiries.supply(NETWORK, Some(own_feed), &mut self.pacer, net) != Supply::Delayed
+            self.leaf_streams.inquiries.supply(Inquiry::NETWORK, Some(own_feed), &mut self.pacer, net)
+                != Supply::Delayed
                 || self.unread_sources(net).is_some() && !net.supports(core_of(net), Capability::Inquiries)
         } else {
             !self.readers.awaits_absent_broker(delay.reported_at, &self.journal, net)
@@ -112,7 +110,7 @@ impl Streams {
 
     /// Lets [`Waiter::Transfers`] wait for all durable events that have been published so far.
     pub(crate) fn await_network(net: &mut Network) {
-        net.cx.begin_delay(Waiter::Transfers, NETWORK, Position::default());
+        net.cx.begin_delay(Waiter::Transfers, Inquiry::NETWORK, Position::default());
     }
 
     fn supply_of_replay(&mut self, key: &Key, source: BrokerId, net: &mut Network) -> Supply {
@@ -207,7 +205,7 @@ impl Streams {
         net: &mut Network,
     ) -> Supply {
         match feed.map(|feed| self.replays.serving(leaf, feed)) {
-            Some(Some((key, _))) if origin == NETWORK => self.supply_of_network(Some(&key), delay, net),
+            Some(Some((key, _))) if Inquiry::is_about_network(origin) => self.supply_of_network(Some(&key), delay, net),
             None => self.supply_of_stream(origin, net),
             Some(Some((key, _))) => self.supply_of_replay(&key, origin.0, net),
             // The feed or relay has ended, so the question needs no answer.

@@ -7,7 +7,7 @@
 
 use super::Streams;
 use crate::context::Timer;
-use crate::envelope::{ArchiveEntry, EntryKind, Origin, Stream};
+use crate::envelope::{ArchiveEntry, EntryKind, Origin, PositionKind, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::archive::Item;
@@ -41,7 +41,7 @@ impl Streams {
             && !self.readers.is_source_reachable((leaf, Stream::Durable), &self.sources, net)
             && journal.roster_record(leaf).is_some_and(|record| {
                 let is_recent = record.age(&net.cx) < journal.lifetime(&net.cx).max(journal.interested_since(&net.cx));
-                !record.is_online(net) && (is_recent || offset != Position::default())
+                !record.is_online(net) && (is_recent || offset.is_set())
             })
     }
 

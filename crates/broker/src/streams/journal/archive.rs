@@ -3,7 +3,7 @@
 use super::segments::LastEntries;
 use super::{Journal, LogRecord};
 use crate::context::Context;
-use crate::envelope::{EntryKind, Trail, is_same_run};
+use crate::envelope::{EntryKind, PositionKind, Trail, is_same_run};
 use crate::{BrokerId, Position, Time};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -102,6 +102,6 @@ impl Journal {
 
     /// The position after which a reader of the archive continues, unless it has read another log.
     pub(crate) fn place_of(&self, at: Position, cx: &Context) -> Option<Position> {
-        if at == Position::default() { Some(at) } else { self.positions(cx).shared_part(at) }
+        if at.is_unset() { Some(at) } else { self.positions(cx).shared_part(at) }
     }
 }

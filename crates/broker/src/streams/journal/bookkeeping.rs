@@ -5,7 +5,8 @@
 use super::entry::{LogRecord, read_entry};
 use super::ledger::Ledger;
 use super::retained::RetainedRecord;
-use crate::{LogEntry, Position, Recovered};
+use crate::envelope::PositionKind;
+use crate::{LogEntry, Recovered};
 use bytes::Bytes;
 
 impl LogEntry {
@@ -44,7 +45,7 @@ impl Ledger {
         !self.publishes
             && self.subscriptions.is_empty()
             && self.sessions.is_empty()
-            && self.retained.head() == Position::default()
+            && self.retained.head().is_unset()
             && self.archive.heads.is_empty()
     }
 }

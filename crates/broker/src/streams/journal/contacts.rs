@@ -9,7 +9,7 @@ use super::commit::OnCommit;
 use super::entry::LogRecord;
 use super::ledger::Ledger;
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
 use crate::{BrokerId, Position, RetentionPolicy, Time};
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ impl Journal {
     pub(crate) fn note_source(&mut self, source: BrokerId, cx: &mut Context) {
         cx.timers.start(Timer::RecordContacts, cx.now + CONTACT_INTERVAL);
         self.unrecorded_sources.insert(source);
-        if self.stored != Position::default() {
+        if self.stored.is_set() {
             self.record_sources(cx);
         } else if self.roster_record(source).is_some_and(|record| record.entry.is_leaf()) {
             // A leaf before release 0.1.3 sends no hello, so only its durable events show that it has a log.

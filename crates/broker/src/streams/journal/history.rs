@@ -1,6 +1,6 @@
 //! The incarnations that wrote this log, and the ranges of it that are lost.
 
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, PositionKind, Stream};
 use crate::{EventId, Gap, Position};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -119,7 +119,7 @@ impl History {
         let is_recorded = self.is_complete || self.incarnations.range(..=at.incarnation).next().is_some();
         let is_written = self.incarnations.get(&at.incarnation).is_some_and(|known| at.number <= known.last);
         // Number 0 is the start of an incarnation, which may have written nothing.
-        at.number == 0 || !is_recorded || is_written || self.gaps.values().any(|until| *until == at)
+        !at.is_entry() || !is_recorded || is_written || self.gaps.values().any(|until| *until == at)
     }
 
     /// The broker's total downtime before it wrote an entry, or a later value if that is not known.

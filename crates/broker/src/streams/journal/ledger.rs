@@ -20,7 +20,7 @@ use super::sets::{SetMessage, Stage};
 use super::span::Span;
 use super::states::States;
 use crate::common::Checkpoint;
-use crate::envelope::{Origin, Stream, is_same_run};
+use crate::envelope::{Origin, PositionKind, Stream, is_same_run};
 use crate::{BrokerId, EventId, Gap, Position, Time, chain_digest};
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
@@ -547,7 +547,7 @@ impl Ledger {
             LogRecord::Rewound { source, from, to } => {
                 let backfilled = self.subscriptions.values_mut().filter_map(|it| it.details.backfilled.get_mut(source));
                 // The run of `to` has survived, and a backfill may have read more of it than the cursor.
-                let has_survived = |last: Position| to.number > 0 && is_same_run(last, *to);
+                let has_survived = |last: Position| to.is_entry() && is_same_run(last, *to);
                 for last in
                     backfilled.filter(|it| *to < **it && it.incarnation <= from.incarnation && !has_survived(**it))
                 {
@@ -583,7 +583,7 @@ impl Ledger {
                 self.history.note_gap(*after, *until);
                 self.keys.forget_range(*after, *until);
                 // A lost tail may have held the first durable events.
-                self.publishes |= until.number == 0;
+                self.publishes |= !until.is_entry();
                 for subscription in self.subscriptions.values_mut() {
                     (subscription.details.needs_count, subscription.span) = (true, Span::upto(at));
                 }

@@ -6,7 +6,7 @@
 
 use super::history::History;
 use super::segments::LastEntries;
-use crate::envelope::{LostRange, Trail, is_same_run};
+use crate::envelope::{LostRange, PositionKind, Trail, is_same_run};
 use crate::{BrokerId, Position};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -106,7 +106,7 @@ impl Positions<'_> {
 
     pub(crate) fn loss(self, after: Position, until: Position) -> Loss {
         let is_open =
-            until.number == 0 && self.lineage.runs.get(&until.incarnation).is_some_and(|it| it.is_clock_behind);
+            !until.is_entry() && self.lineage.runs.get(&until.incarnation).is_some_and(|it| it.is_clock_behind);
         let range = match self.lineage.branches.get(&until) {
             Some(&Branch { fork, until: Some(until), .. }) => LostRange { after: fork, until },
             _ => LostRange { after, until: if is_open { LostRange::OPEN_END } else { until } },
@@ -123,14 +123,13 @@ impl Positions<'_> {
     pub(crate) fn contains(self, at: Position) -> bool {
         let base = self.lineage.runs.get(&at.incarnation).map_or(0, |run| run.base);
         let is_lost = self.next_loss(at).is_some_and(|loss| loss.after <= at);
-        // Numbers 0 and 1 stand for the start of an incarnation.
-        is_lost || self.history.may_contain(at) && (at.number <= 1 || base < at.number)
+        is_lost || self.history.may_contain(at) && (at.precedes_events() || base < at.number)
     }
 
     /// Whether this log has written to the run of a position.
     pub(crate) fn has_run_of(self, at: Position) -> bool {
         let run = self.history.incarnations.get(&at.incarnation);
-        run.is_some_and(|run| at.number <= 1 || is_same_run(Position { number: run.last, ..at }, at))
+        run.is_some_and(|run| at.precedes_events() || is_same_run(Position { number: run.last, ..at }, at))
     }
 
     /// The range that a reader at `at` lacks if the entries up to `until` are deleted. Those can include the records of
@@ -141,9 +140,7 @@ impl Positions<'_> {
         let is_seen_beyond = |branch: &Branch| branch.seen.iter().any(|seen| until < *seen);
         // Once the log has overtaken a branch, it is no longer a separate loss for every new reader.
         let applies = |loss: &Loss| {
-            at != Position::default()
-                || may_be_behind
-                || self.lineage.branches.get(&loss.until).is_some_and(is_seen_beyond)
+            at.is_set() || may_be_behind || self.lineage.branches.get(&loss.until).is_some_and(is_seen_beyond)
         };
         let deleted = self.losses().filter(|loss| at < loss.until && loss.until <= until).filter(applies);
         deleted.fold(LostRange { after: at, until }, |all, Loss { range, .. }| LostRange {
@@ -157,7 +154,7 @@ impl Positions<'_> {
         let run = self.history.incarnations.get(&at.incarnation);
         let end = run.map(|run| Position { number: run.last, ..at });
         // The start of an unknown incarnation may belong to either copy.
-        let is_known = at.number > 0 || end.is_some() || self.history.gaps.values().any(|until| *until == at);
+        let is_known = at.is_entry() || end.is_some() || self.history.gaps.values().any(|until| *until == at);
         if is_known && self.contains(at) { Some(at) } else { end.filter(|end| *end < at && is_same_run(*end, at)) }
     }
 
@@ -165,7 +162,7 @@ impl Positions<'_> {
     pub(crate) fn next_start(self, at: Position) -> Option<Position> {
         let later = self.history.incarnations.range((Excluded(at.incarnation), Unbounded)).next();
         let incarnation = later.map_or(self.incarnation, |(incarnation, _)| *incarnation);
-        (incarnation > at.incarnation).then_some(Position { incarnation, number: 0 })
+        (incarnation > at.incarnation).then_some(Position::start_of(incarnation))
     }
 
     /// The end of the range that is lost with a position on the branch after a fork. The branch has ended before this
@@ -174,6 +171,11 @@ impl Positions<'_> {
         let is_plausible =
             |start: &Position| !self.lineage.runs.get(&start.incarnation).is_some_and(|it| it.is_clock_behind);
         self.next_start(fork).filter(|start| at < *start).filter(is_plausible).unwrap_or(LostRange::OPEN_END)
+    }
+
+    /// Whether the branch of a position may have any higher incarnation.
+    pub(crate) fn is_on_open_branch(self, at: Position) -> bool {
+        LostRange { after: at, until: self.end_of_branch(at, at) }.is_open()
     }
 
     /// Whether this log has a run, or the rest of one, after `after` and up to `until`.
@@ -202,8 +204,8 @@ impl Positions<'_> {
     pub(crate) fn likely_fork(self, at: Position) -> Option<Position> {
         let earlier = self.lineage.runs.range(..=at.incarnation).rev();
         let mut behind = earlier.take_while(|(_, run)| run.is_clock_behind);
-        let restore = behind
-            .find_map(|(&incarnation, _)| self.losses().find(|it| it.until == Position { incarnation, number: 0 }));
+        let restore =
+            behind.find_map(|(&incarnation, _)| self.losses().find(|it| it.until == Position::start_of(incarnation)));
         self.shared_part(at).or(restore.map(|loss| loss.after))
     }
 
@@ -229,7 +231,7 @@ impl Positions<'_> {
         // The start of an incarnation belongs to the run in which the reader has continued, which may be another copy's.
         let is_foreign_start = |start: &Position| {
             let is_foreign = |it: Position| it.incarnation == start.incarnation && self.shared_part(it).is_none();
-            start.number == 0 && trail.positions().chain([at]).any(is_foreign)
+            !start.is_entry() && trail.positions().chain([at]).any(is_foreign)
         };
         // With a slow clock, a lost range can also hold the runs of a copy that had left this log before the range began.
         let has_left_earlier = |position: Position, latest: Option<Position>| {
@@ -237,16 +239,11 @@ impl Positions<'_> {
                 self.next_loss(position).filter(|it| it.range.is_open() && it.after.incarnation < position.incarnation);
             loss.zip(latest).is_some_and(|(loss, latest)| latest.incarnation < loss.after.incarnation)
         };
-        for position in trail
-            .positions()
-            .filter(|it| !is_foreign_start(it))
-            .chain([at])
-            .filter(|position| *position != Position::default())
-        {
+        for position in trail.positions().filter(|it| !is_foreign_start(it)).chain([at]).filter(Position::is_set) {
             let part = self.shared_part(position).filter(|_| !has_left_earlier(position, latest));
             (shared, latest) = (part.or(shared), latest.max(part));
             let is_news = |known: Position| shared.is_some_and(|shared| known.incarnation < shared.incarnation);
-            if part != Some(position) && position.number > 0 && self.known_fork(position).is_none_or(is_news) {
+            if part != Some(position) && position.is_entry() && self.known_fork(position).is_none_or(is_news) {
                 // A reader that has come back to this log in between has seen two branches.
                 match branches.last_mut().filter(|branch| shared <= Some(branch.fork)) {
                     Some(branch) => branch.seen.push(position),
@@ -261,12 +258,12 @@ impl Positions<'_> {
             let last = seen.iter().copied().max().filter(|last| self.reported_end(*fork, *last).is_none());
             *until = last.map(|last| self.end_of_branch(*fork, last));
         }
-        if at == Position::default() || shared == Some(at) {
+        if at.is_unset() || shared == Some(at) {
             // A log can return to a branch that the reader has left.
-            let resume = latest.filter(|latest| at != Position::default() && at < *latest);
+            let resume = latest.filter(|latest| at.is_set() && at < *latest);
             return Findings { branches, resume, lost_until: None };
         }
-        let resume = latest.filter(|latest| at.number > 0 || self.has_entries_between(*latest, at));
+        let resume = latest.filter(|latest| at.is_entry() || self.has_entries_between(*latest, at));
         let lost_until = resume.map(|fork| self.reported_end(fork, at).unwrap_or(self.end_of_branch(fork, at)));
         Findings { branches, resume, lost_until }
     }

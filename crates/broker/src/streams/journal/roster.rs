@@ -6,9 +6,9 @@ use super::contacts::{CONTACT_INTERVAL, RETIREMENT_TIME};
 use super::entry::LogRecord;
 use super::ledger::Ledger;
 use crate::context::{Context, Timer};
-use crate::envelope::{Goodbye, RosterEntry, RosterState, Stream};
+use crate::envelope::{Goodbye, PositionKind, RosterEntry, RosterState, Stream};
 use crate::interest::Network;
-use crate::{BrokerId, Position, Time};
+use crate::{BrokerId, Time};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ impl Journal {
         // Each start writes this broker's own entry again.
         self.unrecorded_roster.extend(Some(entry.id).filter(|id| *id != cx.identity.id));
         self.ledger.apply_roster(&RosterRecord { entry, at: cx.uptime() });
-        if begins_log || self.last_appended() != Position::default() {
+        if begins_log || self.last_appended().is_set() {
             self.record_roster(cx);
         }
         true
@@ -145,7 +145,7 @@ impl Journal {
         let map = &mut self.ledger.retained;
         map.progress.cursors.remove(&broker);
         // It may still be running somewhere, with copies of messages that have been deleted since.
-        if map.head() != Position::default() {
+        if map.head().is_set() {
             map.progress.note_former_peer();
         }
     }

@@ -5,7 +5,7 @@ use super::commit::OnCommit;
 use super::entry::{LOG_FORMAT, LogRecord};
 use super::lineage::{Positions, Run};
 use crate::context::Context;
-use crate::envelope::Trail;
+use crate::envelope::{PositionKind, Trail};
 use crate::interest::Network;
 use crate::{BrokerId, Position};
 use enroute_filter::Event;
@@ -39,7 +39,7 @@ impl Journal {
 
     /// Records the current incarnation. An empty log waits for its first entry, so that it takes no space.
     pub(crate) fn begin_run(&mut self, cx: &mut Context) {
-        if self.last_appended() != Position::default() {
+        if self.last_appended().is_set() {
             self.record_run(cx);
         }
     }
@@ -75,7 +75,7 @@ impl Journal {
     /// Stores this broker's trail in another broker's log, unless that alone would begin this log.
     pub(crate) fn store_trail(&mut self, source: BrokerId, trail: &Trail, cx: &mut Context) {
         let is_news = self.ledger.lineage.trails.get(&source) != Some(trail);
-        if is_news && self.last_appended() != Position::default() && self.records_lineage(cx) {
+        if is_news && self.last_appended().is_set() && self.records_lineage(cx) {
             self.append(&LogRecord::Trail { source, trail: trail.clone() }, None, OnCommit::Nothing, cx);
         }
     }

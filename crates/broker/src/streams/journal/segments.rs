@@ -1,6 +1,7 @@
 //! Remembers where the log has entries of some kind, so that the deletion of other entries is not reported as a loss.
 
 use crate::Position;
+use crate::envelope::PositionKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub(crate) struct LastEntries {
 impl LastEntries {
     /// Records a checkpoint, and forgets the segments before the last deleted one.
     pub(super) fn note_checkpoint(&mut self, evicted_upto: Position) {
-        self.is_at_checkpoint = self.last != Position::default();
+        self.is_at_checkpoint = self.last.is_set();
         self.by_segment_end = self.by_segment_end.split_off(&evicted_upto);
     }
 

@@ -6,7 +6,7 @@ use super::directory::Directory;
 use super::entry::LogRecord;
 use crate::context::Context;
 use crate::envelope::reserved::CLEAN_START_KEY;
-use crate::envelope::session::{Change, Place, SessionValue, Snapshot, Standing};
+use crate::envelope::session::{Change, KeyKind, Place, SessionValue, Snapshot, Standing};
 use crate::{BrokerId, Position, Role, SessionInfo, SessionPage, Time};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -170,7 +170,7 @@ impl Session {
 
     /// The values that holders have stored.
     fn visible_values(&self) -> impl Iterator<Item = &KeyedValue> {
-        self.values.iter().filter(|it| *it.key != *CLEAN_START_KEY)
+        self.values.iter().filter(|it| KeyKind::of(&it.key) == KeyKind::Visible)
     }
 
     fn find(&self, key: &str) -> Result<usize, usize> {

@@ -6,8 +6,9 @@
 
 use super::Journal;
 use crate::context::Context;
+use crate::envelope::PositionKind;
 use crate::output::Output;
-use crate::{Position, Refusal, RejectionKind};
+use crate::{Refusal, RejectionKind};
 
 /// An upper estimate of the bytes that an entry takes besides its event.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
@@ -82,7 +83,7 @@ impl Journal {
     pub(crate) fn set_room(&mut self, bytes: u64, cx: &mut Context) {
         self.space.room = Some(bytes);
         // A broker that has never stored anything may well run on a full or read-only disk.
-        if bytes == 0 && self.stored != Position::default() {
+        if bytes == 0 && self.stored.is_set() {
             self.begin_shortage(0, cx);
         } else if self.space.needed.is_some_and(|needed| self.fits(needed)) {
             self.space.needed = None;

@@ -7,7 +7,7 @@
 //! 2. That holds only once the source has the interest. The earlier copies of a path are therefore listed singly.
 //! 3. The place before a new span is a **seam**. An audit starts before the seams that are as recent as its outage.
 
-use crate::envelope::{Reported, is_same_run};
+use crate::envelope::{PositionKind, Reported, is_same_run};
 use crate::{Position, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -91,7 +91,7 @@ impl Arrivals {
 
     /// Records a copy. Returns whether it is the first of a chain that may overtake earlier events.
     pub(super) fn note(&mut self, Arrival { at, route, time, trust, horizon }: Arrival) -> bool {
-        let is_overtaking = route.chain.is_some_and(|it| self.chain.replace(it) != Some(it) && it.number > 0);
+        let is_overtaking = route.chain.is_some_and(|it| self.chain.replace(it) != Some(it) && it.is_entry());
         let previous = self.spans.range_mut(..=at).next_back().map(|(_, span)| span);
         let (after, chain) = previous.as_ref().map(|span| (span.last, span.route.chain)).unwrap_or_default();
         self.queued_copies += usize::from(trust == Trust::Interest);
@@ -108,7 +108,7 @@ impl Arrivals {
             }
             _ => {
                 self.insert(at, span);
-                let has_left_run = after != Position::default() && !is_same_run(after, at);
+                let has_left_run = after.is_set() && !is_same_run(after, at);
                 let is_seamless = trust == Trust::Past && chain == route.chain && !has_left_run;
                 if !is_seamless {
                     self.open_seam(after, at, time, horizon);
@@ -170,7 +170,7 @@ impl Arrivals {
     pub(super) fn audit_position(&self, start: Time) -> Option<Position> {
         let latest = self.spans.values().max_by_key(|span| span.arrived_at).filter(|span| span.arrived_at >= start)?;
         let seam = self.seam.filter(|seam| seam.time >= start);
-        Some(seam.map_or(latest.last, |seam| seam.after)).filter(|at| *at != Position::default())
+        Some(seam.map_or(latest.last, |seam| seam.after)).filter(Position::is_set)
     }
 
     /// Forgets the seams before a time, because an audit has crossed them.

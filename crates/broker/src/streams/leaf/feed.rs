@@ -25,7 +25,7 @@ use crate::envelope::{FeedItem, FeedKind, FeedRequest, MAX_UPSTREAM_HOPS, Stream
 use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::streams::numbered::NumberedReceiver;
+use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Readers;
 use crate::streams::shared::{FOREVER, core_of, drop_starts};
@@ -119,8 +119,8 @@ impl LeafStreams {
     }
 
     /// The id of the feed, and the number of messages that it has brought.
-    pub(crate) fn feed_progress(&self, cx: &Context) -> (Position, u64) {
-        (self.feed(cx), self.feed.messages.received())
+    pub(crate) fn feed_progress(&self, cx: &Context) -> FlowProgress {
+        FlowProgress { feed: self.feed(cx), received: self.feed.messages.received() }
     }
 
     /// Whether the feed still brings a backlog. A core broker of release 0.1.1 does not say when that ends.

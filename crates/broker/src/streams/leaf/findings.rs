@@ -11,7 +11,9 @@ use super::outage::Phase;
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::Receiver;
-use crate::envelope::{FeedStart, MAX_FEED_STARTS, Missed, Origin, Recheck, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    FeedStart, MAX_FEED_STARTS, Missed, Origin, PositionKind, Recheck, Signal, Stream, StreamMessage,
+};
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{core_of, event_id};
@@ -151,7 +153,7 @@ impl LeafStreams {
         let highest = self.audits.arrivals.get(&origin).map_or(after, |it| it.highest().max(after));
         // A core broker that does not know the end of the stream has sent its backlog before the finding.
         let target =
-            if until.number > 0 { until } else { Position { number: highest.number.saturating_add(1), ..highest } };
+            if until.is_entry() { until } else { Position { number: highest.number.saturating_add(1), ..highest } };
         let continued = self.audits.continued.entry(origin).or_insert(Continued { target, count: 0 });
         if after >= continued.target || !net.supports(core_of(net), Capability::Lineage) {
             return true;

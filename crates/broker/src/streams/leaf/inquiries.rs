@@ -4,6 +4,7 @@ use crate::Position;
 use crate::capabilities::Capability;
 use crate::envelope::{Inquiry, Origin, Signal, StreamMessage};
 use crate::interest::Network;
+use crate::streams::numbered::FlowProgress;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::Supply;
 use crate::streams::shared::core_of;
@@ -26,11 +27,11 @@ impl Inquiries {
     pub(crate) fn supply(
         &mut self,
         origin: Origin,
-        flow: Option<(Position, u64)>,
+        flow: Option<FlowProgress>,
         pacer: &mut Pacer,
         net: &mut Network,
     ) -> Supply {
-        let (core, (feed, received)) = (core_of(net), flow.unzip());
+        let (core, feed, received) = (core_of(net), flow.map(|it| it.feed), flow.map(|it| it.received));
         // Before the first message, the question could overtake the request.
         if received == Some(0) || !net.interest.has_path_to_core() || !net.supports(core, Capability::Inquiries) {
             return Supply::Delayed;

@@ -184,8 +184,8 @@ impl Pacer {
     /// The time that an acknowledgement may take longer because events were being paced at `sent_at`.
     pub(super) fn ack_allowance(&self, destination: Destination, sent_at: Time) -> Duration {
         let latest = self.outbox(destination).and_then(|outbox| outbox.window.latest());
-        let recent = latest.filter(|(_, at)| sent_at.since(*at) < PACED_ACK_DELAY);
-        recent.map_or(Duration::ZERO, |(round_trip, _)| 2 * round_trip + PACED_ACK_DELAY)
+        let recent = latest.filter(|it| sent_at.since(it.measured_at) < PACED_ACK_DELAY);
+        recent.map_or(Duration::ZERO, |it| 2 * it.round_trip + PACED_ACK_DELAY)
     }
 
     /// Sends a message without a new event to one broker. Without a route it is dropped, and a retry recovers it.

@@ -50,6 +50,13 @@ struct Probe {
     purpose: Purpose,
 }
 
+/// A measured round trip.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) round_trip: Duration,
+    pub(super) measured_at: Time,
+}
+
 /// See the [module documentation](self).
 #[derive(Debug)]
 pub(super) struct SendWindow {
@@ -61,10 +68,8 @@ pub(super) struct SendWindow {
     probed: u64,
     confirmed: u64,
     probes: VecDeque<Probe>,
-    /// The base, and the time of its measurement.
-    base: Option<(Duration, Time)>,
-    /// The last round trip, and the time of its measurement.
-    latest: Option<(Duration, Time)>,
+    base: Option<Sample>,
+    latest: Option<Sample>,
     /// The number of timeouts since the last echo.
     timeouts: u32,
 }
@@ -127,8 +132,7 @@ impl SendWindow {
         !self.probes.is_empty()
     }
 
-    /// The last measured round trip, and the time of its measurement.
-    pub(super) fn latest(&self) -> Option<(Duration, Time)> {
+    pub(super) fn latest(&self) -> Option<Sample> {
         self.latest
     }
 
@@ -147,7 +151,7 @@ impl SendWindow {
 
     /// The time without an echo after which another probe is sent. No event is sent again because of it.
     pub(super) fn timeout(&self, at_least: Duration) -> Duration {
-        let measured = self.latest.map_or(Duration::ZERO, |(round_trip, _)| 2 * round_trip);
+        let measured = self.latest.map_or(Duration::ZERO, |it| 2 * it.round_trip);
         let first = measured.max(at_least).max(MIN_PROBE_TIMEOUT);
         first.saturating_mul(1 << self.timeouts.min(5)).min(MAX_PROBE_TIMEOUT)
     }
@@ -161,9 +165,10 @@ impl SendWindow {
         let Some(place) = self.probes.iter().position(|probe| probe.number == number) else { return };
         let Some(probe) = self.probes.drain(..=place).next_back() else { return };
         let round_trip = now.since(probe.sent_at);
-        (self.confirmed, self.latest, self.timeouts) = (probe.upto, Some((round_trip, now)), 0);
-        let known = self.base.filter(|(base, _)| *base < round_trip && !matches!(probe.purpose, Purpose::Base));
-        let (base, measured_at) = *self.base.insert(known.unwrap_or((round_trip, now)));
+        let sample = Sample { round_trip, measured_at: now };
+        (self.confirmed, self.latest, self.timeouts) = (probe.upto, Some(sample), 0);
+        let known = self.base.filter(|base| base.round_trip < round_trip && !matches!(probe.purpose, Purpose::Base));
+        let Sample { round_trip: base, measured_at } = *self.base.insert(known.unwrap_or(sample));
         if let Purpose::Load(in_flight) = probe.purpose {
             let is_delayed = self.adapt(in_flight, round_trip, base);
             // A path that has become longer, or is loaded by others, would otherwise keep the window at its minimum.

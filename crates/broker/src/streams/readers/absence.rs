@@ -11,7 +11,7 @@ use super::cursor::{Cursor, Discovery, Ending, Presence};
 use super::{Readers, Skipped};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
 use crate::streams::sources::Sources;
@@ -24,8 +24,8 @@ impl Readers {
         let origin = (source, Stream::Reliable);
         let goodbye = journal.roster_record(source).and_then(|it| it.entry.goodbye);
         let Some((cursor, goodbye)) = self.cursors.get_mut(&origin).zip(goodbye) else { return };
-        let next = Position { incarnation: goodbye.incarnation.saturating_add(1), number: 0 };
-        if cursor.prompt < next && cursor.offset.number > 0 && goodbye.is_reached(Stream::Reliable, cursor.offset) {
+        let next = Position::start_of(goodbye.incarnation.saturating_add(1));
+        if cursor.prompt < next && cursor.offset.is_entry() && goodbye.is_reached(Stream::Reliable, cursor.offset) {
             cursor.ending = Some(Ending { last: cursor.offset, active_at: cursor.active_at, next });
             (cursor.prompt, cursor.offset) = (next, next);
             cursor.resync();
@@ -35,9 +35,9 @@ impl Readers {
 
     /// Whether only the log knows a source's reliable stream, from a run before this incarnation.
     pub(crate) fn has_stored_run_before(&self, source: BrokerId, incarnation: u64) -> bool {
-        self.cursors.get(&(source, Stream::Reliable)).is_some_and(|it| {
-            it.prompt == Position::default() && it.offset.number > 0 && it.offset.incarnation < incarnation
-        })
+        self.cursors
+            .get(&(source, Stream::Reliable))
+            .is_some_and(|it| it.prompt.is_unset() && it.offset.is_entry() && it.offset.incarnation < incarnation)
     }
 
     /// Whether the roster may still show that a core broker has ended such a run cleanly while this broker was down.
@@ -53,7 +53,7 @@ impl Readers {
         let head = record.entry.reliable_end;
         let is_wanted = record.age(cx) < journal.first_contact_span(Stream::Reliable, cx);
         let prompted_in = self.cursors.get(&(source, Stream::Reliable)).map(|it| it.prompted_in);
-        (is_wanted && head.number > 0 && prompted_in < Some(head.incarnation)).then(|| Skipped {
+        (is_wanted && head.is_entry() && prompted_in < Some(head.incarnation)).then(|| Skipped {
             between: [Position { number: 0, ..head }, head],
             lost: None,
             latest: cx.latest_publish_time(record.age(cx)),
@@ -69,7 +69,7 @@ impl Readers {
         match self.cursors.get(&(source, stream)) {
             Some(it) if stream == Stream::Reliable && it.has_ended() => it.offset > head,
             Some(it) => it.prompt.incarnation <= goodbye.incarnation && goodbye.is_reached(stream, it.offset),
-            None => head == Position::default() || record.age(cx) >= journal.subscribed_since(cx),
+            None => head.is_unset() || record.age(cx) >= journal.subscribed_since(cx),
         }
     }
 
@@ -141,7 +141,7 @@ impl Readers {
     /// Creates a cursor for an absent source's durable stream, unless there is one.
     pub(crate) fn expect_source(&mut self, source: BrokerId, net: &mut Network) {
         if let Entry::Vacant(entry) = self.cursors.entry((source, Stream::Durable)) {
-            entry.insert(Cursor { discovery: Discovery::SecondHand, ..Cursor::after(Position::default()) });
+            entry.insert(Cursor { discovery: Discovery::SecondHand, ..Cursor::unread() });
             self.watch_source((source, Stream::Durable), net);
         }
     }
@@ -154,13 +154,10 @@ impl Readers {
         journal: &mut Journal,
         cx: &mut Context,
     ) -> bool {
-        let new = || Cursor {
-            presence: Presence::of_unheard(journal.is_retired(source)),
-            ..Cursor::after(Position::default())
-        };
+        let new = || Cursor { presence: Presence::of_unheard(journal.is_retired(source)), ..Cursor::unread() };
         let cursor = self.cursors.entry((source, Stream::Durable)).or_insert_with(new);
         let stored = journal.positions(cx).lineage.trails.get(&source);
-        if let Some(stored) = stored.filter(|_| cursor.trail.is_empty() && cursor.offset != Position::default()) {
+        if let Some(stored) = stored.filter(|_| cursor.trail.is_empty() && cursor.offset.is_set()) {
             cursor.trail = stored.clone();
         }
         if cursor.trail.has_passed(at) {

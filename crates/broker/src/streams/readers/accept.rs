@@ -5,7 +5,7 @@ use super::{ACK_DELAY, ACK_THRESHOLD_BYTES, Readers};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, Stream, is_same_run};
+use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::fetch::Credit;
 use crate::streams::journal::Journal;
@@ -77,7 +77,7 @@ impl Readers {
         net: &mut Network,
     ) -> Option<bool> {
         if let Some(cursor) =
-            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && it.prompt.number == 0)
+            self.cursors.get_mut(&origin).filter(|it| origin.1 == Stream::Reliable && !it.prompt.is_entry())
             && !shares_lineage(proxy, net)
         {
             // This source cannot tell whether the runs that never prompted this broker had any events.
@@ -105,7 +105,7 @@ impl Readers {
     ) -> Prompted {
         let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
         self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
-        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::after(Position::default()));
+        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::unread());
         cursor.given_up_at = cursor.given_up_at.and(Some(net.cx.uptime()));
         cursor.presence = Presence::Expected;
         let before = cursor.prompted_in;
@@ -120,7 +120,7 @@ impl Readers {
             cursor.note_lower_prompt(prompt, net.cx.now, timeout);
         }
         if prompt <= cursor.prompt {
-            let ended = Position { incarnation: cursor.prompt.incarnation, number: 0 };
+            let ended = Position::start_of(cursor.prompt.incarnation);
             if prompt == cursor.prompt {
                 // The source repeats its prompt until it gets a fetch, so a fetch may have been lost.
                 self.fetch(origin, pacer, journal, net);
@@ -133,13 +133,10 @@ impl Readers {
         }
         let known = std::mem::replace(&mut cursor.prompt, prompt);
         cursor.resync();
-        if cursor.trail.is_empty()
-            && origin.1 == Stream::Durable
-            && (has_lineage || cursor.offset != Position::default())
-        {
+        if cursor.trail.is_empty() && origin.1 == Stream::Durable && (has_lineage || cursor.offset.is_set()) {
             cursor.trail = journal.positions(&net.cx).lineage.trails.get(&origin.0).cloned().unwrap_or_default();
         }
-        let has_read = cursor.offset != Position::default() || !cursor.trail.is_empty();
+        let has_read = cursor.offset.is_set() || !cursor.trail.is_empty();
         if !(has_lineage && has_read && origin.1 == Stream::Durable) {
             cursor.verified_in = prompt.incarnation;
         } else if !is_same_run(known, prompt) && proxy == origin.0 {
@@ -156,15 +153,15 @@ impl Readers {
 
     /// Ends the reliable stream of a source's earlier incarnations, and returns the range that may not have arrived.
     pub(crate) fn end_reliable(&mut self, source: BrokerId, incarnation: u64, now: Time) -> Option<Skipped> {
-        let until = Position { incarnation, number: 0 };
+        let until = Position::start_of(incarnation);
         let cursor = self.cursors.get_mut(&(source, Stream::Reliable)).filter(|it| it.prompt < until)?;
-        let (had_stream, after) = (cursor.prompt.number > 0, cursor.offset);
+        let (had_stream, after) = (cursor.prompt.is_entry(), cursor.offset);
         cursor.prompt = until;
         if cursor.is_live() {
             cursor.phase = Phase::Behind;
         }
         // A position without a prompt comes from the log.
-        (had_stream || after.number > 0 && after < until).then(|| {
+        (had_stream || after.is_entry() && after < until).then(|| {
             cursor.offset = after.max(until);
             Skipped { between: [after, until], lost: None, latest: now }
         })

@@ -5,7 +5,7 @@
 
 use super::interruptions::{Interruption, Interruptions};
 use crate::common::Backoff;
-use crate::envelope::{Trail, is_same_run};
+use crate::envelope::{PositionKind, Trail, is_same_run};
 use crate::interest::Network;
 use crate::streams::fetch::Fetch;
 use crate::{BrokerId, Gap, Position, Time};
@@ -142,11 +142,16 @@ pub(super) struct Ending {
 impl Cursor {
     /// A cursor that has to catch up from a position.
     pub(crate) fn after(offset: Position) -> Cursor {
-        let completion = if offset == Position::default() { Completion::Never } else { Completion::EarlierRun };
+        let completion = if offset.is_unset() { Completion::Never } else { Completion::EarlierRun };
         let mut cursor =
             Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() };
         cursor.interrupt(Time(0));
         cursor
+    }
+
+    /// A cursor whose first fetch begins at a time.
+    pub(super) fn unread() -> Cursor {
+        Cursor::after(Position::default())
     }
 
     pub(crate) fn prompt(&self) -> Position {
@@ -206,7 +211,7 @@ impl Cursor {
 
     /// Whether the last known run of a reliable stream is over, and its end has been accounted for.
     pub(super) fn has_ended(&self) -> bool {
-        self.prompt.number == 0 && (self.prompt != Position::default() || self.offset.number == 0)
+        !self.prompt.is_entry() && (self.prompt.is_set() || !self.offset.is_entry())
     }
 
     pub(crate) fn is_awaited(&self) -> bool {
@@ -226,7 +231,7 @@ impl Cursor {
     /// The position after a run that has ended with a goodbye, if a leaf at `at` has missed none of it since `start`.
     pub(crate) fn after_ended_run(&self, at: Position, start: Time) -> Option<Position> {
         let has_all = |it: &Ending| at >= it.last || it.active_at < Some(start);
-        self.ending.filter(|it| at != Position::default() && at < it.next && has_all(it)).map(|it| it.next)
+        self.ending.filter(|it| at.is_set() && at < it.next && has_all(it)).map(|it| it.next)
     }
 
     pub(super) fn proxy(&self) -> Option<BrokerId> {
@@ -242,12 +247,12 @@ impl Cursor {
     /// back to an earlier incarnation does not know the prompt.
     pub(super) fn needs_fetch(&self, source: BrokerId, net: &Network) -> bool {
         let has_gone_back = || net.router.topology().incarnation(source).is_some_and(|it| it < self.prompt.incarnation);
-        !self.is_live() && self.prompt.number > 0 && self.proxy.is_some_and(|it| it != source || !has_gone_back())
+        !self.is_live() && self.prompt.is_entry() && self.proxy.is_some_and(|it| it != source || !has_gone_back())
     }
 
     /// Whether the source has yet to compare the trail with its log.
     pub(crate) fn awaits_verdict(&self) -> bool {
-        self.prompt.number > 0 && self.verified_in != self.prompt.incarnation
+        self.prompt.is_entry() && self.verified_in != self.prompt.incarnation
     }
 
     /// Whether the cursor has been at its position before it was led back.

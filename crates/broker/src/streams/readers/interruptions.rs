@@ -20,8 +20,14 @@ pub(crate) struct Interruption {
 #[derive(Debug, Default)]
 pub(super) struct Interruptions {
     current: Option<Interruption>,
-    /// The earlier ones with their ends, oldest first.
-    ended: Vec<(Interruption, Time)>,
+    /// The earlier ones, oldest first.
+    ended: Vec<Ended>,
+}
+
+#[derive(Debug)]
+struct Ended {
+    start: Interruption,
+    end: Time,
 }
 
 impl Interruptions {
@@ -34,15 +40,17 @@ impl Interruptions {
     }
 
     pub(super) fn end(&mut self, now: Time) {
-        self.ended.extend(self.current.take().filter(|it| now.since(it.since) >= MIN_LENGTH).map(|it| (it, now)));
+        self.ended.extend(
+            self.current.take().filter(|it| now.since(it.since) >= MIN_LENGTH).map(|start| Ended { start, end: now }),
+        );
         if self.ended.len() > MAX_KEPT {
-            self.ended[0].1 = self.ended.remove(1).1;
+            self.ended[0].end = self.ended.remove(1).end;
         }
     }
 
     /// The interruption that includes a time.
     pub(super) fn at(&self, time: Time) -> Option<Interruption> {
-        let next = self.ended.iter().find(|(_, end)| time <= *end).map(|(it, _)| *it);
+        let next = self.ended.iter().find(|it| time <= it.end).map(|it| it.start);
         next.or(self.current).filter(|it| it.since < time)
     }
 }

@@ -4,7 +4,7 @@ use super::Readers;
 use super::cursor::{Cursor, Presence};
 use crate::context::Context;
 use crate::envelope::is_bookmark;
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, is_retired};
 use crate::streams::sources::Sources;
@@ -66,7 +66,7 @@ impl Readers {
             let last_contact = || journal.ledger().sources.get(&source).is_some_and(|at| is_retired(*at, cx));
             return journal.roster_record(source).map_or_else(last_contact, |it| it.expected_for(cx).is_zero());
         };
-        let is_absent = cursor.is_given_up() || cursor.prompt() == Position::default();
+        let is_absent = cursor.is_given_up() || cursor.prompt().is_unset();
         let last_contact = journal.ledger().sources.get(&source).copied().or(cursor.given_up_at);
         cursor.presence == Presence::Dismissed || is_absent && last_contact.is_some_and(|at| is_retired(at, cx))
     }

@@ -49,8 +49,14 @@ pub(crate) struct Readers {
     by_proxy: BTreeSet<(BrokerId, Origin)>,
     /// The number of the last fetch of a replay or an audit.
     last_filtered_fetch: u64,
-    /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster), each after its sender.
-    pub(super) held_prompts: BTreeMap<BrokerId, (BrokerId, Position)>,
+    /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster).
+    pub(super) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HeldPrompt {
+    pub(super) proxy: BrokerId,
+    pub(super) prompt: Position,
 }
 
 impl Readers {

@@ -5,7 +5,7 @@ use super::cursor::Cursor;
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Signal, Stream, StreamMessage, Trail, Verdict, Witness};
+use crate::envelope::{Origin, PositionKind, Signal, Stream, StreamMessage, Trail, Verdict, Witness};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
@@ -64,7 +64,7 @@ impl Readers {
             return false;
         };
         (cursor.verified_in, cursor.retry, cursor.last_gap) = (cursor.prompt.incarnation, Backoff::INITIAL, None);
-        if verdict.at == Position::default() {
+        if verdict.at.is_unset() {
             // The first fetch begins at a time, so later positions do not continue this trail.
             cursor.trail = Trail::default();
         }

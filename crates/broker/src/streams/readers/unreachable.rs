@@ -6,7 +6,7 @@
 use super::Readers;
 use super::cursor::Discovery;
 use crate::context::Timer;
-use crate::envelope::{Origin, Stream};
+use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::gaps::Cause;
 use crate::streams::journal::Journal;
@@ -70,7 +70,7 @@ impl Readers {
         let cursor = self.cursors.get_mut(&origin)?;
         let (prompt, offset) = (cursor.prompt(), cursor.offset());
         // Without a prompt, only the log knows the source: from before this broker's restart.
-        let is_from_log = prompt == Position::default() && cursor.discovery == Discovery::Direct;
+        let is_from_log = prompt.is_unset() && cursor.discovery == Discovery::Direct;
         // The end of a reliable stream has been reported already.
         let has_ended = origin.1 == Stream::Reliable && cursor.has_ended();
         if has_ended || cursor.is_given_up() {

@@ -1,7 +1,7 @@
 //! Decides whether a replay has the events of a source that was unreachable.
 
 use super::{Barrier, Key, Namespace, Replays};
-use crate::envelope::Stream;
+use crate::envelope::{PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::readers::Supply;
@@ -20,7 +20,7 @@ impl Replays {
         let keeps_up = match cursor {
             Some(_) if asks => progress.is_none_or(|it| it.is_live),
             Some(cursor) => cursor.caught_up_at().is_some_and(|at| at <= offset),
-            None => offset == Position::default() || progress.is_some_and(|it| it.is_live),
+            None => offset.is_unset() || progress.is_some_and(|it| it.is_live),
         };
         // A leaf that has left a question unanswered may be behind a dead link, which looks reachable.
         let is_heard = |since| cursor.is_some_and(|it| it.is_active_since(since));

@@ -5,11 +5,11 @@ use super::{
     Target,
 };
 use crate::common::{PeerFilter, Window};
-use crate::envelope::{Trail, from_bookmark, is_bookmark, is_same_run};
+use crate::envelope::{PositionKind, Trail, from_bookmark, is_bookmark, is_same_run};
 use crate::interest::{Network, Requester};
 use crate::streams::base::Base;
 use crate::streams::shared::FOREVER;
-use crate::{BrokerId, Position, RequestId};
+use crate::{BrokerId, RequestId};
 use enroute_filter::Filter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,8 +87,7 @@ impl Replays {
         let mut sources = BTreeMap::new();
         if let Some(reading) = &mut reading {
             let is_relay = matches!(target, Target::Relay(..));
-            let named =
-                after.iter().filter(|(_, at)| is_relay || *at != Position::default()).map(|(source, _)| *source);
+            let named = after.iter().filter(|(_, at)| is_relay || at.is_set()).map(|(source, _)| *source);
             (reading.asks_all, reading.named) = (asks_leaves, named.collect());
         } else if target != Target::Archive {
             let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);
@@ -109,7 +108,7 @@ impl Replays {
         let relay = net.interest.uplink.is_some().then(|| {
             let others = sources.extract_if(.., |source, _| *source != net.cx.identity.id);
             let positions = others.map(|(source, progress)| (source, progress.offset));
-            Relay::after(positions.filter(|(_, at)| *at != Position::default()).collect())
+            Relay::after(positions.filter(|(_, at)| at.is_set()).collect())
         });
         let replay = Replay {
             target,

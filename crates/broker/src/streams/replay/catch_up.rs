@@ -2,7 +2,7 @@
 
 use super::{AsksLeaves, Key, Progress, Replay, Replays, Target, report_drops};
 use crate::context::{Received, Receiver};
-use crate::envelope::{FeedItem, Stream};
+use crate::envelope::{FeedItem, PositionKind, Stream};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::routing::FAILOVER_TIMEOUT;
@@ -10,7 +10,7 @@ use crate::streams::base::Base;
 use crate::streams::journal::Journal;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
-use crate::{BrokerId, Position, Time};
+use crate::{BrokerId, Time};
 
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
@@ -50,7 +50,7 @@ impl Replays {
             |source| base.readers.cursors().get(&(source, Stream::Durable)).is_some_and(|it| it.is_given_up());
         // So does a replay that starts now, which lacks no history.
         let starts_now = replay.since.is_zero() && !replay.options.reports_every_absence;
-        let waits = |progress: &Progress| starts_now && progress.offset == Position::default();
+        let waits = |progress: &Progress| starts_now && progress.offset.is_unset();
         let lacks = |source: BrokerId, progress: &Progress| match base.journal.goodbye_of(source) {
             Some(goodbye) if goodbye.is_reached(Stream::Durable, progress.offset) => false,
             _ if target.is_feed() => is_given_up(source) || base.journal.is_retired(source),

@@ -5,7 +5,7 @@ use super::{Barrier, Fetching, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, Request, Signal, Stream, barrier};
+use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, PositionKind, Request, Signal, Stream, barrier};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::{Fetch, Step};
@@ -228,7 +228,7 @@ impl Replays {
             return;
         }
         let Fetching::Open(fetch) = &mut progress.fetching else { return };
-        let begins_by_time = has_margin && progress.offset == Position::default() && fetch.heard_at().is_none();
+        let begins_by_time = has_margin && progress.offset.is_unset() && fetch.heard_at().is_none();
         if let Some(waited) = progress.margin.exceeded_by(net.cx.now).filter(|_| begins_by_time) {
             // The fetch may have arrived so late that the response begins after the start of the window.
             progress.margin.length = 2 * waited;
@@ -279,10 +279,10 @@ impl Replays {
                 self.keep_read_ahead(&key, before, id, delivered, &mut net.cx);
             }
         }
-        if is_dispensable && !(is_brief && before == Position::default()) {
+        if is_dispensable && !(is_brief && before.is_unset()) {
             self.send_item(&key, FeedItem::Dispensable(event_id(source, part.at.max(before))));
         }
-        if is_relay && part.status == FetchStatus::CaughtUp && part.at != Position::default() {
+        if is_relay && part.status == FetchStatus::CaughtUp && part.at.is_set() {
             // The leaf has no other way to learn that a source without new events is reachable.
             self.send_position(&key, event_id(source, part.at.max(before)));
         }

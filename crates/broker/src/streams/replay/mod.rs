@@ -47,7 +47,7 @@ use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
-    Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, LostRange, Stream, StreamMessage, Trail,
+    Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, LostRange, PositionKind, Stream, StreamMessage, Trail,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -197,7 +197,7 @@ impl Replay {
 
     /// Whether the replay wants nothing that a source has published before it left, this long ago.
     fn starts_after(&self, source: BrokerId, absence: Duration, now: Time) -> bool {
-        self.window_length(now) < absence && self.sources.get(&source).is_none_or(|it| it.offset == Position::default())
+        self.window_length(now) < absence && self.sources.get(&source).is_none_or(|it| it.offset.is_unset())
     }
 
     /// Numbers a delivery and adds it to the window of unacknowledged ones.
@@ -288,7 +288,7 @@ impl Progress {
     }
 
     fn after(offset: Position) -> Progress {
-        Progress { offset, is_before_window: offset == Position::default(), ..Progress::default() }
+        Progress { offset, is_before_window: offset.is_unset(), ..Progress::default() }
     }
 }
 
@@ -433,7 +433,7 @@ impl Replays {
             }
             Target::Archive | Target::Audit(_) | Target::RollCall => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
-            Target::Feed(leaf, _) if offset == Position::default() && !net.supports(leaf, Capability::Roster) => {}
+            Target::Feed(leaf, _) if offset.is_unset() && !net.supports(leaf, Capability::Roster) => {}
             Target::Feed(..) | Target::Relay(..) => self.send_item(key, FeedItem::Unreachable(source)),
         }
     }

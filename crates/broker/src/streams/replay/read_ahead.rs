@@ -6,7 +6,7 @@
 use super::{Key, Replays, Target};
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
-use crate::envelope::Age;
+use crate::envelope::{Age, PositionKind};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use enroute_filter::{Event, Filter};
@@ -81,7 +81,7 @@ impl Replays {
         let Some(replay) = self.replays.get(key) else { return };
         let Target::Feed(leaf, _) = replay.target else { return };
         // Without a position, the start of a response depends on the time of its request.
-        if previous == Position::default() || self.read_ahead.bytes >= MAX_BYTES {
+        if previous.is_unset() || self.read_ahead.bytes >= MAX_BYTES {
             return;
         }
         let event = event.map(|(event, age)| (event.unshared(), age));

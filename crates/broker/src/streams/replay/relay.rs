@@ -12,12 +12,12 @@ use super::{AsksLeaves, Key, Reach, Replays};
 use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{
-    Age, FeedGap, FeedItem, FeedKind, FeedRequest, Request, Signal, Stream, StreamMessage, is_bookmark,
+    Age, FeedGap, FeedItem, FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage, is_bookmark,
 };
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::numbered::NumberedReceiver;
+use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
@@ -137,10 +137,7 @@ impl Relay {
     }
 
     pub(crate) fn positions(&self) -> impl Iterator<Item = (BrokerId, Position)> {
-        self.offset
-            .iter()
-            .map(|(source, at)| (*source, *at))
-            .filter(|(_, at)| *at != Position::default() && !is_bookmark(*at))
+        self.offset.iter().map(|(source, at)| (*source, *at)).filter(|(_, at)| at.is_set() && !is_bookmark(*at))
     }
 
     pub(crate) fn has_reported(&self, source: BrokerId) -> bool {
@@ -240,10 +237,9 @@ impl Replays {
         self.request_relay(key, net);
     }
 
-    /// The id of a replay's relay, and the number of messages that it has brought.
-    pub(crate) fn relay_progress(&self, key: &Key, cx: &Context) -> Option<(Position, u64)> {
+    pub(crate) fn relay_progress(&self, key: &Key, cx: &Context) -> Option<FlowProgress> {
         let relay = self.replays.get(key)?.relay.as_ref()?;
-        Some((cx.own_position(relay.number), relay.messages.received()))
+        Some(FlowProgress { feed: cx.own_position(relay.number), received: relay.messages.received() })
     }
 
     /// Requests all relays again, because the path has changed.

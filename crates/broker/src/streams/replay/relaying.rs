@@ -1,7 +1,9 @@
 //! The core broker's side of a [relay](super::relay), which it serves as a replay.
 
 use super::{AsksLeaves, Key, Namespace, ReplayOptions, Replays, Selection, Target};
-use crate::envelope::{FeedKind, FeedRequest, Request, Signal, Stream, StreamMessage, has_reserved_constraint};
+use crate::envelope::{
+    FeedKind, FeedRequest, PositionKind, Request, Signal, Stream, StreamMessage, has_reserved_constraint,
+};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::journal::Journal;
@@ -83,7 +85,7 @@ impl Replays {
                 true => return None,
                 false => progress.offset.max(self.archive.stored_head(source, journal)),
             };
-            (at != Position::default()).then(|| event_id(source, at))
+            (at.is_set()).then(|| event_id(source, at))
         });
         for id in absent.collect::<Vec<_>>() {
             self.send_position(key, id);

@@ -2,7 +2,7 @@
 
 use super::{Key, Replays};
 use crate::context::Context;
-use crate::envelope::Stream;
+use crate::envelope::{PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::readers::Readers;
@@ -70,7 +70,7 @@ impl Replays {
             };
             (source, progress.offset.max(read.filter(|_| progress.is_live).unwrap_or_default()))
         });
-        positions.filter(|(_, at)| *at != Position::default()).collect()
+        positions.filter(|(_, at)| at.is_set()).collect()
     }
 
     /// Whether a replay has delivered all events of this broker's own log. `None` if the log has none.

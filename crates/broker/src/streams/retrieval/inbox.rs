@@ -15,15 +15,22 @@ const MAX_HELD_BYTES: usize = 16 << 20;
 /// The most ids, and the most topics, that are remembered to avoid duplicates.
 pub(super) const MAX_REMEMBERED: usize = 16_384;
 
+/// The last copy of a source that has bypassed a replay, with the time and filter of that replay's request. Younger
+/// subscriptions have had those of their messages up to that copy which the filter does not match.
+#[derive(Debug)]
+struct Bypass {
+    at: Position,
+    requested_at: Time,
+    filter: Filter,
+}
+
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     progress: BTreeMap<BrokerId, Progress>,
     queues: BTreeMap<BrokerId, Queue>,
     held_bytes: usize,
-    /// The last copy of each source that has bypassed a replay, and the time and filter of that replay's request.
-    /// Younger subscriptions have had those of their messages up to that copy which the filter does not match.
-    bypassed: BTreeMap<BrokerId, (Position, Time, Filter)>,
+    bypassed: BTreeMap<BrokerId, Bypass>,
     /// The recent deliveries, some of which the positions do not show.
     delivered: BTreeSet<EventId>,
     /// The stated time of the last delivered message of each retained topic, or 0 if its repair was deferred.
@@ -116,8 +123,8 @@ impl Inbox {
 
     pub(super) fn note_bypass(&mut self, id: EventId, requested_at: Time, filter: &Filter, cx: &Context) {
         match self.bypassed.get_mut(&id.origin) {
-            Some((at, known, _)) if *known == requested_at => *at = id.into(),
-            _ => _ = self.bypassed.insert(id.origin, (id.into(), requested_at, filter.clone())),
+            Some(known) if known.requested_at == requested_at => known.at = id.into(),
+            _ => _ = self.bypassed.insert(id.origin, Bypass { at: id.into(), requested_at, filter: filter.clone() }),
         }
         if self.bypassed.len() > cx.config.brokers {
             self.bypassed.pop_first();
@@ -134,8 +141,8 @@ impl Inbox {
 
     /// Delivers the next message of a source to the subscriptions that retrieved at the time `latest`.
     pub(super) fn deliver(&mut self, id: EventId, event: &Event, latest: Time, to: &mut Clients, cx: &mut Context) {
-        let bypass = self.bypassed.get(&id.origin).filter(|(at, _, filter)| *at > id.into() && !filter.matches(event));
-        let latest = bypass.map_or(latest, |(_, requested_at, _)| latest.min(*requested_at));
+        let bypass = self.bypassed.get(&id.origin).filter(|it| it.at > id.into() && !it.filter.matches(event));
+        let latest = bypass.map_or(latest, |it| latest.min(it.requested_at));
         to.deliver_retrieved(id, event, latest, cx);
         self.advance(id, cx);
         self.remember_topic(event);

@@ -22,7 +22,9 @@ use super::pacing::Pacer;
 use super::shared::core_of;
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream, StreamMessage};
+use crate::envelope::{
+    Goodbye, PositionKind, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream, StreamMessage,
+};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::{BrokerId, LinkId, Problem, Time};
@@ -180,7 +182,7 @@ impl Roster {
             return send_to_hub(RosterMessage::Goodbye(goodbye), pacer, net);
         }
         let entry = RosterEntry { goodbye: Some(goodbye), ..own_entry(RosterState::Stopped, journal, net) };
-        if goodbye.heads[Stream::Reliable as usize].number > 0 {
+        if goodbye.heads[Stream::Reliable as usize].is_entry() {
             journal.store_own_goodbye(entry.clone(), &mut net.cx);
         }
         self.exchange.send_last(entry, pacer, journal, net);
@@ -293,7 +295,7 @@ impl Roster {
                 self.leaves.remove(&leaf);
                 let entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
                 let head = goodbye.heads[Stream::Reliable as usize];
-                let reliable_end = if head.number > 0 { head } else { entry.reliable_end };
+                let reliable_end = if head.is_entry() { head } else { entry.reliable_end };
                 self.put(RosterEntry { hub, goodbye: Some(goodbye), reliable_end, ..entry }, None, journal, net);
             }
             RosterMessage::DuplicateKey => {

@@ -13,7 +13,7 @@ use super::response::Response;
 use super::source::ReaderState;
 use crate::capabilities::Capability;
 use crate::context::Timer;
-use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Age, FetchResponse, FetchStatus, Origin, PositionKind, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::streams::fetch::{Fetch, RESPONSE_SILENCE};
 use crate::streams::pacing::Pacer;
@@ -116,7 +116,7 @@ impl LeafFetch {
     fn next_index(&self, response: &Response, selection: Selection) -> Option<usize> {
         let filter = response.filter.as_ref().map(|filter| &filter.requested);
         let fits = self.filter.as_ref().map_or_else(|| !response.wants_expired(), |own| Some(own) == filter);
-        let has_position = response.at != Position::default() && !response.is_barrier();
+        let has_position = response.at.is_set() && !response.is_barrier();
         if !fits || !has_position || self.selection != selection {
             return None;
         }

@@ -31,7 +31,7 @@ use super::pacing::{Destination, Flow, Outgoing, Pacer};
 use super::shared::core_of;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PublicationQueue};
 use crate::context::{Context, Timer, Timers};
-use crate::envelope::{FetchResponse, FetchStatus, Origin, Request, Stream, StreamMessage};
+use crate::envelope::{FetchResponse, FetchStatus, Origin, PositionKind, Request, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, ClientId, EventId, Position, ReliableStatus, RequestId, Time};
 use enroute_filter::Event;
@@ -82,7 +82,7 @@ impl Sources {
     /// Whether a stream has no events besides those in memory here.
     pub(super) fn has_whole_stream(&self, origin: Origin) -> bool {
         let source = &self.streams[origin];
-        !source.is_partial && source.evicted.is_some_and(|evicted| evicted.at.number == 0)
+        !source.is_partial && source.evicted.is_some_and(|evicted| !evicted.at.is_entry())
     }
 
     /// Whether this broker serves a stream, and its leaf withholds none of its new events.

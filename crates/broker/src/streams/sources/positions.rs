@@ -13,7 +13,7 @@ use super::outlets::Outlets;
 use super::response::Response;
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::{Age, FetchStatus, LostRange, Stream};
+use crate::envelope::{Age, FetchStatus, LostRange, PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::journal::{Journal, Loss, READ_BYTES, ReadResult};
 use crate::{After, Position};
@@ -69,7 +69,7 @@ impl Sources {
         let (at, positions) = (response.at, outlets.journal.positions(&net.cx));
         let known = positions.end_of_fork_run(at);
         // This process began below the position, so the reader has none of its events.
-        let own_start = Position { incarnation: net.cx.first_incarnation, number: 0 };
+        let own_start = Position::start_of(net.cx.first_incarnation);
         let likely = || positions.likely_fork(at).or((own_start < at).then_some(own_start));
         let can_go_back = net.cx.capabilities().supports(Capability::Lineage)
             && (response.to == net.cx.identity.id || outlets.pacer.is_paced(response.to));
@@ -79,12 +79,12 @@ impl Sources {
             // The reader may have left this log before the fork, so the gap covers the events before it too.
             let lost = LostRange { after: Position::default(), until: positions.end_of_branch(fork, at) };
             // A response at position 0.0 would begin at a time.
-            let fork = fork.max(Position { incarnation: 1, number: 0 });
+            let fork = fork.max(Position::start_of(1));
             return self.respond_with_loss(response, fork, Some(lost), Age::default(), outlets, net);
         }
         // A start with a slow clock does not bound the branch. An empty log has no record of this start yet.
         let is_behind = next == own_start && net.cx.config_ext.run.is_some_and(|run| run.is_clock_behind);
-        let is_open = can_go_back && at < next && (is_behind || positions.end_of_branch(at, at) == LostRange::OPEN_END);
+        let is_open = can_go_back && at < next && (is_behind || positions.is_on_open_branch(at));
         let is_foreign = can_go_back && at < next && positions.shared_part(at).is_none();
         if let Some(end) = end_of_run_beside(at.incarnation, next.incarnation, outlets.journal, &net.cx) {
             // The reader has followed a clone, and may lack any event that this broker published meanwhile.
@@ -103,8 +103,8 @@ impl Sources {
         let has_log = has_stream || !history.incarnations.is_empty();
         let positions = journal.positions(cx);
         let is_abandoned_start =
-            at.number == 0 && !history.incarnations.contains_key(&at.incarnation) && positions.known_fork(at).is_some();
-        (at.number > 0 && !(has_log && positions.contains(at)) || is_abandoned_start)
+            !at.is_entry() && !history.incarnations.contains_key(&at.incarnation) && positions.known_fork(at).is_some();
+        (at.is_entry() && !(has_log && positions.contains(at)) || is_abandoned_start)
             && loss_at(at, journal, cx).is_none()
     }
 
@@ -117,7 +117,7 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) -> bool {
-        if response.origin != net.cx.own_stream(Stream::Durable) || response.at == Position::default() {
+        if response.origin != net.cx.own_stream(Stream::Durable) || response.at.is_unset() {
             return false;
         }
         let Some(Loss { after, .. }) =
@@ -151,7 +151,7 @@ impl Sources {
                 response.at
             }
             None => {
-                let Some(first) = first.filter(|_| response.at == Position::default()) else { return Some(response) };
+                let Some(first) = first.filter(|_| response.at.is_unset()) else { return Some(response) };
                 let earlier = outlets.journal.positions(&net.cx).losses().filter(|loss| loss.until < first);
                 let Some(loss) = earlier.max_by_key(|loss| loss.until) else { return Some(response) };
                 response.probe = Some(Probe { loss, first });

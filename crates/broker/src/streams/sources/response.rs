@@ -13,7 +13,8 @@ use crate::capabilities::Capability;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PeerFilter, is_expired};
 use crate::context::Timer;
 use crate::envelope::{
-    Age, FetchResponse, FetchStatus, LostRange, Origin, Request, Signal, Stream, StreamMessage, is_barrier,
+    Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Request, Signal, Stream, StreamMessage,
+    is_barrier,
 };
 use crate::interest::Network;
 use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
@@ -63,12 +64,18 @@ pub(crate) struct Response {
 /// A part of a stream that was read from the log.
 #[derive(Debug, Default)]
 struct Page {
-    /// The end of a lost range before the items, and the least age of its events.
-    lost: Option<(Position, Age)>,
+    lost: Option<LostStart>,
     /// Positions, each with its event if it has one.
     items: Vec<(Position, Option<(Event, Age)>)>,
     /// Whether the stream ends with these items.
     is_end: bool,
+}
+
+/// A lost range before the items of a page.
+#[derive(Clone, Copy, Debug)]
+struct LostStart {
+    until: Position,
+    least_age: Age,
 }
 
 impl Response {
@@ -229,7 +236,7 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) {
-        let since = (response.at == Position::default()).then_some(since);
+        let since = (response.at.is_unset()).then_some(since);
         let (origin, is_own) = (response.origin, response.origin.0 == net.cx.identity.id);
         self.move_past_log_gaps(outlets.journal, &net.cx);
         self.skip_runs_of_old_leaf(&mut response, net);
@@ -255,7 +262,7 @@ impl Sources {
         let source = &self.streams[response.origin];
         let Moment { at: evicted, time: evicted_at } = source.evicted.unwrap_or_default();
         let is_evicted = match begin {
-            Some(begin) => evicted.number > 0 && evicted_at >= begin,
+            Some(begin) => evicted.is_entry() && evicted_at >= begin,
             None => response.at < evicted,
         };
         let start = match begin {
@@ -282,7 +289,7 @@ impl Sources {
     /// Tells a replay that the start of its window has been determined. Its first event may take much longer to arrive,
     /// and the replay would then have to assume that its fetch was delayed.
     pub(super) fn confirm_start(&mut self, response: &Response, outlets: &mut Outlets, net: &mut Network) {
-        if response.filter.is_some() && response.at == Position::default() {
+        if response.filter.is_some() && response.at.is_unset() {
             self.send_response_message(
                 response,
                 FetchResponse::of_downtime(response.fetch_id, response.downtime),
@@ -437,7 +444,7 @@ impl Sources {
     ) {
         let (to, origin, flow) = (response.to, response.origin, response.flow());
         let has_more = status == FetchStatus::HasMore && !response.is_full();
-        let outbox = outlets.pacer.outbox((to, origin.1)).filter(|_| response.at != Position::default());
+        let outbox = outlets.pacer.outbox((to, origin.1)).filter(|_| response.at.is_set());
         let Some(outbox) = outbox.filter(|outbox| has_more || outbox.has_queued(flow)) else {
             return self.end_response(&response, status, outlets, net);
         };
@@ -477,7 +484,7 @@ impl Sources {
         let completes_replay = status == FetchStatus::CaughtUp
             && response.filter.is_some()
             && response.origin == net.cx.own_stream(Stream::Durable)
-            && response.at != Position::default();
+            && response.at.is_set();
         if completes_replay && self.fence_response(response, outlets.journal, &mut net.cx) {
             return;
         }
@@ -538,7 +545,7 @@ impl Sources {
             return;
         }
         // The memory may still have events that the log has lost.
-        if found.lost.is_some() && response.at != Position::default() && self.continues_in_memory(&response) {
+        if found.lost.is_some() && response.at.is_set() && self.continues_in_memory(&response) {
             return self.respond_after_position(response, outlets, net);
         }
         let Some(response) = self.check_window_start(response, found, outlets, net) else { return };
@@ -552,15 +559,15 @@ impl Sources {
         };
         // Lost events are at least as old as the first entry after them.
         let least_age = found.entries.first().map_or(Age::default(), |entry| age_of(entry.at, entry.stored));
-        let lost = found.lost.map(|(until, _)| (until, least_age));
+        let lost = found.lost.map(|(until, _)| LostStart { until, least_age });
         let page = Page { lost, items: found.entries.iter().map(item).collect(), is_end: found.is_end };
         self.continue_response(response, &page, outlets, net);
     }
 
     /// Continues a response with a page, and then from memory if that reaches back far enough.
     fn continue_response(&mut self, mut response: Response, page: &Page, outlets: &mut Outlets, net: &mut Network) {
-        let is_needed = |(until, _): &(Position, Age)| !outlets.journal.has_nothing_published(response.at, *until);
-        if let Some((until, age)) = page.lost.filter(is_needed) {
+        let is_needed = |lost: &LostStart| !outlets.journal.has_nothing_published(response.at, lost.until);
+        if let Some(LostStart { until, least_age: age }) = page.lost.filter(is_needed) {
             // A proxy of release 0.1.1 would put the loss before the events, and so skip them.
             if responds_to_proxy(&response, net) && response.size > 0 {
                 return self.end_response(&response, FetchStatus::HasMore, outlets, net);

@@ -10,7 +10,7 @@ use super::response::Response;
 use super::source::{Moment, ReaderState, Source};
 use crate::capabilities::Capability;
 use crate::context::Context;
-use crate::envelope::Stream;
+use crate::envelope::{PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
@@ -21,8 +21,7 @@ use std::collections::BTreeMap;
 /// The state of the marker in this process.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed {
-    /// The incarnation of the marker that this start has found, and the end of its gap.
-    lost: Option<(u64, Position)>,
+    found: Option<Marker>,
     /// The start of the stream, if it began with an event.
     pub(super) start: Position,
     /// Whether an unreachable broker has been forgotten, so that a reader may be unknown.
@@ -31,13 +30,20 @@ pub(super) struct Unconfirmed {
     departed: BTreeMap<BrokerId, Position>,
 }
 
+/// The marker that this start has found.
+#[derive(Clone, Copy, Debug)]
+struct Marker {
+    incarnation: u64,
+    end_of_gap: Position,
+}
+
 impl Sources {
     /// Begins the reliable stream with a gap, if the recovered log has the marker.
     pub(crate) fn report_lost_reliable_events(&mut self, journal: &Journal, net: &mut Network) {
         let marker = journal.positions(&net.cx).lineage.unconfirmed_reliable;
         let Some(incarnation) = marker.filter(|_| net.cx.capabilities().supports(Capability::Lineage)) else { return };
         let end = Position::from(net.cx.next_event_id());
-        self.unconfirmed.lost = Some((incarnation, end));
+        self.unconfirmed.found = Some(Marker { incarnation, end_of_gap: end });
         let scope = journal.run_scope(end).filter(|_| net.cx.config_ext.run.is_some_and(|run| !run.is_restored));
         self.run_scopes.set(net.cx.own_stream(Stream::Reliable), scope.map(Into::into), &net.cx);
         self.streams[net.cx.own_stream(Stream::Reliable)].evicted = Some(Moment { at: end, time: net.cx.uptime() });
@@ -46,12 +52,12 @@ impl Sources {
     /// Moves a response to the start of this run's reliable stream, if its reader has accounted for all earlier runs
     /// that had events.
     pub(super) fn skip_runs_without_events(&self, response: &mut Response, net: &Network) {
-        let (marked, start) = self.unconfirmed.lost.unwrap_or((0, self.unconfirmed.start));
+        let found = self.unconfirmed.found;
         if net.cx.capabilities().supports(Capability::Lineage)
-            && response.at.number == 0
-            && marked < response.at.incarnation
+            && !response.at.is_entry()
+            && found.map_or(0, |it| it.incarnation) < response.at.incarnation
         {
-            response.at = response.at.max(start);
+            response.at = response.at.max(found.map_or(self.unconfirmed.start, |it| it.end_of_gap));
         }
     }
 

@@ -14,7 +14,7 @@ use crate::capabilities::Capability;
 use crate::common::is_expired;
 use crate::context::{Context, Timer};
 use crate::envelope::{
-    FeedRequest, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, Pushes, Request, Stream, StreamMessage,
+    FeedRequest, FetchResponse, FetchStatus, MAX_UPSTREAM_HOPS, PositionKind, Pushes, Request, Stream, StreamMessage,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -360,7 +360,7 @@ impl Sources {
         if is_partial(own.1, net) && outlets.pacer.is_paced(response.to) {
             // The proxy fetches for its readers without a filter.
             response.skips_unwanted = response.filter.as_ref().is_some_and(|it| *it.requested == Filter::always());
-        } else if after != Position::default() {
+        } else if after.is_set() {
             // The proxy probably still has the events that were pushed after the offer.
             response.limit = self.upstreams[own.1 as usize].offered.filter(|offered| after < *offered);
         }

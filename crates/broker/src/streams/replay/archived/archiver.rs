@@ -1,6 +1,6 @@
 //! The replay that fills the archive from this hub's own leaves, and the classification of sources.
 
-use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, Pushes, Stream};
+use crate::envelope::{Age, ArchiveEntry, EntryKind, LostRange, PositionKind, Pushes, Stream};
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::replay::{Key, Namespace, Progress, ReplayOptions, Replays, Selection, Target};
@@ -110,7 +110,7 @@ impl Replays {
         let ascends = after <= until.into() && !lost.is_some_and(LostRange::is_open);
         let kind = match lost {
             _ if !ascends => EntryKind::Diverged,
-            None if after == Position::default() => EntryKind::Missing,
+            None if after.is_unset() => EntryKind::Missing,
             _ => EntryKind::Gap(lost),
         };
         self.to_archive.push((ArchiveEntry::new(until.origin, until.into(), kind, Age::uptime(age)), None));

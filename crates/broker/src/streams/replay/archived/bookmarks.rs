@@ -21,14 +21,22 @@ pub(super) fn schedule(cx: &mut Context) {
     cx.timers.start(Timer::SendBookmarks, cx.now + IDLE_INTERVAL);
 }
 
+/// The events from the archive since the last bookmark.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unmarked {
+    last_source: BrokerId,
+    events: u32,
+}
+
 impl Replays {
     /// Sends the bookmark if it is due before an event of a source. A client gets it whenever the source changes, so
     /// that it needs the position of only one.
     pub(super) fn mark_before(&mut self, key: &Key, source: BrokerId, base: &Base, net: &mut Network) {
         let Some(Replay { reading: Some(reading), target, .. }) = self.replays.get_mut(key) else { return };
-        let (last, events) = reading.unmarked.unwrap_or((source, 0));
+        let Unmarked { last_source: last, events } =
+            reading.unmarked.unwrap_or(Unmarked { last_source: source, events: 0 });
         let is_due = events >= MAX_UNMARKED_EVENTS || target.client().is_some() && last != source;
-        reading.unmarked = Some((source, if is_due { 1 } else { events + 1 }));
+        reading.unmarked = Some(Unmarked { last_source: source, events: if is_due { 1 } else { events + 1 } });
         if is_due {
             self.send_bookmark(key, Some(last), base, net);
         }

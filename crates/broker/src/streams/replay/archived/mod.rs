@@ -18,7 +18,7 @@ pub(crate) use audit::Finding;
 
 use super::{Key, Progress, Replay, Replays, Target};
 use crate::common::is_expired;
-use crate::envelope::{ArchiveEntry, EntryKind, LostRange, Stream, is_same_run};
+use crate::envelope::{ArchiveEntry, EntryKind, LostRange, PositionKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
@@ -45,8 +45,7 @@ pub(super) struct Reading {
     pub(super) asks_all: bool,
     /// The sources of which the receiver names positions.
     pub(super) named: BTreeSet<BrokerId>,
-    /// The source of the last event from the archive, and the number of events since the last bookmark.
-    unmarked: Option<(BrokerId, u32)>,
+    unmarked: Option<bookmarks::Unmarked>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -140,7 +139,7 @@ impl Replays {
             || is_same_run(at, progress.abandoned)
             || !is_same_run(at, progress.offset)
                 && replay.trails.get(&source).is_some_and(|trail| trail.positions().any(|end| is_same_run(at, end)));
-        let applies = match progress.offset == Position::default() {
+        let applies = match progress.offset.is_unset() {
             false => !head.has_diverged && !is_abandoned,
             true if head.has_diverged => reading.relies_on_bookmark,
             true => is_covered || reading.relies_on_bookmark || net.cx.uptime().since(head.stored) <= window,
@@ -218,8 +217,7 @@ impl Replays {
             return;
         }
         let is_read = via.and_then(|via| Some(index.is_read_elsewhere(item.at, via, *reading.given.get(&via.0)?)));
-        let is_ordered =
-            !index.head(source).has_diverged || reading.relies_on_bookmark && progress.offset == Position::default();
+        let is_ordered = !index.head(source).has_diverged || reading.relies_on_bookmark && progress.offset.is_unset();
         let is_news = match kind {
             EntryKind::Step | EntryKind::Gap(_) | EntryKind::Missing => progress.offset < at,
             EntryKind::Unreachable => {
@@ -236,7 +234,7 @@ impl Replays {
             return;
         } else if !is_ordered {
             // The source brings this entry instead. Until then, a bookmark would claim that the replay has passed it.
-            if progress.offset == Position::default() && !progress.is_live && reading.detach(source) {
+            if progress.offset.is_unset() && !progress.is_live && reading.detach(source) {
                 self.update_askers(key);
             }
             return;

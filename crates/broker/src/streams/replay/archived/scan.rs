@@ -2,7 +2,7 @@
 
 use super::{Detachment, Finding, Phase};
 use crate::common::PeerFilter;
-use crate::envelope::{Stream, to_bookmark};
+use crate::envelope::{PositionKind, Stream, to_bookmark};
 use crate::interest::Network;
 use crate::streams::archive::Item;
 use crate::streams::base::Base;
@@ -57,14 +57,14 @@ impl Replays {
         let own = reading.given.get(&net.cx.identity.id).filter(|_| !is_new);
         reading.at = own.and_then(|at| base.journal.place_of(*at, &net.cx));
         // An archive that is being refilled does not know yet which of its entries the reader has passed elsewhere.
-        if !self.archive.is_settled() && reading.at.is_none_or(|at| at == Position::default()) {
+        if !self.archive.is_settled() && reading.at.is_none_or(|at| at.is_unset()) {
             return;
         }
         (reading.phase, reading.relies_on_bookmark) = (Phase::Behind, reading.at.is_some());
         if reading.at.is_none() && !is_new {
             // A position can precede the start in time. Its source finds it faster than a scan of the whole archive.
             let lags = |(source, it): &(&BrokerId, &Progress)| {
-                it.offset != Position::default() && it.offset < self.archive.stored_head(**source, base.journal)
+                it.offset.is_set() && it.offset < self.archive.stored_head(**source, base.journal)
             };
             let lagging: Vec<BrokerId> = replay.sources.iter().filter(lags).map(|(source, _)| *source).collect();
             let can_ask =
