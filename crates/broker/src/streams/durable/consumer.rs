@@ -39,7 +39,7 @@ pub(super) struct ConsumerSet {
     /// Whether a timer will look for keys to hand over.
     pub(super) is_handover_due: bool,
     /// The gaps in the log that have been reported, until a later event is acknowledged. New members get them too.
-    pub(super) gaps: Vec<(Position, Gap)>,
+    pub(super) gaps: Vec<StoredGap>,
     open: BTreeMap<Position, OpenEvent>,
     cached_bytes: usize,
     /// Ready events that any member may get.
@@ -49,6 +49,13 @@ pub(super) struct ConsumerSet {
     ack_rate: AckRate,
     /// Dead letters in this incarnation.
     pub(super) given_up: u64,
+}
+
+/// A gap with the position of its entry.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StoredGap {
+    pub(super) at: Position,
+    pub(super) gap: Gap,
 }
 
 #[derive(Debug)]
@@ -347,7 +354,7 @@ impl ConsumerSet {
     /// Remembers a gap for members that join later.
     pub(super) fn note_gap(&mut self, at: Position, gap: Gap) {
         if self.is_shared && self.gaps.len() < MAX_PENDING_GAPS {
-            self.gaps.push((at, gap));
+            self.gaps.push(StoredGap { at, gap });
         }
     }
 
@@ -396,7 +403,7 @@ impl ConsumerSet {
     pub(super) fn finish(&mut self, client: Option<ClientId>, at: Position, now: Time) -> bool {
         if let Some(client) = client {
             self.note_activity(client, now);
-            self.gaps.retain(|(position, _)| *position > at);
+            self.gaps.retain(|gap| gap.at > at);
         }
         let Some(open) = self.open.remove(&at) else { return false };
         self.postpone(at);
@@ -428,7 +435,7 @@ impl ConsumerSet {
             self.finish(None, at, now);
         }
         self.offset = self.offset.max(upto);
-        self.gaps.retain(|(at, _)| *at > upto);
+        self.gaps.retain(|gap| gap.at > upto);
     }
 
     pub(super) fn open_upto(&self, upto: Position) -> Vec<Position> {

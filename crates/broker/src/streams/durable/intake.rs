@@ -65,7 +65,7 @@ impl Durables {
         let mut sessions = self.sessions.audience(event, is_durable, latest, journal, cx);
         self.sessions.exclude_heirs(id, &mut sessions, cx.now);
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age, is_durable };
-        self.sessions.pass(&sessions.passing, Position::default(), &body, journal, cx);
+        self.sessions.pass(&sessions.passing, None, &body, journal, cx);
         let mut in_memory = sessions.passing.len();
         if !journal.is_logging() {
             in_memory += sessions.queued.len();

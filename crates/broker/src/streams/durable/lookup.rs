@@ -60,8 +60,10 @@ struct Lookup {
     name: Arc<str>,
     /// The brokers that have been asked and have not answered. `None` while this broker is still joining the network.
     pending: Option<BTreeSet<BrokerId>>,
-    /// The brokers that have the subscription, and those that are about to have it.
-    found: [Vec<BrokerId>; 2],
+    /// The brokers that have the subscription.
+    here: Vec<BrokerId>,
+    /// The brokers that are about to have it.
+    soon: Vec<BrokerId>,
     /// The pending brokers that are involved in a failover or may be, each with the end of the wait for it.
     awaited: BTreeMap<BrokerId, Time>,
     until: Time,
@@ -110,7 +112,8 @@ impl Lookups {
             request,
             name,
             pending: None,
-            found: Default::default(),
+            here: Vec::new(),
+            soon: Vec::new(),
             awaited: BTreeMap::new(),
             until,
             is_last_try: false,
@@ -239,13 +242,13 @@ impl Lookups {
         lookup.awaited.remove(&from);
         self.homes.learn(&lookup.name, from, location == Location::Here);
         match location {
-            Location::Here => lookup.found[0].push(from),
-            Location::Soon if lookup.may_create => lookup.found[1].push(from),
+            Location::Here => lookup.here.push(from),
+            Location::Soon if lookup.may_create => lookup.soon.push(from),
             Location::Soon | Location::No => {}
         }
         // Once the home is found, a failover elsewhere must not delay the client.
         let is_absent = |it: &BrokerId| lookup.awaited.contains_key(it) && net.router.topology().route(*it).is_none();
-        if pending.is_empty() || !lookup.found[0].is_empty() && pending.iter().all(is_absent) {
+        if pending.is_empty() || !lookup.here.is_empty() && pending.iter().all(is_absent) {
             self.end_lookup(number, journal, net);
         }
     }
@@ -262,7 +265,7 @@ impl Lookups {
         // If the asker has already answered this broker's lookup, this broker goes first. Otherwise the lower id does.
         let goes_first = |lookup: &Lookup| match &lookup.pending {
             // The asker's query has waited for a fence, and its later answer has claimed the name.
-            Some(_) if journal.is_fenced(cx) && lookup.found[1].contains(&asker) => false,
+            Some(_) if journal.is_fenced(cx) && lookup.soon.contains(&asker) => false,
             Some(pending) => !pending.contains(&asker) || cx.identity.id < asker,
             None => false,
         };
@@ -288,7 +291,7 @@ impl Lookups {
             let is_last_try = std::mem::replace(&mut lookup.is_last_try, true);
             let pending = lookup.pending.take().unwrap_or_default();
             let wait_until = lookup.awaited.values().copied().max().filter(|until| *until > net.cx.now);
-            if is_last_try && wait_until.is_none() || pending.is_empty() || !lookup.found[0].is_empty() {
+            if is_last_try && wait_until.is_none() || pending.is_empty() || !lookup.here.is_empty() {
                 self.end_lookup(number, journal, net);
             } else {
                 let retry_at = net.cx.now + timeout;
@@ -301,8 +304,7 @@ impl Lookups {
     }
 
     fn end_lookup(&mut self, number: u64, journal: &mut Journal, net: &mut Network) {
-        let Some(Lookup { client, request, name, found: [here, soon], may_create, .. }) = self.open.remove(&number)
-        else {
+        let Some(Lookup { client, request, name, here, soon, may_create, .. }) = self.open.remove(&number) else {
             return;
         };
         let is_not_found = here.is_empty();

@@ -315,13 +315,18 @@ impl Durables {
 
     /// Handles the result of a read for a session, a subscription or a scan.
     pub(super) fn on_read(&mut self, read: u64, fetched: Fetched, lower: &mut Lower, net: &mut Network) {
-        if let Some((name, needed)) = self.sessions.take_session_read(read) {
+        if let Some(read) = self.sessions.take_session_read(read) {
             let found = lower.journal.decode_read(fetched, &mut net.cx);
             if found.entries.is_empty() && found.lost.is_none() {
                 // The disk does not return the entries at the moment.
-                return self.schedule(net.cx.now + DISK_RETRY_DELAY, &name, ScheduledTask::SessionRead, &mut net.cx);
+                return self.schedule(
+                    net.cx.now + DISK_RETRY_DELAY,
+                    &read.session,
+                    ScheduledTask::SessionRead,
+                    &mut net.cx,
+                );
             }
-            self.sessions.on_read_for_session(&name, needed, found, lower.journal, &mut net.cx);
+            self.sessions.on_read_for_session(read, found, lower.journal, &mut net.cx);
         } else if let Some(purpose) = self.reads.remove(&read) {
             let found = lower.journal.decode_read(fetched, &mut net.cx);
             match purpose {

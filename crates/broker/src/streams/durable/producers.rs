@@ -20,11 +20,18 @@ pub(super) struct Producers {
     /// The client that currently holds each producer id.
     holders: BTreeMap<Arc<str>, ClientId>,
     /// The last claim of each client, even if another client has taken that id over.
-    claims: BTreeMap<ClientId, (Arc<str>, Claim)>,
+    claims: BTreeMap<ClientId, NamedClaim>,
     /// The clients whose sequence numbers may have holes.
     skipping: BTreeSet<ClientId>,
     /// The number of fencing tokens that this process has issued.
     issued_tokens: u64,
+}
+
+/// A claim with its producer id.
+#[derive(Clone, Debug, Default)]
+struct NamedClaim {
+    name: Arc<str>,
+    claim: Claim,
 }
 
 /// The place of an event in the sequence of its producer.
@@ -80,7 +87,7 @@ impl Producers {
     pub(super) fn check_invariants(&self) -> Checked {
         for (name, holder) in &self.holders {
             ensure!(
-                self.claims.get(holder).is_some_and(|(claimed, _)| claimed == name),
+                self.claims.get(holder).is_some_and(|claimed| claimed.name == *name),
                 "the holder of the producer id {name} has not claimed it"
             );
         }
@@ -118,17 +125,17 @@ impl Producers {
     }
 
     /// The producer id that a client holds, with its claim.
-    fn held_by(&self, client: ClientId) -> Result<(Arc<str>, Claim), Refusal> {
-        let (name, claim) = self.claims.get(&client).cloned().unwrap_or_default();
+    fn held_by(&self, client: ClientId) -> Result<NamedClaim, Refusal> {
+        let NamedClaim { name, claim } = self.claims.get(&client).cloned().unwrap_or_default();
         match self.holders.get(&name) {
-            Some(holder) if *holder == client => Ok((name, claim)),
+            Some(holder) if *holder == client => Ok(NamedClaim { name, claim }),
             // The client that took the id over may have disconnected since.
             _ => Err(Refusal::TakenOver { name }),
         }
     }
 
     fn release(&mut self, client: ClientId) {
-        if let Ok((name, _)) = self.held_by(client) {
+        if let Ok(NamedClaim { name, .. }) = self.held_by(client) {
             self.holders.remove(&name);
         }
     }
@@ -136,7 +143,7 @@ impl Producers {
     /// The claim of the connected holder, or else the stored one.
     fn latest_claim(&self, name: &str, ledger: &Ledger) -> Option<Claim> {
         let held = self.holders.get(name).and_then(|holder| self.claims.get(holder));
-        held.map(|(_, claim)| *claim).or_else(|| Some(ledger.producer_record(name)?.claim))
+        held.map(|held| held.claim).or_else(|| Some(ledger.producer_record(name)?.claim))
     }
 
     fn issue_token(&mut self, cx: &Context) -> Position {
@@ -204,7 +211,7 @@ impl Producers {
             return Err(Refusal::Limit { what, limit: MAX_PRODUCERS as u64 });
         }
         self.release(client);
-        self.claims.insert(client, (name.clone(), claim));
+        self.claims.insert(client, NamedClaim { name: name.clone(), claim });
         self.holders.insert(name.clone(), client);
         let record = ProducerRecord { claim, ..journal.ledger().producer_record(name).unwrap_or_default() };
         journal.store_producer(name, &record, cx);
@@ -218,7 +225,7 @@ impl Producers {
         number: u64,
         ledger: &Ledger,
     ) -> Result<Sequence, Refusal> {
-        let (name, claim) = self.held_by(client)?;
+        let NamedClaim { name, claim } = self.held_by(client)?;
         let stored = ledger.publishers.get(&name).copied();
         if stored.is_some_and(|last| number <= last) {
             if matches!(claim.claimant, Claimant::Unfenced { foreign_upto } if (1..=foreign_upto).contains(&number)) {

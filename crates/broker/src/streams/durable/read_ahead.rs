@@ -177,11 +177,11 @@ impl ReadAhead {
         index: &mut FilterIndex<Arc<str>>,
     ) -> Vec<Arc<str>> {
         let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
-        let (mut end, mut additions, mut places) = (Position::default(), 0, Vec::new());
+        let (mut end, mut additions, mut places) = (None, 0, Vec::new());
         while additions < MAX_ADDITIONS
             && let Some(entry) = entries.pop_front()
         {
-            end = entry.at;
+            end = Some(entry.at);
             match &entry.event {
                 _ if let Some(message) = entry.record.as_queued() => places.extend(names.binary_search(&&message.set)),
                 Some(event) if queues.len() > MAX_TESTED_FILTERS => {
@@ -208,7 +208,7 @@ impl ReadAhead {
         let mut served = Vec::new();
         for (name, queue) in names.into_iter().zip(queues) {
             queue.read.take_if(|_| entries.is_empty());
-            if queue.upto < end {
+            if let Some(end) = end.filter(|end| queue.upto < *end) {
                 queue.upto = end;
                 served.extend(queue.waiting_since.take().map(|_| name.clone()));
             }

@@ -156,7 +156,7 @@ impl Durables {
     /// Reports the unacknowledged gaps of a subscription to its new consumer.
     fn repeat_gaps(&self, client: ClientId, name: &str, journal: &Journal, cx: &mut Context) {
         if let Some((subscription, consumer)) = journal.ledger().subscriptions.get(name).zip(self.consumers.get(name)) {
-            let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|(_, gap)| gap));
+            let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|stored| &stored.gap));
             for &gap in gaps {
                 report(gap, Cause::Stored, Audience::of([client]), cx);
             }

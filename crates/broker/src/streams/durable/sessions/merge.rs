@@ -27,11 +27,18 @@ pub(super) struct Inventory {
     began: Time,
     /// The highest sequence number that has been examined.
     examined: u64,
-    /// The position of each event, and its time of publication in microseconds of the session clock.
-    events: BTreeMap<EventId, (Position, i128)>,
+    events: BTreeMap<EventId, Listed>,
     pub(super) is_reading: bool,
     /// Whether late events have been added since the queue was last sorted.
     is_unsorted: bool,
+}
+
+/// An event of an inventory.
+#[derive(Clone, Copy, Debug)]
+struct Listed {
+    at: Position,
+    /// Its time of publication, in microseconds of the session clock.
+    published: i128,
 }
 
 impl Inventory {
@@ -43,16 +50,16 @@ impl Inventory {
 }
 
 /// Sorts events by their time of publication. That time is approximate, so the ids decide within each origin.
-fn publication_order(mut events: Vec<(i128, EventId, Position)>) -> Vec<Position> {
-    events.sort_by_key(|(published, ..)| *published);
+fn publication_order(mut events: Vec<(EventId, Listed)>) -> Vec<Position> {
+    events.sort_by_key(|(_, listed)| listed.published);
     let mut by_origin = BTreeMap::<BrokerId, Vec<(EventId, Position)>>::new();
-    for (_, id, at) in &events {
-        by_origin.entry(id.origin).or_default().push((*id, *at));
+    for (id, listed) in &events {
+        by_origin.entry(id.origin).or_default().push((*id, listed.at));
     }
     for events in by_origin.values_mut() {
         events.sort_unstable_by_key(|(id, _)| Reverse(*id));
     }
-    events.iter().filter_map(|(_, id, _)| Some(by_origin.get_mut(&id.origin)?.pop()?.1)).collect()
+    events.iter().filter_map(|(id, _)| by_origin.get_mut(&id.origin)?.pop()).map(|(_, at)| at).collect()
 }
 
 impl SessionStore {
@@ -66,7 +73,7 @@ impl SessionStore {
         while let Some((sequence, at)) = journal.session(name).and_then(|it| it.first_from(inventory.examined + 1)) {
             if let Some(body) = self.queues.cached(at) {
                 let age = body.age + journal.age_with_downtime(at, body.stored, cx);
-                inventory.events.insert(body.id, (at, now - age.as_micros().cast_signed()));
+                inventory.events.insert(body.id, Listed { at, published: now - age.as_micros().cast_signed() });
             } else if is_logging {
                 missing = Some(at);
                 break;
@@ -158,7 +165,7 @@ impl SessionStore {
         if unsent.len() > MAX_SORTED {
             return;
         }
-        let known = inventory.events.iter().map(|(id, (at, published))| (*at, (*published, *id, *at)));
+        let known = inventory.events.iter().map(|(id, listed)| (listed.at, (*id, *listed)));
         let known: BTreeMap<_, _> = known.collect();
         // An event that is queued twice has only one entry in the inventory. Its other copy stays where it is.
         let unsent: Vec<_> = unsent.into_iter().filter(|(_, at)| known.contains_key(at)).collect();

@@ -47,8 +47,7 @@ const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 /// The state that is derived from the sessions in the ledger, or that ends with the incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct SessionStore {
-    /// The subscriptions, by session and key.
-    filters: FilterIndex<(Arc<str>, Arc<str>)>,
+    filters: FilterIndex<FilterKey>,
     filter_count: usize,
     /// The number of changes of `filters`.
     filter_changes: u64,
@@ -59,10 +58,24 @@ pub(crate) struct SessionStore {
     alarms: BTreeSet<(Duration, Arc<str>)>,
     queues: Queues,
     pub(crate) overlaps: Overlaps,
-    /// The pending reads by number, each with its session and the position of the queued event.
-    reads: BTreeMap<u64, (Arc<str>, Position)>,
+    /// The pending reads, by number.
+    reads: BTreeMap<u64, SessionRead>,
     /// Whether a session has published in this incarnation.
     has_published: bool,
+}
+
+/// Identifies a subscription of a session.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FilterKey {
+    session: Arc<str>,
+    key: Arc<str>,
+}
+
+/// A read of a queued event that is not cached.
+#[derive(Debug)]
+pub(crate) struct SessionRead {
+    pub(crate) session: Arc<str>,
+    needed: Position,
 }
 
 impl SessionStore {
@@ -85,7 +98,7 @@ impl SessionStore {
 
     /// Replaces the filter of a key in the matcher and in the network.
     fn set_filter(&mut self, name: &Arc<str>, key: &Arc<str>, filter: Option<&Arc<Filter>>, net: &mut Network) {
-        let key = (name.clone(), key.clone());
+        let key = FilterKey { session: name.clone(), key: key.clone() };
         let added = filter.map(|filter| (net.cx.new_subscription_id(), filter.clone()));
         let removed = match &added {
             Some((id, filter)) => self.filters.insert(*id, key, filter),
@@ -117,7 +130,7 @@ fn change_size(Change { put, remove, ack, .. }: &Change) -> usize {
 
 impl SessionStore {
     pub(super) fn most_expensive(&self) -> Option<Expense<'_>> {
-        self.filters.most_expensive(|(session, _)| format!("a subscription of the session '{session}'"))
+        self.filters.most_expensive(|FilterKey { session, .. }| format!("a subscription of the session '{session}'"))
     }
 
     pub(super) fn add_session_status(&self, status: &mut StatusExt, journal: &Journal, cx: &Context) {
@@ -169,8 +182,8 @@ impl SessionStore {
         let removed = remove.iter().map(|key| (key, None));
         let result: BTreeMap<_, Option<&SessionValue>> =
             removed.chain(put.iter().map(|(key, value)| (key, Some(value)))).collect();
-        let before = session.map_or((0, 0), |it| (it.bytes, it.subscriptions));
-        let (mut bytes, mut subscriptions) = before;
+        let (old_bytes, old_subscriptions) = session.map_or((0, 0), |it| (it.bytes, it.subscriptions));
+        let (mut bytes, mut subscriptions) = (old_bytes, old_subscriptions);
         for (key, new) in result {
             if let Some(old) = session.and_then(|session| session.get(key)) {
                 bytes -= value_size(key, &old.value);
@@ -187,10 +200,10 @@ impl SessionStore {
             0 => MAX_TOTAL_SESSION_BYTES,
             _ => MAX_TOTAL_SESSION_BYTES.min(self.bytes + checkpoint_room(self.bytes, journal, cx)),
         };
-        if bytes > before.0 && self.bytes + (bytes - before.0) > max_bytes {
+        if bytes > old_bytes && self.bytes + (bytes - old_bytes) > max_bytes {
             return limit("bytes of the state of all sessions of this broker", max_bytes as u64);
         }
-        if let Some(most) = edit.max_subscriptions.filter(|most| subscriptions > before.1.max(*most)) {
+        if let Some(most) = edit.max_subscriptions.filter(|most| subscriptions > old_subscriptions.max(*most)) {
             return limit("subscriptions of a session", most);
         }
         Ok(())

@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub(super) struct Passing {
     /// The sequence number of the queued event before it.
     pub(super) after: u64,
-    /// The position that has to be stored before it may leave.
-    pub(super) at: Position,
+    /// The position that has to be stored before it may leave, if any.
+    pub(super) at: Option<Position>,
     pub(super) body: Arc<Body>,
 }
 
@@ -115,7 +115,7 @@ mod tests {
         let body = Arc::new(Body { id, event, stored: Time(0), age: Duration::ZERO, is_durable: false });
         memory.add(&body);
         for queue in &mut queues[to] {
-            queue.push(Passing { after: 0, at: Position::default(), body: Arc::clone(&body) }, memory);
+            queue.push(Passing { after: 0, at: None, body: Arc::clone(&body) }, memory);
         }
         memory.release(body);
         memory.enforce(LIMIT, queues.iter_mut())

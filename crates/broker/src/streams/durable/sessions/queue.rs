@@ -7,9 +7,9 @@
 //! An event that a session wants but does not queue **passes**: it waits in memory at its place in the order, and only
 //! while the session has a holder.
 
-use super::SessionStore;
 use super::merge::Inventory;
 use super::passing::{Passing, PassingMemory, PassingQueue};
+use super::{SessionRead, SessionStore};
 use crate::common::is_expired;
 use crate::context::Context;
 use crate::envelope::Stream;
@@ -18,6 +18,7 @@ use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::envelope::session::{Change, SessionDelivery};
 use crate::output::Output;
 use crate::streams::journal::{Entry, Journal, LogRecord, ReadResult, Session, SessionRecord, Step, before};
+use crate::subscribers::ANY_TIME;
 use crate::{After, EventId, Position, Problem, Time};
 use enroute_filter::{Event, ValueRef};
 use std::collections::btree_map::Entry as MapEntry;
@@ -93,8 +94,32 @@ pub(super) struct Queues {
     /// Those that may have an event to deliver, and those whose next event is not stored yet.
     ready: BTreeSet<Arc<str>>,
     unstored: BTreeSet<Arc<str>>,
-    /// The time of the last loss that was logged, and its description.
-    last_loss: Option<(Time, String)>,
+    last_warning: Option<Warning>,
+}
+
+/// A loss that was logged.
+#[derive(Debug)]
+struct Warning {
+    at: Time,
+    text: String,
+}
+
+/// The events that some sessions have lost.
+pub(super) struct Loss {
+    /// The last of those sessions.
+    session: Arc<str>,
+    /// The number of events in all of them.
+    events: u64,
+}
+
+/// The next event for a session's holders.
+struct Next {
+    /// Its number in the queue, or `None` if it passes.
+    sequence: Option<u64>,
+    body: Body,
+    /// Its present age.
+    age: Duration,
+    is_redelivery: bool,
 }
 
 /// The progress of delivery for one session.
@@ -173,11 +198,11 @@ impl Queues {
     }
 
     pub(super) fn problem(&self, cx: &Context) -> Option<Problem> {
-        let (_, cause) = self.last_loss.as_ref().filter(|(at, _)| cx.now < *at + ALERT_TIME)?;
+        let warning = self.last_warning.as_ref().filter(|it| cx.now < it.at + ALERT_TIME)?;
         let remedy = "publish the lost messages again if you have them, as MQTT clients are not told; for a full \
                       queue, reconnect its client or raise `max_queued_messages`; for retention or a full log, raise \
                       `retention_size` and `retention_age` or free disk space; a restore needs no change of settings";
-        Some(Problem::new("session_messages_dropped", cause, remedy))
+        Some(Problem::new("session_messages_dropped", &warning.text, remedy))
     }
 }
 
@@ -222,10 +247,10 @@ impl SessionStore {
         let mut matches = self.filters.matches(event);
         matches.sort_unstable();
         let may_queue = may_queue();
-        for same in matches.chunk_by(|a, b| a.0 == b.0) {
-            let name = &same[0].0;
+        for same in matches.chunk_by(|a, b| a.session == b.session) {
+            let name = &same[0].session;
             let Some(session) = journal.session(name) else { continue };
-            let subscriptions = || same.iter().filter_map(|(_, key)| session.get(key));
+            let subscriptions = || same.iter().filter_map(|it| session.get(&it.key));
             let older = || subscriptions().filter(|it| it.subscribed_at <= latest);
             if may_queue && older().any(|it| it.value.is_queued) {
                 audience.queued.push(name.clone());
@@ -241,14 +266,14 @@ impl SessionStore {
         audience
     }
 
-    /// Adds the event at a position to queues that have room. Returns the last session that has none, and their number.
+    /// Adds the event at a position to queues that have room. The others lose it.
     fn push_to_queues(
         &mut self,
         names: &[Arc<str>],
         at: Position,
         has_room: bool,
         journal: &mut Journal,
-    ) -> Option<(Arc<str>, u64)> {
+    ) -> Option<Loss> {
         let (queues, mut full) = (&mut self.queues, None);
         for name in names {
             let Some(session) = journal.sessions_mut().sessions.get_mut(name) else { continue };
@@ -256,7 +281,7 @@ impl SessionStore {
                 queues.push(name, session, at);
             } else {
                 session.lost += 1;
-                full = Some((name.clone(), full.map_or(1, |(_, count)| count + 1)));
+                full = Some(Loss { session: name.clone(), events: full.map_or(1, |others: Loss| others.events + 1) });
             }
         }
         full
@@ -279,14 +304,21 @@ impl SessionStore {
             self.queues.trim_cache();
         }
         let at = at.unwrap_or_else(|| cx.next_event_id().into());
-        if let Some((name, count)) = self.push_to_queues(names, at, has_room, journal) {
-            self.note_session_loss(&name, count, "its queue is full", cx);
+        if let Some(loss) = self.push_to_queues(names, at, has_room, journal) {
+            self.note_session_loss(&loss.session, loss.events, "its queue is full", cx);
         }
         self.queues.cache(at, Body { event: body.event.unshared(), ..*body });
     }
 
     /// Passes an event to sessions with holders, once the log is stored up to `at`. A full buffer drops its oldest.
-    pub(crate) fn pass(&mut self, names: &[Arc<str>], at: Position, body: &Body, journal: &Journal, cx: &mut Context) {
+    pub(crate) fn pass(
+        &mut self,
+        names: &[Arc<str>],
+        at: Option<Position>,
+        body: &Body,
+        journal: &Journal,
+        cx: &mut Context,
+    ) {
         if names.is_empty() {
             return;
         }
@@ -327,19 +359,19 @@ impl SessionStore {
         let [earlier, mut later] = between.map(|latest| self.find_audience(event, || false, latest, journal).passing);
         later.retain(|name| earlier.binary_search(name).is_err());
         let body = Body { id, event: event.clone(), stored: cx.uptime(), age: Duration::ZERO, is_durable: false };
-        self.pass(&later, Position::default(), &body, journal, cx);
+        self.pass(&later, None, &body, journal, cx);
     }
 
     /// Offers the sessions a durable event of this broker that has just been appended.
     pub(crate) fn offer_published(&mut self, at: Position, event: &Event, journal: &mut Journal, cx: &mut Context) {
-        let mut audience = self.audience(event, true, Time(u64::MAX), journal, cx);
+        let mut audience = self.audience(event, true, ANY_TIME, journal, cx);
         self.exclude_heirs(cx.own_id(at), &mut audience, cx.now);
         let Audience { queued, passing, .. } = audience;
         if !queued.is_empty() || !passing.is_empty() {
             let (id, event) = (cx.own_id(at), event.clone());
             let body = Body { id, event, stored: cx.uptime(), age: Duration::ZERO, is_durable: true };
             self.enqueue(&queued, Some(at), &body, journal, cx);
-            self.pass(&passing, at, &body, journal, cx);
+            self.pass(&passing, Some(at), &body, journal, cx);
         }
     }
 
@@ -355,7 +387,7 @@ impl SessionStore {
         let excluded: BTreeSet<&str> = excluded.iter().filter_map(|it| it.strip_prefix(SESSION_NAME_PREFIX)).collect();
         let is_format_1 = !journal.has_recorded_run(at.incarnation);
         let mut names =
-            self.find_audience(event, || may_queue(event, is_durable, is_format_1), Time(u64::MAX), journal).queued;
+            self.find_audience(event, || may_queue(event, is_durable, is_format_1), ANY_TIME, journal).queued;
         names.retain(|name| !excluded.contains(&**name));
         self.push_to_queues(&names, at, true, journal);
     }
@@ -379,9 +411,8 @@ impl SessionStore {
     }
 
     fn warn_of_loss(&mut self, warning: String, cx: &mut Context) {
-        let last_loss = &mut self.queues.last_loss;
-        if last_loss.as_ref().is_none_or(|(at, _)| *at + WARNING_INTERVAL <= cx.now) {
-            *last_loss = Some((cx.now, warning.clone()));
+        if self.queues.last_warning.as_ref().is_none_or(|last| last.at + WARNING_INTERVAL <= cx.now) {
+            self.queues.last_warning = Some(Warning { at: cx.now, text: warning.clone() });
             cx.out.push(Output::Warning(warning));
         }
     }
@@ -407,20 +438,20 @@ impl SessionStore {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
-        if let Some((loser, count)) = self.apply_drop(name, after, upto, journal) {
-            self.note_session_loss(&loser, count, cause, cx);
+        if let Some(loss) = self.apply_drop(name, after, upto, journal) {
+            self.note_session_loss(&loss.session, loss.events, cause, cx);
             journal.append_session(SessionRecord::Dropped { name: name.cloned(), after, upto }, cx);
         }
     }
 
-    /// Returns one of the sessions that lose events, and the number of those events in all of them.
+    /// Removes a range of the log from the queue of one session, or from all queues.
     pub(super) fn apply_drop(
         &mut self,
         name: Option<&Arc<str>>,
         after: Position,
         upto: Position,
         journal: &mut Journal,
-    ) -> Option<(Arc<str>, u64)> {
+    ) -> Option<Loss> {
         let (queues, mut loss) = (&mut self.queues, None);
         let sessions = journal.sessions_mut().sessions.range_mut(name.cloned().unwrap_or_default()..);
         for (name, session) in sessions.take_while(|(it, _)| name.is_none_or(|name| name == *it)) {
@@ -436,7 +467,10 @@ impl SessionStore {
             if count > 0 {
                 session.lost += count;
                 queues.wake(name);
-                loss = Some((name.clone(), loss.map_or(count, |(_, others)| others + count)));
+                loss = Some(Loss {
+                    session: name.clone(),
+                    events: loss.map_or(count, |others: Loss| others.events + count),
+                });
             }
         }
         loss
@@ -497,8 +531,8 @@ impl SessionStore {
     ) -> Option<SessionDelivery> {
         let mut expired = Vec::new();
         let mut next = self.take_next(name, journal, cx);
-        while let Some(delivery) = next.take_if(|it| is_expired(&it.event, it.age)) {
-            expired.extend(Some(delivery.sequence).filter(|sequence| *sequence > 0));
+        while let Some(Next { sequence, .. }) = next.take_if(|it| is_expired(&it.body.event, it.age)) {
+            expired.extend(sequence);
             next = self.take_next(name, journal, cx);
         }
         if !expired.is_empty() {
@@ -510,12 +544,12 @@ impl SessionStore {
             let change = Change { ack: expired, ..Change::default() };
             journal.append_session(SessionRecord::Changed { name: name.clone(), step: Step::Update, change }, cx);
         }
-        next
+        let Next { sequence, body: Body { id, event, is_durable, .. }, age, is_redelivery } = next?;
+        Some(SessionDelivery { sequence: sequence.unwrap_or(0), id, event, age, is_durable, is_redelivery })
     }
 
-    fn take_next(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) -> Option<SessionDelivery> {
-        let stored =
-            if journal.is_logging() { journal.last_stored() } else { Position { incarnation: u64::MAX, number: 0 } };
+    fn take_next(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) -> Option<Next> {
+        let is_unstored = |at: Position| journal.is_logging() && at > journal.last_stored();
         let (queues, session) = (&mut self.queues, journal.ledger().sessions.sessions.get(name)?);
         let reader = queues.readers.get_mut(name)?;
         while let Some(&first) = reader.returned.first()
@@ -525,17 +559,21 @@ impl SessionStore {
         }
         let queued = session.first_from(reader.returned.first().copied().unwrap_or(reader.cursor + 1));
         let passing = reader.passing.front().filter(|it| queued.is_none_or(|(sequence, _)| it.after < sequence));
-        let (sequence, at) = passing.map(|it| (0, it.at)).or(queued)?;
-        if at > stored {
+        let at = match passing {
+            Some(passing) => passing.at,
+            None => queued.map(|(_, at)| at),
+        };
+        if at.is_some_and(is_unstored) {
             queues.unstored.insert(name.clone());
             return None;
         }
-        if sequence == 0 {
+        if passing.is_some() {
             let body = reader.passing.pop(&mut queues.passing)?;
-            let (Body { id, event, is_durable, .. }, age) = (body.clone(), body.age + cx.uptime().since(body.stored));
-            return Some(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery: false });
+            let age = body.age + cx.uptime().since(body.stored);
+            return Some(Next { sequence: None, body, age, is_redelivery: false });
         }
-        let Some(Body { id, event, stored, age, is_durable }) = queues.cache.get(&at).cloned() else {
+        let (sequence, at) = queued?;
+        let Some(body) = queues.cache.get(&at).cloned() else {
             if !std::mem::replace(&mut reader.is_reading, true) {
                 self.read_queued(name, at, journal, cx);
             }
@@ -543,16 +581,17 @@ impl SessionStore {
         };
         let is_redelivery = reader.returned.remove(&sequence) || sequence <= session.sent;
         reader.cursor = reader.cursor.max(sequence);
-        let age = age + journal.age_with_downtime(at, stored, cx);
-        Some(SessionDelivery { sequence, id, event, age, is_durable, is_redelivery })
+        let age = body.age + journal.age_with_downtime(at, body.stored, cx);
+        Some(Next { sequence: Some(sequence), body, age, is_redelivery })
     }
 
     pub(super) fn read_queued(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
-        self.reads.insert(journal.start_read(After::Position(before(at)), READ_BYTES, cx), (name.clone(), at));
+        let read = journal.start_read(After::Position(before(at)), READ_BYTES, cx);
+        self.reads.insert(read, SessionRead { session: name.clone(), needed: at });
     }
 
-    /// Ends a read, and returns its session and the position that it was for.
-    pub(crate) fn take_session_read(&mut self, read: u64) -> Option<(Arc<str>, Position)> {
+    /// Ends a read, if it is for a session.
+    pub(crate) fn take_session_read(&mut self, read: u64) -> Option<SessionRead> {
         self.reads.remove(&read)
     }
 
@@ -561,11 +600,10 @@ impl SessionStore {
         !self.queues.ready.is_empty()
     }
 
-    /// Caches the result of a read for the event at `needed`.
+    /// Caches the result of a read.
     pub(crate) fn on_read_for_session(
         &mut self,
-        name: &Arc<str>,
-        needed: Position,
+        SessionRead { session, needed }: SessionRead,
         found: ReadResult,
         journal: &mut Journal,
         cx: &mut Context,
@@ -584,9 +622,9 @@ impl SessionStore {
         }
         if queues.references.contains_key(&needed) && !queues.cache.contains_key(&needed) {
             let upto = lost.unwrap_or(needed).max(needed);
-            self.drop_queued(Some(name), before(needed), upto, "a part of the log is unreadable", journal, cx);
+            self.drop_queued(Some(&session), before(needed), upto, "a part of the log is unreadable", journal, cx);
         }
-        self.end_session_read(name);
+        self.end_session_read(&session);
     }
 
     pub(crate) fn end_session_read(&mut self, name: &Arc<str>) {

@@ -31,6 +31,20 @@ pub(crate) struct Hit {
     pub(super) has_newer: bool,
 }
 
+/// A member with the number of its set.
+struct Slot {
+    set: u64,
+    member: Member,
+}
+
+#[derive(Default)]
+struct Matcher {
+    engine: Enindex,
+    scratch: Scratch,
+    /// The slots that the last event has matched.
+    slots: Vec<SubscriptionId>,
+}
+
 struct Set {
     /// Distinguishes it from a deleted set of the same name, whose filters may still be in the matcher.
     number: u64,
@@ -41,10 +55,10 @@ struct Set {
 
 impl Set {
     /// Notes that a member was removed or replaced.
-    fn renew_outline(&mut self, members: &[Option<(u64, Member)>]) {
+    fn renew_outline(&mut self, members: &[Option<Slot>]) {
         if let Some(outline) = &mut self.outline {
             let rest = self.slots.range::<str, _>((Bound::Excluded(outline.renewed_upto()), Bound::Unbounded));
-            outline.renew(rest.filter_map(|(_, slot)| Some(&members[*slot].as_ref()?.1)));
+            outline.renew(rest.filter_map(|(_, slot)| Some(&members[*slot].as_ref()?.member)));
         }
     }
 }
@@ -55,14 +69,14 @@ pub(crate) struct SetIndex {
     sets: BTreeMap<Arc<str>, Set>,
     names: BTreeMap<u64, Arc<str>>,
     last_number: u64,
-    /// The members with the numbers of their sets. The matcher knows each by its slot here.
-    members: Vec<Option<(u64, Member)>>,
+    /// The matcher knows each member by its slot here.
+    members: Vec<Option<Slot>>,
     free_slots: Vec<usize>,
     /// The slots of deleted sets that have not been freed yet.
     garbage: Vec<btree_map::IntoValues<Arc<str>, usize>>,
     clauses: usize,
     /// Allocated only while there are filters.
-    matcher: Option<Box<(Enindex, Scratch, Vec<SubscriptionId>)>>,
+    matcher: Option<Box<Matcher>>,
 }
 
 /// The number of conjunctions that a filter counts for.
@@ -121,7 +135,7 @@ impl SetIndex {
     }
 
     fn member(&self, slot: usize) -> Option<&Member> {
-        self.members[slot].as_ref().map(|(_, member)| member)
+        self.members[slot].as_ref().map(|slot| &slot.member)
     }
 
     pub(super) fn get(&self, set: &str, name: &str) -> Option<&Member> {
@@ -150,7 +164,7 @@ impl SetIndex {
 
     /// Prefetches the memory that inserting these filters will need.
     pub(super) fn prefetch<'a>(&self, filters: impl Iterator<Item = &'a Filter>) {
-        if let Some((engine, ..)) = self.matcher.as_deref() {
+        if let Some(Matcher { engine, .. }) = self.matcher.as_deref() {
             engine.prefetch_subscriptions((self.members.len() as u64..).map(SubscriptionId).zip(filters));
         }
     }
@@ -163,12 +177,12 @@ impl SetIndex {
             self.members.len() - 1
         });
         self.clauses += clauses_of(&member.filter);
-        self.matcher.get_or_insert_default().0.insert(SubscriptionId(slot as u64), Owner(0), &member.filter);
+        self.matcher.get_or_insert_default().engine.insert(SubscriptionId(slot as u64), Owner(0), &member.filter);
         let replaced = set.slots.insert(member.name.clone(), slot);
         if let Some(outline) = &mut set.outline {
             outline.add(&member);
         }
-        self.members[slot] = Some((set.number, member));
+        self.members[slot] = Some(Slot { set: set.number, member });
         if replaced.is_some() {
             set.renew_outline(&self.members);
         }
@@ -183,8 +197,8 @@ impl SetIndex {
     }
 
     fn free(&mut self, slot: usize) -> Option<Member> {
-        let (_, member) = self.members[slot].take()?;
-        self.matcher.as_mut()?.0.remove(SubscriptionId(slot as u64));
+        let Slot { member, .. } = self.members[slot].take()?;
+        self.matcher.as_mut()?.engine.remove(SubscriptionId(slot as u64));
         self.free_slots.push(slot);
         self.clauses -= clauses_of(&member.filter);
         if self.clauses == 0 {
@@ -194,8 +208,8 @@ impl SetIndex {
     }
 
     pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
-        let (slot, steps) = self.matcher.as_ref()?.0.costliest()?;
-        let (set, member) = self.members[slot.0 as usize].as_ref()?;
+        let (slot, steps) = self.matcher.as_ref()?.engine.costliest()?;
+        let Slot { set, member } = self.members[slot.0 as usize].as_ref()?;
         let name = format!("filter '{}' of the set '{}'", member.name, self.names.get(set)?);
         Some(Expense { name, filter: &member.filter, steps })
     }
@@ -203,28 +217,28 @@ impl SetIndex {
     /// The names of one set's filters that match an event, in any order.
     pub(super) fn matching_names(&mut self, set: &str, event: &Event) -> impl Iterator<Item = &Arc<str>> {
         let (number, members) = (self.sets.get(set).map(|set| set.number), &self.members);
-        let slots = self.matcher.as_deref_mut().map(|(engine, scratch, slots)| {
+        let slots = self.matcher.as_deref_mut().map(|Matcher { engine, scratch, slots }| {
             engine.matches(event, scratch, slots);
             &*slots
         });
         let found = slots.into_iter().flatten().filter_map(|slot| members[slot.0 as usize].as_ref());
-        found.filter(move |(set, _)| Some(*set) == number).map(|(_, member)| &member.name)
+        found.filter(move |slot| Some(slot.set) == number).map(|slot| &slot.member.name)
     }
 
     /// Matches an event that was published at `latest` or before.
     pub(crate) fn matches(&mut self, event: &Event, latest: Time) -> Vec<Hit> {
-        let Some((engine, scratch, slots)) = self.matcher.as_deref_mut() else {
+        let Some(Matcher { engine, scratch, slots }) = self.matcher.as_deref_mut() else {
             return Vec::new();
         };
         engine.matches(event, scratch, slots);
         let mut found: Vec<_> = slots.iter().filter_map(|slot| self.members[slot.0 as usize].as_ref()).collect();
-        found.sort_unstable_by_key(|(set, member)| (*set, &*member.name));
-        let hit = |same: &[&(u64, Member)]| {
+        found.sort_unstable_by_key(|slot| (slot.set, &*slot.member.name));
+        let hit = |same: &[&Slot]| {
             let names: Vec<_> =
-                same.iter().filter(|(_, it)| it.since <= latest).map(|(_, it)| it.name.clone()).collect();
-            Some(Hit { set: self.names.get(&same[0].0)?.clone(), has_newer: names.len() < same.len(), names })
+                same.iter().filter(|it| it.member.since <= latest).map(|it| it.member.name.clone()).collect();
+            Some(Hit { set: self.names.get(&same[0].set)?.clone(), has_newer: names.len() < same.len(), names })
         };
-        found.chunk_by(|a, b| a.0 == b.0).filter_map(hit).collect()
+        found.chunk_by(|a, b| a.set == b.set).filter_map(hit).collect()
     }
 }
 

@@ -32,8 +32,14 @@ struct Progress {
     cutoff: Time,
     /// The sets that need no further message.
     complete: Vec<Arc<str>>,
-    /// The sets that have some of their messages, each with the last name in one.
-    begun: Vec<(Arc<str>, Arc<str>)>,
+    begun: Vec<Begun>,
+}
+
+/// A set that has some of its messages.
+struct Begun {
+    set: Arc<str>,
+    /// The last name in one of them.
+    last: Arc<str>,
 }
 
 impl LastEvent {
@@ -58,7 +64,9 @@ impl LastEvent {
     fn note_message(&mut self, SetMessage { set, matched, stage, .. }: &SetMessage) {
         let Some(Progress { complete, begun, .. }) = &mut self.progress else { return };
         match stage {
-            Stage::New { has_more: true } => begun.extend(matched.last().map(|name| (set.clone(), name.clone()))),
+            Stage::New { has_more: true } => {
+                begun.extend(matched.last().map(|name| Begun { set: set.clone(), last: name.clone() }))
+            }
             Stage::New { has_more: false } => complete.push(set.clone()),
             Stage::DeadLettered | Stage::Redelivered { .. } => {}
         }
@@ -81,7 +89,7 @@ impl Durables {
         let mut hits = self.sets.matches(&event, cutoff);
         hits.retain(|hit| !complete.contains(&hit.set));
         for hit in &mut hits {
-            if let Some((_, last)) = begun.iter().rfind(|(set, _)| *set == hit.set) {
+            if let Some(Begun { last, .. }) = begun.iter().rfind(|it| it.set == hit.set) {
                 hit.names.retain(|name| name > last);
             }
         }
