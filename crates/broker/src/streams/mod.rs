@@ -49,7 +49,7 @@
 //! | [`Auditor`](auditor::Auditor) | the audits that a core broker runs for its leaves |
 //! | [`LeafStreams`](leaf::LeafStreams) | a leaf's feed, its outages and the events that it has seen |
 //! | [`Retrieval`](retrieval::Retrieval) | the MQTT messages that a leaf's plain subscriptions have missed |
-//! | [`Durables`](durable::Durables) | consumers, producers, retention, session queues and retained messages |
+//! | [`Durables`](durable::Durables) | the [owners](durable#owners) of subscriptions, consumers, sessions, retention and retained messages |
 //!
 //! Each owner has a method `check_invariants`, which netsim calls between two inputs.
 //!

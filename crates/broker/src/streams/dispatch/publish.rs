@@ -8,7 +8,7 @@ use crate::envelope::{Age, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
-use crate::streams::durable::{Arrival, SESSIONS_NAME, announce_home};
+use crate::streams::durable::{Arrival, SESSIONS_NAME, StoredEvent, announce_home};
 use crate::streams::journal::{Matched, SessionRecord, Step};
 use crate::subscribers::{ANY_TIME, DeliveryCounts, Passage};
 use crate::{ClientId, EventId, LinkId, Position, Refusal, RequestId};
@@ -175,14 +175,8 @@ impl Streams {
         let here = local.clients.deliver_published_by(id, event, Passage::of(Stream::Durable), ANY_TIME, net);
         let beyond = self.sources.publish_in_stream(Stream::Durable, id, event, outlets!(self), net)
             + local.groups.assign(id, event, &mut local.requests, net).copies;
-        self.durables.deliver_stored(
-            at,
-            (id, Duration::ZERO),
-            (event, &Matched::default()),
-            names,
-            &mut self.journal,
-            net,
-        );
+        let stored = StoredEvent { at, id, age: Duration::ZERO, event, matched: &Matched::default() };
+        self.durables.deliver_stored(stored, names, &mut self.journal, net);
         self.replays.deliver_to_replays(id, Some(Stream::Durable), event, Age::default(), base!(self), net);
         if let Some(publisher) = publisher {
             net.cx.send_receipt(publisher, id, here.leaves.copies + beyond, true);

@@ -6,13 +6,13 @@
 //!
 //! An [`Announcement`] travels as a [lookup](super::lookup).
 
-use super::lookup::send_query;
-use super::redelivery::ScheduledTask;
-use super::{Durables, Lower};
+use super::lower::Lower;
+use super::schedule::{Schedule, Task};
 use crate::BrokerId;
 use crate::context::{Context, Timer};
-use crate::envelope::{Announcement, Stream, name_hash};
+use crate::envelope::{Announcement, LookupMessage, Stream, name_hash};
 use crate::interest::Network;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{CONTACT_INTERVAL, Journal, Ledger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -36,11 +36,23 @@ pub(super) struct Homes {
     progress: BTreeMap<BrokerId, Option<Arc<str>>>,
 }
 
+pub(super) fn send_query(number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
+    if !to.is_empty() && net.interest.uplink.is_none() {
+        let query = LookupMessage::Query { number, name: name.into() };
+        net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
+    }
+}
+
 fn announce(name: &str, is_home: bool, to: &BTreeSet<BrokerId>, net: &mut Network) {
     send_query(Announcement { name_hash: name_hash(name), is_home }.number(), name, to, net);
 }
 
 impl Homes {
+    pub(super) fn check_invariants(&self, schedule: &Schedule) -> Checked {
+        ensure!(self.progress.is_empty() || schedule.has(&Task::Announce), "the announcement of names has stopped");
+        Ok(())
+    }
+
     /// The other brokers that are known to have a subscription.
     pub(super) fn of(&self, name: &str) -> impl Iterator<Item = BrokerId> {
         let hash = name_hash(name);
@@ -67,26 +79,28 @@ impl Homes {
             self.known.insert((hash, broker));
         }
     }
-}
 
-impl Durables {
     /// Starts to announce all names to a broker that has become reachable.
-    pub(crate) fn announce_homes_to(&mut self, broker: BrokerId, cx: &mut Context) {
-        if !self.has_durable_subscriptions() {
-            return;
+    pub(super) fn announce_to(&mut self, broker: BrokerId, schedule: &mut Schedule, cx: &mut Context) {
+        if self.progress.is_empty() {
+            schedule.add(cx.now + BATCH_INTERVAL, Task::Announce, cx);
         }
-        if self.lookups.homes.progress.is_empty() {
-            self.schedule(cx.now + BATCH_INTERVAL, &"".into(), ScheduledTask::Announce, cx);
-        }
-        self.lookups.homes.progress.insert(broker, None);
+        self.progress.insert(broker, None);
     }
 
-    pub(super) fn announce_some_homes(&mut self, journal: &Journal, net: &mut Network) {
-        for (broker, last) in std::mem::take(&mut self.lookups.homes.progress) {
+    /// Announces the next batch of names. `has_sessions` is whether stored sessions have subscriptions.
+    pub(super) fn announce_some(
+        &mut self,
+        has_sessions: bool,
+        schedule: &mut Schedule,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
+        for (broker, last) in std::mem::take(&mut self.progress) {
             if net.router.topology().route(broker).is_none() || !net.router.supports_streams(broker) {
                 continue;
             }
-            if last.is_none() && self.sessions.has_filters() {
+            if last.is_none() && has_sessions {
                 announce(SESSIONS_NAME, true, &[broker].into(), net);
             }
             let rest = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -96,34 +110,34 @@ impl Durables {
                 announce(name, true, &[broker].into(), net);
             }
             if names.len() == BATCH_SIZE {
-                self.lookups.homes.progress.insert(broker, names.pop());
+                self.progress.insert(broker, names.pop());
             }
         }
-        if !self.lookups.homes.progress.is_empty() {
-            self.schedule(net.cx.now + BATCH_INTERVAL, &"".into(), ScheduledTask::Announce, &mut net.cx);
+        if !self.progress.is_empty() {
+            schedule.add(net.cx.now + BATCH_INTERVAL, Task::Announce, &mut net.cx);
         }
     }
 
     /// The subscriptions of this broker that a reachable broker has too.
     pub(super) fn second_homes(&self, journal: &Journal, net: &Network) -> Vec<(Arc<str>, BrokerId)> {
         let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();
-        let rival = |name: &Arc<str>| Some((name.clone(), self.lookups.homes.of(name).find(is_reachable)?));
+        let rival = |name: &Arc<str>| Some((name.clone(), self.of(name).find(is_reachable)?));
         journal.ledger().subscriptions.keys().filter_map(rival).collect()
     }
 
     /// Frees the names of a retired broker's subscriptions.
-    pub(crate) fn forget_home(&mut self, broker: BrokerId) {
-        self.lookups.homes.known.retain(|(_, home)| *home != broker);
+    pub(super) fn forget(&mut self, broker: BrokerId) {
+        self.known.retain(|(_, home)| *home != broker);
     }
 
     /// Records the sources and homes that are in contact now.
-    pub(crate) fn record_contacts(&mut self, lower: &mut Lower, net: &mut Network) {
+    pub(super) fn record_contacts(&self, lower: &mut Lower, net: &mut Network) {
         net.cx.timers.set(Timer::RecordContacts, Some(net.cx.now + CONTACT_INTERVAL));
         lower.journal.refresh_roster(net);
         let Ledger { sources, homes, .. } = lower.journal.ledger();
         let is_source =
             |source: &BrokerId| lower.readers.is_source_reachable((*source, Stream::Durable), lower.sources, net);
-        let is_home = |it: &BrokerId| net.router.topology().route(*it).is_some() && self.lookups.homes.has_any(*it);
+        let is_home = |it: &BrokerId| net.router.topology().route(*it).is_some() && self.has_any(*it);
         let sources: Vec<BrokerId> = sources.keys().copied().filter(is_source).collect();
         let homes: Vec<BrokerId> = homes.keys().copied().filter(is_home).collect();
         for source in sources {

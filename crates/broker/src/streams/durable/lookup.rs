@@ -10,12 +10,14 @@
 //! starts without links, and waits as long for the homes that its log remembers. The successor also does not know
 //! which names its clients were about to create, so the other brokers remember the old leader's queries for it.
 
-use super::homes::{Homes, SESSIONS_NAME};
+use super::homes::{Homes, SESSIONS_NAME, send_query};
+use super::schedule::Schedule;
 use super::sessions::SessionStore;
 use crate::context::{Context, Timer};
 use crate::envelope::{Announcement, Location, LookupMessage, name_hash};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, OnCommit};
 use crate::{BrokerId, ClientId, Home, Refusal, RejectionKind, Reply, RequestId, Time};
 use smallvec::smallvec;
@@ -73,6 +75,14 @@ struct Lookup {
 }
 
 impl Lookups {
+    pub(super) fn check_invariants(&self, schedule: &Schedule) -> Checked {
+        for Lookup { name, pending, awaited, .. } in self.open.values() {
+            let is_pending = |broker| pending.as_ref().is_some_and(|pending| pending.contains(broker));
+            ensure!(awaited.keys().all(is_pending), "the lookup of {name} waits for a broker that owes no answer");
+        }
+        self.homes.check_invariants(schedule)
+    }
+
     fn expects(&self, name: &str, now: Time) -> bool {
         self.expected.get(name).is_some_and(|until| *until > now)
     }
@@ -344,13 +354,6 @@ impl Lookups {
 
 fn reachable_of(brokers: impl IntoIterator<Item = BrokerId>, net: &Network) -> BTreeSet<BrokerId> {
     brokers.into_iter().filter(|broker| net.router.topology().route(*broker).is_some()).collect()
-}
-
-pub(super) fn send_query(number: u64, name: &str, to: &BTreeSet<BrokerId>, net: &mut Network) {
-    if !to.is_empty() && net.interest.uplink.is_none() {
-        let query = LookupMessage::Query { number, name: name.into() };
-        net.router.send_control(to.iter().copied().collect(), query.to_bytes(), &mut net.cx);
-    }
 }
 
 /// The brokers whose answer a failover may delay, each with the end of the wait for it.

@@ -2,46 +2,38 @@
 
 mod adopt;
 
-pub(crate) use adopt::{AdoptionScan, Adoptions};
+pub(super) use adopt::{Adopted, AdoptionScan, Adoptions, remove_adopted_by};
 
-use super::Durables;
 use crate::context::Context;
 use crate::streams::journal::Journal;
-use crate::{Attachment, FilterChange};
+use crate::{Attachment, FilterChange, Gap};
 use enroute_covering::filter_covers;
 use enroute_filter::{Filter, Limits};
 use enroute_protocol::rights::{guard_read, guard_unseen, is_guarded};
-use std::sync::Arc;
 
-impl Durables {
-    /// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not
-    /// read. Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
-    pub(super) fn only_adds_guards(
-        &self,
-        name: &str,
-        attachment: &Attachment,
-        readable: &Filter,
-        journal: &Journal,
-        cx: &Context,
-    ) -> bool {
-        let Some((new, old)) = attachment.filter.as_ref().zip(journal.ledger().subscriptions.get(name)) else {
-            return false;
-        };
-        let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
-        let is_idle = self.consumers.get(name).is_none_or(|consumer| !consumer.has_members());
-        is_plain && is_idle && *new != *old.filter && keeps_readable(new, &old.filter, readable, &cx.config.limits)
-    }
+/// Whether an attachment drops nothing from a subscription but the dead letters and arrays that its client may not
+/// read. Filters that release 0.1.1 stored lack those guards, and their consumers must still be able to resume.
+pub(super) fn only_adds_guards(
+    name: &str,
+    attachment: &Attachment,
+    readable: &Filter,
+    journal: &Journal,
+    cx: &Context,
+) -> bool {
+    let Some((new, old)) = attachment.filter.as_ref().zip(journal.ledger().subscriptions.get(name)) else {
+        return false;
+    };
+    let is_plain = attachment.key.is_none() && attachment.change == FilterChange::Safe;
+    is_plain && *new != *old.filter && keeps_readable(new, &old.filter, readable, &cx.config.limits)
+}
 
-    /// Reports the losses after a subscription's new cursor that have no entry for it to read. Release 0.1.2 stored
-    /// such an entry only while it had a subscription.
-    pub(super) fn report_unannounced_losses(&mut self, name: &Arc<str>, journal: &mut Journal, cx: &mut Context) {
-        let Some(cursor) = journal.ledger().subscriptions.get(name).map(|it| it.cursor()) else { return };
-        let read_from = cursor.max(journal.ledger().last_missing).max(journal.ledger().evicted_upto);
-        let losses: Vec<_> = journal.positions(cx).losses().filter(|loss| read_from < loss.until).collect();
-        for loss in losses {
-            self.record_gap(name, loss.range.to_gap(cx.identity.id), journal, cx);
-        }
-    }
+/// The losses after a subscription's new cursor that have no entry for it to read. Release 0.1.2 stored
+/// such an entry only while it had a subscription.
+pub(super) fn unannounced_losses(name: &str, journal: &Journal, cx: &Context) -> Vec<Gap> {
+    let Some(cursor) = journal.ledger().subscriptions.get(name).map(|it| it.cursor()) else { return Vec::new() };
+    let read_from = cursor.max(journal.ledger().last_missing).max(journal.ledger().evicted_upto);
+    let positions = journal.positions(cx);
+    positions.losses().filter(|loss| read_from < loss.until).map(|loss| loss.range.to_gap(cx.identity.id)).collect()
 }
 
 /// Whether `new` matches every event of `old` that a client with the permission `readable` may receive.

@@ -3,7 +3,7 @@
 use super::SessionStore;
 use crate::DurableSubscriptionStatus;
 use crate::context::Context;
-use crate::streams::durable::status::MAX_STATUS_FILTER;
+use crate::streams::durable::requests::MAX_STATUS_FILTER;
 use crate::streams::journal::{Journal, Session};
 use std::cmp::Reverse;
 

@@ -115,7 +115,7 @@ impl SessionStore {
 
     /// Queues the events that the session's complete inventory lacks. The queue's limit does not apply if there is a
     /// log, because the events have been accepted for the client already.
-    pub(super) fn queue_merged(
+    pub(crate) fn queue_merged(
         &mut self,
         name: &Arc<str>,
         mut events: Vec<SessionDelivery>,

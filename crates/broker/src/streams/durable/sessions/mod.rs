@@ -7,7 +7,7 @@
 //! The layer above decides who may change a session, and carries the deliveries to the holders.
 
 mod compat;
-mod edits;
+
 mod merge;
 mod overlap;
 mod passing;
@@ -15,12 +15,13 @@ mod queue;
 
 pub(crate) use queue::Body;
 
-use super::state::checkpoint_room;
+use super::memory::checkpoint_room;
 use crate::common::{Expense, FilterIndex};
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
 use crate::interest::Network;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, Session, SessionRecord, Step, certain_absence, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
@@ -79,6 +80,18 @@ pub(crate) struct SessionRead {
 }
 
 impl SessionStore {
+    pub(super) fn check_invariants(&self, journal: &Journal) -> Checked {
+        let sessions = || journal.ledger().sessions.sessions.values();
+        ensure!(self.bytes == sessions().map(|it| it.bytes).sum::<usize>(), "the size of the sessions is miscounted");
+        let filters: u64 = sessions().map(|it| it.subscriptions).sum();
+        ensure!(self.filter_count as u64 == filters, "the subscriptions of the sessions are miscounted");
+        let alarms = sessions().filter(|it| it.due_at.is_some()).count();
+        ensure!(self.alarms.len() == alarms, "the alarms differ from the sessions that will be due");
+        let queued: usize = sessions().map(|it| it.queue.len()).sum();
+        ensure!(self.queues.total() == queued, "the queued events of the sessions are miscounted");
+        Ok(())
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -165,7 +178,7 @@ impl SessionStore {
     }
 
     /// Refuses an edit that exceeds a limit of the sessions.
-    fn check_limits(&self, name: &str, edit: &Edit, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
+    pub(super) fn check_limits(&self, name: &str, edit: &Edit, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
         let limit = |what: &str, limit: u64| Err(Refusal::Limit { what: what.into(), limit });
         let (session, Change { put, remove, .. }) = (journal.session(name), &edit.change);
         if session.is_none() && journal.ledger().sessions.sessions.len() >= MAX_SESSIONS {
@@ -207,6 +220,26 @@ impl SessionStore {
             return limit("subscriptions of a session", most);
         }
         Ok(())
+    }
+
+    /// Applies a change that the caller appends next. Returns whether it has changed any filter.
+    pub(super) fn apply_edit(&mut self, record: &SessionRecord, journal: &mut Journal, net: &mut Network) -> bool {
+        let changes = self.filter_changes;
+        if let SessionRecord::Changed { change, .. } = record
+            && journal.is_logging()
+        {
+            self.unstored_bytes += change_size(change);
+        }
+        self.apply_session(record, net.cx.now, journal, net);
+        changes != self.filter_changes
+    }
+
+    /// Notes that a session publishes an event. The first one widens the scope, which did not include such events.
+    pub(super) fn note_publication(&mut self, net: &mut Network) {
+        if !std::mem::replace(&mut self.has_published, true) {
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+        }
+        net.cx.counters.published += 1;
     }
 
     /// Applies an entry, apart from its event. `now` is 0 during recovery.

@@ -1,20 +1,16 @@
 //! Creating, editing and inspecting filter sets.
 
-use super::index::{Member, SetIndex, clauses_of};
+use super::index::{FilterSets, Member, clauses_of};
 use super::{SetClock, fitting, withdraw};
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::interest::Network;
-use crate::streams::durable::admin::{unsupported, with_options};
-use crate::streams::durable::inspect::Caller;
-use crate::streams::durable::memory::check_memory;
-use crate::streams::durable::state::checkpoint_room;
-use crate::streams::durable::subscriptions::{check_readable, check_room_for};
-use crate::streams::durable::{Durables, Lower, announce_home};
-use crate::streams::journal::{Journal, LogRecord, OnCommit, Settings, row_size};
-use crate::{
-    DurableOptions, FilterBatch, FilterPage, NamedFilter, Refusal, RefusedFilter, RejectionKind, ReplyExt, SetCommand,
-};
+use crate::streams::durable::homes::announce_home;
+use crate::streams::durable::lower::Lower;
+use crate::streams::durable::memory::{check_memory, checkpoint_room};
+use crate::streams::durable::requests::{check_room_for, with_options};
+use crate::streams::journal::{Journal, LogRecord, OnCommit, Settings, Subscription, row_size};
+use crate::{DurableOptions, FilterBatch, FilterPage, NamedFilter, Refusal, RefusedFilter, RejectionKind, ReplyExt};
 use enroute_covering::{filter_covers, filter_overlaps};
 use enroute_filter::{Event, Filter};
 use std::collections::BTreeMap;
@@ -38,117 +34,76 @@ fn limit(what: &str, limit: usize) -> Refusal {
     Refusal::Limit { what: what.into(), limit: limit as u64 }
 }
 
-impl Durables {
-    /// `readable` is the filter of the events that the client may read, or `None` for all.
-    pub(in crate::streams::durable) fn on_set_command(
+/// The result of a batch of filters.
+pub(crate) struct Edited {
+    pub(crate) refused: Vec<RefusedFilter>,
+    /// The new filters. There are none if the set is unchanged.
+    pub(crate) added: Vec<Arc<Filter>>,
+}
+
+/// Refuses the creation of a set that exists with another filter or other options.
+pub(crate) fn check_existing(
+    name: &str,
+    existing: &Subscription,
+    within: Option<Filter>,
+    options: DurableOptions,
+) -> Result<(), Refusal> {
+    let (filter, settings) = (&existing.filter, &existing.details.settings);
+    if within.is_some_and(|it| it != **filter) || with_options(settings, options)? != *settings {
+        let message = format!("the filter set '{name}' already exists with other options; update it instead");
+        return Err(RejectionKind::AlreadyExists.refusal(message));
+    }
+    Ok(())
+}
+
+impl FilterSets {
+    /// Creates a set that accepts the filters which `within` covers.
+    pub(crate) fn create(
         &mut self,
-        Caller { client, request, name: set }: Caller,
-        command: SetCommand,
-        readable: Option<&Filter>,
+        name: &Arc<str>,
+        within: &Filter,
+        options: DurableOptions,
         lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        lower.journal.check_log()?;
-        match lower.journal.ledger().subscriptions.get(&set) {
-            Some(existing) if existing.set.is_some() => check_readable(&set, &existing.filter, readable)?,
-            Some(_) => {
-                let message = format!("'{set}' is a durable subscription, and not a filter set; choose another name");
-                return Err(RejectionKind::AlreadyExists.refusal(message));
-            }
-            None if matches!(command, SetCommand::Create { .. } | SetCommand::Put(_)) => {}
-            None => return Err(Refusal::UnknownName { name: set }),
-        }
-        let is_edit = matches!(command, SetCommand::Put(_) | SetCommand::Remove { .. });
-        let reply = match command {
-            SetCommand::Create { within, options } => {
-                let within = self.create_set(&set, within, options, readable, lower, net)?;
-                self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
-                return Ok(());
-            }
-            SetCommand::Confirm => {
-                let within = lower.journal.check_durable(&set)?.filter.clone();
-                self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
-                return Ok(());
-            }
-            SetCommand::Put(batch) => {
-                check_batch(&batch, lower.journal, &mut net.cx)?;
-                let within = self.create_set(&set, None, DurableOptions::default(), readable, lower, net)?;
-                ReplyExt::RefusedFilters(self.put_filters(set, &within, batch, lower, net))
-            }
-            SetCommand::Remove { name } => ReplyExt::Count(self.remove_filter(set, name, lower, net).into()),
-            SetCommand::List { limit: 0, .. } => {
-                return Err(RejectionKind::InvalidArgument.refusal("the limit of a page must be at least 1"));
-            }
-            SetCommand::List { prefix, after, limit } => {
-                ReplyExt::FilterPage(list(&self.sets, &set, &prefix, after.as_deref(), limit as usize))
-            }
-            SetCommand::Match { event: Some(event), after } => dry_run(&mut self.sets, &set, &event, after.as_ref()),
-            _ => return Err(unsupported()),
-        };
-        match is_edit {
-            true => self.when_stored(OnCommit::ReplyExt(client, request, reply), lower, net),
-            false => lower.journal.reply_ext_fenced(client, request, reply, &mut net.cx),
-        }
-        Ok(())
-    }
-
-    /// Creates a set unless it exists, and returns the filter that covers it.
-    fn create_set(
-        &mut self,
-        name: &Arc<str>,
-        within: Option<Filter>,
-        options: DurableOptions,
-        readable: Option<&Filter>,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) -> Result<Arc<Filter>, Refusal> {
-        if let Some(existing) = lower.journal.ledger().subscriptions.get(name) {
-            let (filter, settings) = (&existing.filter, &existing.details.settings);
-            if within.is_some_and(|it| it != **filter) || with_options(settings, options)? != *settings {
-                let message = format!("the filter set '{name}' already exists with other options; update it instead");
-                return Err(RejectionKind::AlreadyExists.refusal(message));
-            }
-            return Ok(filter.clone());
-        }
         lower.journal.check_format_for_sets()?;
         check_room_for(name, lower.journal, &net.cx)?;
-        if self.sets.set_count() >= MAX_SETS {
+        if self.set_count() >= MAX_SETS {
             return Err(limit("filter sets of this broker", MAX_SETS));
         }
         let settings = with_options(&Settings::default(), options)?;
-        let within = within.or_else(|| readable.cloned()).unwrap_or_else(Filter::always);
-        self.created.insert(name.clone(), net.cx.now);
-        self.sets.add_set(name, net.cx.config.leaf);
+        self.add_set(name, net.cx.config.leaf);
         lower.readers.store_cursors(lower.journal, &mut net.cx);
         let record = LogRecord::SetCreated { name: name.clone(), within: within.clone(), settings };
         lower.journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
         announce_home(name, true, net);
-        Ok(Arc::new(within))
+        Ok(())
     }
 
-    /// Stores the acceptable filters of a batch in one entry, and returns the others.
-    fn put_filters(
+    /// Stores the acceptable filters of a batch in one entry. `session_bytes` is the part of a checkpoint that
+    /// the sessions take.
+    pub(crate) fn put_filters(
         &mut self,
         set: Arc<str>,
         within: &Filter,
         batch: FilterBatch,
+        session_bytes: usize,
         lower: &mut Lower,
         net: &mut Network,
-    ) -> Vec<RefusedFilter> {
+    ) -> Edited {
         let FilterBatch { filters, mut refused, max_filters, .. } = batch;
-        let mut room = Room::new(self.sessions.bytes(), max_filters, lower.journal, &net.cx);
+        let mut room = Room::new(session_bytes, max_filters, lower.journal, &net.cx);
         let (mut edits, mut added, mut removed) = (Vec::new(), BTreeMap::new(), Vec::new());
         let clock = SetClock::read(&net.cx);
         for named in filters {
-            let old = self.sets.get(&set, &named.name);
+            let old = self.get(&set, &named.name);
             if old.is_some_and(|old| *old.filter == named.filter) {
                 continue;
             }
             // An event on its way that matches both the old and the new filter must not be missed.
             let since = old.filter(|old| filter_overlaps(&old.filter, &named.filter)).map_or(clock.now, |it| it.since);
             let bytes = clock.encode(&named.filter, since);
-            if let Err(reason) =
-                check_filter(&named, within).and_then(|()| room.take(&self.sets, &set, &named, &bytes, old))
+            if let Err(reason) = check_filter(&named, within).and_then(|()| room.take(self, &set, &named, &bytes, old))
             {
                 refused.push(named.refused(reason));
                 continue;
@@ -156,32 +111,64 @@ impl Durables {
             let (id, filter) = (net.cx.new_subscription_id(), Arc::new(named.filter));
             edits.push((named.name.clone(), Some(bytes.into())));
             added.insert(id, filter.clone());
-            let replaced = self.sets.insert(&set, Member { name: named.name, filter, id, since });
+            let replaced = self.insert(&set, Member { name: named.name, filter, id, since });
             removed.extend(replaced.filter(|it| added.remove(&it.id).is_none()).map(|it| (it.id, it.filter)));
         }
+        let new_filters = added.values().cloned().collect();
         if !edits.is_empty() {
             // Otherwise a crash would bring the new filters events that are older than they are.
             lower.readers.store_cursors(lower.journal, &mut net.cx);
             lower.journal.append(&LogRecord::SetEdited { name: set, edits }, None, OnCommit::Nothing, &mut net.cx);
-            let filters: Vec<_> = added.values().cloned().collect();
             net.interest.replace_subscriptions(&Vec::from_iter(added), &removed, &mut net.router, &mut net.cx);
-            self.update_feed(&filters, lower, net);
         }
-        refused
+        Edited { refused, added: new_filters }
     }
 
     /// Returns whether the set had the filter.
-    fn remove_filter(&mut self, set: Arc<str>, name: Arc<str>, lower: &mut Lower, net: &mut Network) -> bool {
-        let Some(member) = self.sets.remove(&set, &name) else { return false };
+    pub(crate) fn remove_filter(
+        &mut self,
+        set: Arc<str>,
+        name: Arc<str>,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) -> bool {
+        let Some(member) = self.remove(&set, &name) else { return false };
         let record = LogRecord::SetEdited { name: set, edits: vec![(name, None)] };
-        lower.journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
+        journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
         withdraw([member], net);
-        self.update_feed(&[], lower, net);
         true
+    }
+
+    pub(crate) fn list(&self, set: &str, prefix: &str, after: Option<&str>, limit: usize) -> FilterPage {
+        let start = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        let (mut page, mut bytes) = (FilterPage::default(), 0);
+        for member in self.range(set, start).take_while(|it| it.name.starts_with(prefix)) {
+            if page.filters.len() == limit.min(MAX_BATCH) || bytes >= MAX_PAGE_BYTES {
+                page.next = page.filters.last().map(|it| it.name.clone());
+                break;
+            }
+            bytes += member.filter.to_bytes().len();
+            page.filters.push(NamedFilter::new(member.name.clone(), Filter::clone(&member.filter)));
+        }
+        page
+    }
+
+    /// Sorts only the names of one page, so that all pages together sort each name about once.
+    pub(crate) fn dry_run(&mut self, set: &str, event: &Event, after: Option<&Arc<str>>) -> ReplyExt {
+        let mut rest: Vec<_> = self.matching_names(set, event).filter(|name| Some(*name) > after).collect();
+        let pages = rest.iter().map(|name| name.len()).sum::<usize>().div_ceil(MAX_PAGE_BYTES);
+        let count = rest.len().div_ceil(pages.max(1));
+        if count < rest.len() {
+            rest.select_nth_unstable(count);
+        }
+        let mut names: Vec<_> = rest[..count].iter().copied().cloned().collect();
+        names.sort_unstable();
+        names.truncate(fitting(&names, MAX_PAGE_BYTES));
+        ReplyExt::Matched { has_more: names.len() < rest.len(), names }
     }
 }
 
-fn check_batch(batch: &FilterBatch, journal: &mut Journal, cx: &mut Context) -> Result<(), Refusal> {
+pub(crate) fn check_batch(batch: &FilterBatch, journal: &mut Journal, cx: &mut Context) -> Result<(), Refusal> {
     if batch.filters.len() + batch.refused.len() > MAX_BATCH {
         return Err(limit("filters in one request", MAX_BATCH));
     }
@@ -231,7 +218,7 @@ impl Room {
     /// Takes the room for a filter that replaces `old`.
     fn take(
         &mut self,
-        index: &SetIndex,
+        index: &FilterSets,
         set: &str,
         new: &NamedFilter,
         encoded: &[u8],
@@ -252,32 +239,4 @@ impl Room {
             Ok(())
         }
     }
-}
-
-fn list(index: &SetIndex, set: &str, prefix: &str, after: Option<&str>, limit: usize) -> FilterPage {
-    let start = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
-    let (mut page, mut bytes) = (FilterPage::default(), 0);
-    for member in index.range(set, start).take_while(|it| it.name.starts_with(prefix)) {
-        if page.filters.len() == limit.min(MAX_BATCH) || bytes >= MAX_PAGE_BYTES {
-            page.next = page.filters.last().map(|it| it.name.clone());
-            break;
-        }
-        bytes += member.filter.to_bytes().len();
-        page.filters.push(NamedFilter::new(member.name.clone(), Filter::clone(&member.filter)));
-    }
-    page
-}
-
-/// Sorts only the names of one page, so that all pages together sort each name about once.
-fn dry_run(index: &mut SetIndex, set: &str, event: &Event, after: Option<&Arc<str>>) -> ReplyExt {
-    let mut rest: Vec<_> = index.matching_names(set, event).filter(|name| Some(*name) > after).collect();
-    let pages = rest.iter().map(|name| name.len()).sum::<usize>().div_ceil(MAX_PAGE_BYTES);
-    let count = rest.len().div_ceil(pages.max(1));
-    if count < rest.len() {
-        rest.select_nth_unstable(count);
-    }
-    let mut names: Vec<_> = rest[..count].iter().copied().cloned().collect();
-    names.sort_unstable();
-    names.truncate(fitting(&names, MAX_PAGE_BYTES));
-    ReplyExt::Matched { has_more: names.len() < rest.len(), names }
 }

@@ -3,6 +3,9 @@
 use super::outline::{MAX_CONJUNCTIONS, Outline};
 use crate::Time;
 use crate::common::{CleanupBudget, Expense};
+use crate::streams::durable::schedule::{Schedule, Task};
+use crate::streams::invariants::{Checked, ensure};
+use crate::streams::journal::Journal;
 use enroute_covering::filter_covers;
 use enroute_filter::{Conjunction, Event, Filter};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
@@ -63,9 +66,9 @@ impl Set {
     }
 }
 
-/// See the [module documentation](self).
+/// The filters of all [sets](super). The ledger has their stored form.
 #[derive(Default)]
-pub(crate) struct SetIndex {
+pub(crate) struct FilterSets {
     sets: BTreeMap<Arc<str>, Set>,
     names: BTreeMap<u64, Arc<str>>,
     last_number: u64,
@@ -84,7 +87,16 @@ pub(super) fn clauses_of(filter: &Filter) -> usize {
     filter.conjunctions().len().max(1)
 }
 
-impl SetIndex {
+impl FilterSets {
+    pub(crate) fn check_invariants(&self, schedule: &Schedule, journal: &Journal) -> Checked {
+        ensure!(self.garbage.is_empty() || schedule.has(&Task::FreeSets), "the filters of a deleted set are not freed");
+        let indexed = self.sets.iter().map(|(name, set)| (name, set.slots.len() as u64));
+        let stored =
+            journal.ledger().subscriptions.iter().filter_map(|(name, it)| Some((name, it.set.as_ref()?.len())));
+        ensure!(journal.failure().is_some() || indexed.eq(stored), "the indexed sets differ from the stored ones");
+        Ok(())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.sets.is_empty()
     }
@@ -111,7 +123,7 @@ impl SetIndex {
         );
     }
 
-    /// Deletes a set, and returns whether it existed. [`SetIndex::free_some`] frees its filters later.
+    /// Deletes a set, and returns whether it existed. [`FilterSets::free_some`] frees its filters later.
     pub(super) fn delete_set(&mut self, name: &str) -> bool {
         let Some(set) = self.sets.remove(name) else { return false };
         self.names.remove(&set.number);
@@ -242,7 +254,7 @@ impl SetIndex {
     }
 }
 
-impl fmt::Debug for SetIndex {
+impl fmt::Debug for FilterSets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.sets.iter().map(|(name, set)| (name, set.slots.len()))).finish()
     }

@@ -15,17 +15,17 @@ mod outline;
 mod recovery;
 
 pub(super) use clock::SetClock;
-pub(super) use index::SetIndex;
-pub(super) use recovery::LastEvent;
+pub(super) use commands::{Edited, check_batch, check_existing};
+pub(super) use index::{FilterSets, Hit};
+pub(super) use recovery::{CutOff, LastEvent};
 
-use super::Durables;
-use super::redelivery::ScheduledTask;
+use super::schedule::{Schedule, Task};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::streams::journal::{Journal, LogRecord, OnCommit, SetMessage, Stage};
 use crate::{EventId, Time};
 use enroute_filter::Event;
-use index::{Hit, Member};
+use index::Member;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,41 +57,35 @@ pub(super) fn append_cutoff(hits: &[Hit], latest: Time, journal: &mut Journal, c
     }
 }
 
-impl Durables {
-    /// Appends the messages for an event that has just been appended.
-    pub(super) fn append_messages(
-        &mut self,
-        hits: Vec<Hit>,
-        (id, age): (EventId, Duration),
-        event: &Event,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) {
-        for Hit { set, names, .. } in hits {
-            let mut rest = &names[..];
-            while !rest.is_empty() {
-                let part;
-                (part, rest) = rest.split_at(fitting(rest, MESSAGE_NAME_BYTES.max(event.as_bytes().len())));
-                let stage = Stage::New { has_more: !rest.is_empty() };
-                let message = SetMessage { set: set.clone(), id, age, matched: part.into(), stage };
-                self.append_for(vec![set.clone()], &LogRecord::SetMessage(message), (id, age), event, journal, cx);
-            }
+/// The messages for an event. `age` is its age when they are appended.
+pub(super) fn messages(hits: &[Hit], id: EventId, age: Duration, event: &Event) -> Vec<SetMessage> {
+    let mut messages = Vec::new();
+    for Hit { set, names, .. } in hits {
+        let mut rest = &names[..];
+        while !rest.is_empty() {
+            let part;
+            (part, rest) = rest.split_at(fitting(rest, MESSAGE_NAME_BYTES.max(event.as_bytes().len())));
+            let stage = Stage::New { has_more: !rest.is_empty() };
+            messages.push(SetMessage { set: set.clone(), id, age, matched: part.into(), stage });
         }
     }
+    messages
+}
 
+impl FilterSets {
     /// Stops matching the filters of a deleted subscription, if it was a set.
-    pub(super) fn delete_set(&mut self, name: &str, net: &mut Network) {
-        if self.sets.delete_set(name) {
-            self.free_deleted_sets(net);
+    pub(super) fn delete(&mut self, name: &str, schedule: &mut Schedule, net: &mut Network) {
+        if self.delete_set(name) {
+            self.free_deleted(schedule, net);
         }
     }
 
     /// Frees some filters of deleted sets, and schedules the next step.
-    pub(super) fn free_deleted_sets(&mut self, net: &mut Network) {
-        let freed = self.sets.free_some();
+    pub(super) fn free_deleted(&mut self, schedule: &mut Schedule, net: &mut Network) {
+        let freed = self.free_some();
         if !freed.is_empty() {
             withdraw(freed, net);
-            self.schedule(net.cx.now + STEP_PAUSE, &"".into(), ScheduledTask::FreeSets, &mut net.cx);
+            schedule.add(net.cx.now + STEP_PAUSE, Task::FreeSets, &mut net.cx);
         }
     }
 }

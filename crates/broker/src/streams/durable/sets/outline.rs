@@ -65,7 +65,7 @@ impl Outline {
 
 #[cfg(test)]
 mod tests {
-    use super::super::SetIndex;
+    use super::super::FilterSets;
     use super::*;
     use crate::streams::fixtures::event;
     use enroute_filter::Filter;
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn a_large_set_has_a_short_cover_that_follows_its_edits() {
-        let mut index = SetIndex::default();
+        let mut index = FilterSets::default();
         index.add_set(&"set".into(), true);
-        let start = |index: &SetIndex, n: u64| {
+        let start = |index: &FilterSets, n: u64| {
             let (wanted, event) = (index.wanted("set"), event(n as i64));
             assert!(wanted.len() < MAX_CONJUNCTIONS);
             wanted.iter().filter(|(_, it)| it.matches(&event)).map(|(since, _)| since.0).min()

@@ -1,11 +1,10 @@
 //! Restores the index of the sets, and the messages that a crash has cut off.
 
 use super::SetClock;
-use super::index::{Member, SetIndex};
+use super::index::{FilterSets, Hit, Member};
 use crate::common::PREFETCH_BATCH;
 use crate::context::Context;
 use crate::interest::Network;
-use crate::streams::durable::Durables;
 use crate::streams::journal::{FilterTable, Journal, LogRecord, SetMessage, Stage};
 use crate::subscribers::ANY_TIME;
 use crate::{EventId, Position, Time};
@@ -73,35 +72,44 @@ impl LastEvent {
     }
 }
 
-impl Durables {
-    /// Indexes the sets of the recovered ledger, and appends the messages that its last event lacks.
-    pub(crate) fn recover_sets(&mut self, last: LastEvent, journal: &mut Journal, net: &mut Network) {
+/// The last event of the log, with the matches that have no message.
+pub(crate) struct CutOff {
+    pub(crate) id: EventId,
+    pub(crate) age: Duration,
+    pub(crate) event: Event,
+    pub(crate) hits: Vec<Hit>,
+}
+
+impl FilterSets {
+    /// Indexes the sets of the recovered ledger. Returns false if a filter is unreadable.
+    pub(crate) fn index_recovered(&mut self, journal: &Journal, net: &mut Network) -> bool {
         let mut is_readable = true;
         for (name, subscription) in &journal.ledger().subscriptions {
             if let Some(table) = &subscription.set {
-                is_readable &= index_table(&mut self.sets, name, table, net).is_some();
+                is_readable &= index_table(self, name, table, net).is_some();
             }
         }
-        if !is_readable {
-            return self.on_storage_failed("a filter set has a filter of a newer version".into(), journal, &mut net.cx);
-        }
-        let Some(Progress { at, stored, id, age, event, cutoff, complete, begun }) = last.progress else { return };
-        let mut hits = self.sets.matches(&event, cutoff);
+        is_readable
+    }
+
+    /// Finds the messages that the last event lacks.
+    pub(crate) fn find_cut_off(&mut self, last: LastEvent, journal: &Journal, cx: &Context) -> Option<CutOff> {
+        let Progress { at, stored, id, age, event, cutoff, complete, begun } = last.progress?;
+        let mut hits = self.matches(&event, cutoff);
         hits.retain(|hit| !complete.contains(&hit.set));
         for hit in &mut hits {
             if let Some(Begun { last, .. }) = begun.iter().rfind(|it| it.set == hit.set) {
                 hit.names.retain(|name| name > last);
             }
         }
-        let age = age + journal.age_with_downtime(at, stored, &net.cx);
-        self.append_messages(hits, (id, age), &event, journal, &mut net.cx);
+        Some(CutOff { id, age: age + journal.age_with_downtime(at, stored, cx), event, hits })
     }
 }
 
 /// Adds a stored set to the index and to the local interest. Returns `None` if a filter is unreadable.
 ///
 /// Both take about the same time, so a second thread fills the index. The result does not depend on their timing.
-fn index_table(index: &mut SetIndex, set: &Arc<str>, table: &FilterTable, net: &mut Network) -> Option<()> {
+fn index_table(index: &mut FilterSets, set: &Arc<str>, table: &FilterTable, net: &mut Network) -> Option<()> {
     index.add_set(set, net.cx.config.leaf);
     let ids: Vec<_> = (0..table.len()).map(|_| net.cx.new_subscription_id()).collect();
     let clock = SetClock::read(&net.cx);

@@ -1,25 +1,32 @@
 //! The commands with which a stored table keeps its rows beside the durable subscription that feeds it.
 
-use super::Durables;
-use super::inspect::Caller;
+use super::memory::checkpoint_room;
+use super::requests::Caller;
 use crate::context::Context;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit, StateRecord};
 use crate::{ClientId, Problem, Refusal, RejectionKind, Reply, ReplyExt, StateBytes, StateCommand};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A reply ends with the block that reaches this size.
 const PAGE_BYTES: usize = 256 << 10;
-/// The part of a checkpoint's 1 GiB that retained messages, sessions, filter sets and states share.
-const CHECKPOINT_BYTES: usize = 992 << 20;
 /// Tables stop growing at this percentage of their space. The rest is for outdated blocks.
 const FULL_PERCENT: u64 = 60;
 /// Each segment starts with all states and grows to at least twice their size, and a log needs two segments.
 const LOG_BYTES_PER_BYTE: u64 = 4;
 
-/// The bytes by which sessions, sets and states may grow together. Retained messages always keep their whole limit.
-pub(super) fn checkpoint_room(session_bytes: usize, journal: &Journal, cx: &Context) -> usize {
-    let ledger = journal.ledger();
-    let shared = CHECKPOINT_BYTES.saturating_sub(cx.config_ext.retained.max_bytes.max(ledger.retained.bytes()));
-    shared.saturating_sub(session_bytes + ledger.set_bytes + ledger.states.bytes())
+/// The connected clients that are stored tables. The ledger has their rows.
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    tables: BTreeMap<ClientId, Table>,
+}
+
+#[derive(Debug)]
+struct Table {
+    subscription: Arc<str>,
+    /// The parts of its next block.
+    block: Vec<u8>,
 }
 
 /// Reports states that leave too little of the log for events.
@@ -36,16 +43,33 @@ pub(super) fn crowding_problem(journal: &Journal, cx: &Context) -> Option<Proble
     })
 }
 
-impl Durables {
+impl Tables {
+    pub(super) fn check_invariants(&self, clients: &BTreeSet<ClientId>) -> Checked {
+        for (client, Table { subscription, .. }) in &self.tables {
+            ensure!(clients.contains(client), "the table of {subscription} has outlived its connection");
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_table(&self, client: ClientId) -> bool {
+        self.tables.contains_key(&client)
+    }
+
+    pub(super) fn on_client_disconnected(&mut self, client: ClientId) {
+        self.tables.remove(&client);
+    }
+
+    /// `session_bytes` is the part of a checkpoint that the sessions take.
     pub(super) fn on_state_command(
         &mut self,
         Caller { client, request, name }: Caller,
         command: StateCommand,
+        session_bytes: usize,
         journal: &mut Journal,
         cx: &mut Context,
     ) -> Result<(), Refusal> {
-        let (_, buffer) =
-            self.clients.entry(client).or_default().state.get_or_insert_with(|| (name.clone(), Vec::new()));
+        let new = || Table { subscription: name.clone(), block: Vec::new() };
+        let buffer = &mut self.tables.entry(client).or_insert_with(new).block;
         journal.check_durable(&name)?;
         let states = &journal.ledger().states;
         match command {
@@ -74,7 +98,7 @@ impl Durables {
                 let deleted = states.of(&name).into_iter().flat_map(|blocks| blocks.range(..keep_from));
                 let total =
                     (states.bytes() + buffer.len() - deleted.map(|(_, block)| block.len()).sum::<usize>()) as u64;
-                let limit = (states.bytes() + checkpoint_room(self.sessions.bytes(), journal, cx)) as u64;
+                let limit = (states.bytes() + checkpoint_room(session_bytes, journal, cx)) as u64;
                 if total > limit {
                     return Err(Refusal::Limit { what: "bytes of stored tables".into(), limit });
                 }
@@ -95,13 +119,12 @@ impl Durables {
 
     /// Whether a client has asked for a subscription's state, which a table does before it creates the subscription.
     fn is_used_by_table(&self, name: &str) -> bool {
-        self.clients.values().filter_map(|it| it.state.as_ref()).any(|(other, _)| **other == *name)
+        self.tables.values().any(|table| *table.subscription == *name)
     }
 
     /// Refuses another client's change of a subscription that has a state, which would then miss events.
     pub(super) fn check_state_owner(&self, client: ClientId, name: &str, journal: &Journal) -> Result<(), Refusal> {
-        let is_owner = self.clients.get(&client).is_some_and(|it| it.state.is_some());
-        if is_owner || journal.ledger().states.of(name).is_none() {
+        if self.is_table(client) || journal.ledger().states.of(name).is_none() {
             return Ok(());
         }
         Err(RejectionKind::NotOwner.refusal(format_args!(

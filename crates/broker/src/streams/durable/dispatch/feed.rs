@@ -1,18 +1,16 @@
 //! Connects the durable subscriptions of a leaf broker to its feed.
 
-use super::intake::Arrival;
-use super::sets::SetClock;
-use super::{Durables, Lower};
+use super::{Arrival, Durables};
 use crate::context::Context;
 use crate::envelope::{FeedGap, FeedItem, Stream, is_bookmark};
 use crate::interest::Network;
+use crate::streams::durable::lower::{Lower, decode_position};
 use crate::streams::gaps::{Cause, report};
 use crate::streams::journal::Journal;
 use crate::streams::leaf::{FeedOrder, Wanted};
 use crate::streams::shared::{event_id, gap_of};
 use crate::{BrokerId, EventId, Gap, Position, Time};
 use bytes::Bytes;
-use enroute_covering::overlaps;
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,35 +18,11 @@ use std::time::Duration;
 impl Durables {
     /// The filters of all durable subscriptions and stored sessions. `to_local` converts the times of sets.
     pub(crate) fn wanted<'a>(&'a self, journal: &'a Journal, to_local: impl Fn(Time) -> Time) -> Wanted<'a> {
-        let mut wanted = Vec::new();
-        for (name, subscription) in &journal.ledger().subscriptions {
-            if subscription.set.is_some() {
-                wanted.extend(self.sets.wanted(name).into_iter().map(|(since, it)| (to_local(since), it)));
-                continue;
-            }
-            let created =
-                self.created.get(name).filter(|_| !self.histories.contains_key(name)).copied().unwrap_or_default();
-            let start = |new| match self.replaced_filters.get(name) {
-                Some((changed, old)) if !old.conjunctions().iter().any(|old| overlaps(old, new)) => *changed,
-                _ => created,
-            };
-            wanted.extend(subscription.filter.conjunctions().iter().map(|it| (start(it), it)));
-        }
-        let sessions = journal.ledger().sessions.sessions.values().filter(|session| session.subscriptions > 0);
-        for keyed in sessions.flat_map(|session| &session.values) {
-            let conjunctions = keyed.value.filter.iter().flat_map(|filter| filter.conjunctions());
-            wanted.extend(conjunctions.map(|it| (keyed.subscribed_at, it)));
-        }
-        Wanted(wanted)
+        self.subscriptions.wanted(&self.sets, journal, to_local)
     }
 
-    /// Remembers the filter of a subscription before it is replaced, so that only the new part gets a new start.
-    pub(super) fn note_replaced_filter(&mut self, name: &Arc<str>, lower: &Lower, now: Time) {
-        if let Some(old) = lower.journal.ledger().subscriptions.get(name)
-            && self.replaced_filters.get(name).is_none_or(|(changed, _)| lower.leaf_streams.is_settled(*changed))
-        {
-            self.replaced_filters.insert(name.clone(), (now, old.filter.clone()));
-        }
+    pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
+        self.subscriptions.restart_feed(&self.sets, lower, net);
     }
 
     /// Adapts the feed to changed subscriptions.
@@ -56,11 +30,6 @@ impl Durables {
         if lower.leaf_streams.adapt_feed(self.has_durable_subscriptions(), added, lower.readers, net) {
             self.restart_feed(lower, net);
         }
-    }
-
-    pub(crate) fn restart_feed(&self, lower: &mut Lower, net: &mut Network) {
-        let wanted = self.wanted(lower.journal, |time| SetClock::read(&net.cx).to_local(time, &net.cx));
-        lower.leaf_streams.request_feed(&wanted, lower.readers, lower.journal, net);
     }
 
     /// Handles a message of the feed. If it shows that an earlier one or a position is missing, a new feed is requested.
@@ -138,7 +107,7 @@ impl Durables {
             true
         } else if resume < after {
             lower.readers.move_feed_cursor((source, Stream::Durable), resume, lower.journal, cx);
-            let current_run = self.restored_runs.remove(&source).unwrap_or(resume);
+            let current_run = self.backfills.take_restored_run(source).unwrap_or(resume);
             self.note_rewind(source, [after, resume], current_run, lower.journal, cx);
             true
         } else {
@@ -146,7 +115,7 @@ impl Durables {
         };
         if is_new && self.has_durable_subscriptions() {
             let gap = gap_of(source, [after, resume], lost);
-            if after == Position::default() && lower.journal.is_only_history(cx.latest_publish_time(age), cx) {
+            if decode_position(after).is_none() && lower.journal.is_only_history(cx.latest_publish_time(age), cx) {
                 report(gap, Cause::Loss, self.audience_of_history(lost.is_none(), lower.journal), cx);
             } else {
                 self.record_gap_for_all(gap, lower.journal, cx);

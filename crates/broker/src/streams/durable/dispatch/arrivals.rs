@@ -1,15 +1,15 @@
-//! Appends events for the subscriptions and sessions that want them.
+//! Offers the events that arrive to the subscriptions, sets and sessions, and stores them for those that want them.
 
 use super::Durables;
-use super::redelivery::{DISK_RETRY_DELAY, ScheduledTask};
-use super::sessions::Body;
-use super::sets::{SetClock, append_cutoff};
 use crate::context::Context;
 use crate::envelope::Stream;
-use crate::interest::Network;
-use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::durable::schedule::{DISK_RETRY_DELAY, Task};
+use crate::streams::durable::sessions::Body;
+use crate::streams::durable::sets::{SetClock, append_cutoff};
+use crate::streams::durable::stores::{Incoming, stores};
+use crate::streams::journal::{Journal, LogRecord};
 use crate::subscribers::ANY_TIME;
-use crate::{BrokerId, EventId, Gap, Position, Time};
+use crate::{EventId, Gap, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,30 +30,6 @@ pub(crate) struct Arrival<'a> {
 }
 
 impl Durables {
-    /// Appends a durable event of this broker.
-    pub(super) fn append_published(
-        &mut self,
-        record: &LogRecord,
-        event: &Event,
-        action: OnCommit,
-        journal: &mut Journal,
-        net: &mut Network,
-    ) {
-        journal.record_scope(event, net);
-        let cx = &mut net.cx;
-        journal.begin_incarnation(cx);
-        // The map's entry goes first, so that no crash can leave an acknowledged message without it.
-        self.retained.retain_local(event, journal, cx);
-        journal.append(record, Some(event), action, cx);
-        if journal.failure().is_none() {
-            self.collect_appended(journal);
-            let at = journal.last_appended();
-            self.sessions.offer_published(at, event, journal, cx);
-            let hits = self.sets.matches(event, ANY_TIME);
-            self.append_messages(hits, (cx.own_id(at), Duration::ZERO), event, journal, cx);
-        }
-    }
-
     /// Stores an incoming event for the matching durable subscriptions and sessions, and returns their number.
     pub(crate) fn store_for_durable(
         &mut self,
@@ -74,13 +50,13 @@ impl Durables {
         let matching = self.subscriptions.matches(event);
         let is_excluded = |name: &Arc<str>| {
             let subscription = journal.ledger().subscriptions.get(name);
-            self.created.get(name).is_some_and(|created| *created > latest)
-                && !(is_durable && self.is_in_history(name, age, journal, cx))
+            self.subscriptions.created_at(name).is_some_and(|created| created > latest)
+                && !(is_durable && self.subscriptions.is_in_history(name, age, journal, cx))
                 || stream == Some(Stream::Durable) && subscription.is_some_and(|it| it.is_backfilled(id))
         };
         let (mut excluded, names): (Vec<_>, Vec<_>) = matching.into_iter().partition(is_excluded);
         if is_durable {
-            self.owe_to_backfills(id, &excluded, cx.now);
+            self.backfills.owe(id, &excluded, cx.now);
         }
         let cutoff = SetClock::read(cx).latest_publish_time(least_age);
         let mut hits = self.sets.matches(event, cutoff);
@@ -89,8 +65,8 @@ impl Durables {
             return in_memory;
         }
         if is_durable {
-            self.exclude_backfills(&mut excluded, journal);
-            self.exclude_overtakers(id, &mut excluded, journal);
+            self.backfills.exclude_open(&mut excluded, journal);
+            self.backfills.exclude_overtakers(id, &mut excluded, journal);
         }
         excluded.append(&mut sessions.excluded);
         // A durable event is fetched from its source again after a restart, and is not accepted before there is room.
@@ -113,44 +89,11 @@ impl Durables {
         };
         let count = in_memory + names.len() + hits.len() + sessions.queued.len();
         append_cutoff(&hits, cutoff, journal, cx);
-        self.append_for(names, &record, (id, age), event, journal, cx);
+        let incoming = Incoming { id, age, event };
+        stores!(self).append_for(names, &record, incoming, journal, cx);
         self.sessions.enqueue(&sessions.queued, Some(journal.last_appended()), &body, journal, cx);
-        self.append_messages(hits, (id, age), event, journal, cx);
+        stores!(self).append_messages(&hits, incoming, journal, cx);
         count
-    }
-
-    /// Excludes the subscriptions whose backfills have passed an event, even if it does not match them. A later change
-    /// of filter would deliver it after its successors.
-    fn exclude_overtakers(&self, id: EventId, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
-        if self.backfilled_upto.get(&id.origin).is_some_and(|upto| Position::from(id) <= *upto) {
-            let ahead = journal.ledger().subscriptions.iter().filter(|(_, it)| it.is_backfilled(id));
-            excluded.extend(ahead.map(|(name, _)| name.clone()));
-            excluded.sort_unstable();
-            excluded.dedup();
-        }
-    }
-
-    pub(super) fn note_backfilled(&mut self, source: BrokerId, at: Position) {
-        let upto = self.backfilled_upto.entry(source).or_default();
-        *upto = at.max(*upto);
-    }
-
-    /// Appends an event to the backlogs of some subscriptions.
-    pub(super) fn append_for(
-        &mut self,
-        names: Vec<Arc<str>>,
-        record: &LogRecord,
-        (id, age): (EventId, Duration),
-        event: &Event,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) {
-        if matches!(record, LogRecord::Backfilled { .. }) {
-            self.note_backfilled(id.origin, id.into());
-        }
-        journal.count_waiting(&names, cx);
-        journal.append(record, Some(event), OnCommit::Deliver(id, age, event.unshared(), record.matched(), names), cx);
-        self.collect_appended(journal);
     }
 
     /// Reports the first event of an origin that is dropped for lack of room. Later ones are reported together.
@@ -165,7 +108,7 @@ impl Durables {
             journal,
             cx,
         );
-        self.schedule(cx.now + DISK_RETRY_DELAY, &"".into(), ScheduledTask::Dropped, cx);
+        self.schedule.add(cx.now + DISK_RETRY_DELAY, Task::Dropped, cx);
     }
 
     /// Stores a gap for the events that were dropped after the first one.
@@ -173,5 +116,12 @@ impl Durables {
         for gap in std::mem::take(&mut self.dropped).into_values().filter(|gap| gap.after != gap.until) {
             self.record_gap_for_all(gap, journal, cx);
         }
+    }
+
+    /// The names of the durable subscriptions that match an event.
+    pub(crate) fn matching_durable_names(&mut self, event: &Event) -> Vec<String> {
+        let mut names = self.subscriptions.matches(event);
+        names.extend(self.sets.matches(event, ANY_TIME).into_iter().map(|hit| hit.set));
+        names.iter().map(ToString::to_string).collect()
     }
 }

@@ -1,12 +1,14 @@
 //! Durable publishing: an event is stored first and then sent. A retry after a missing receipt creates no duplicate if the
-//! event has the sequence number of a [producer](super::producers), or an idempotency key.
+//! event has the sequence number of a [producer](crate::streams::durable::producers), or an idempotency key.
 
-use super::producers::Sequence;
-use super::{Durables, Lower};
+use super::Durables;
 use crate::context::Context;
 use crate::envelope::max_event_bytes;
 use crate::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::durable::lower::Lower;
+use crate::streams::durable::producers::Sequence;
+use crate::streams::durable::stores::stores;
 use crate::streams::journal::{KeyRecord, LogRecord, OnCommit};
 use crate::{ClientId, EventId, KeyedEvent, Receipt, Refusal, RejectionKind, Reply, ReplyExt, RequestId};
 use enroute_filter::Event;
@@ -66,18 +68,18 @@ impl Durables {
                 return Ok(());
             }
         };
-        match self.check_retention(event.as_bytes().len(), lower.journal, &mut net.cx) {
+        match self.retention.check_room(event.as_bytes().len(), lower.journal, &mut net.cx) {
             // A successor may have the acknowledgements that make room.
-            Err(refusal) if self.retention.is_full => {
+            Err(refusal) if self.retention.is_full() => {
                 lower.journal.refuse_fenced(client, request, refusal, &mut net.cx);
                 return Ok(());
             }
             other => other?,
         }
-        let (event, names) = (event.unshared(), self.add_to_backlog(event, lower.journal, &net.cx));
+        let (event, names) = (event.unshared(), self.subscriptions.add_to_backlog(event, lower.journal, &net.cx));
         let publisher = numbered.as_ref().map(|it| (it.name.clone(), it.number));
         let record = LogRecord::Published { publisher };
-        self.append_published(
+        stores!(self).append_published(
             &record,
             &event.clone(),
             OnCommit::Publish(client, request, event, names),
@@ -116,11 +118,11 @@ impl Durables {
         local.clients.admit_event(client, &event, net)?;
         self.retained.check_retained(&event, lower.journal, &mut net.cx)?;
         lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
-        self.check_retention(event.as_bytes().len(), lower.journal, &mut net.cx)?;
-        let names = self.add_to_backlog(&event, lower.journal, &net.cx);
+        self.retention.check_room(event.as_bytes().len(), lower.journal, &mut net.cx)?;
+        let names = self.subscriptions.add_to_backlog(&event, lower.journal, &net.cx);
         let record = LogRecord::PublishedOnce(key);
         let action = OnCommit::Publish(client, request, event.unshared(), names);
-        self.append_published(&record, &event, action, lower.journal, net);
+        stores!(self).append_published(&record, &event, action, lower.journal, net);
         Ok(())
     }
 }

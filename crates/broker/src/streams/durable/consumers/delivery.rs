@@ -3,14 +3,16 @@
 //! A consumer that has caught up gets new events as soon as they are stored. One without room falls back to reading the
 //! log, [together with the others](super::read_ahead) that are behind.
 
-use super::consumer::{KEY_HANDOVER_DELAY, OpenEvent};
 use super::read_ahead::Next;
-use super::redelivery::ScheduledTask;
-use super::{Durables, ReadPurpose};
-use crate::common::is_expired;
+use super::set::{KEY_HANDOVER_DELAY, OpenEvent};
+use super::{Consumers, Reread};
+use crate::common::{PeerFilter, is_expired};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
+use crate::streams::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule};
+use crate::streams::durable::stores::{Incoming, Stores};
+use crate::streams::durable::subscriptions::SubscriptionStore;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::journal::{Journal, LogRecord, Matched, OnCommit, ReadResult, Subscription, before};
 use crate::{After, ClientId, Delivery, EventId, Gap, Position, Refusal, Reply, RequestId};
@@ -34,25 +36,42 @@ fn hash_key(event: &Event, key: &str) -> Option<u64> {
     })
 }
 
-impl Durables {
+/// Repeats a read, because the disk does not return the entries at the moment.
+fn retry_read_later(name: &Arc<str>, schedule: &mut Schedule, cx: &mut Context) {
+    schedule.add_for(cx.now + DISK_RETRY_DELAY, name, NamedTask::Read, cx);
+}
+
+/// An event whose entry has just been stored.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredEvent<'a> {
+    pub(crate) at: Position,
+    pub(crate) id: EventId,
+    pub(crate) age: Duration,
+    pub(crate) event: &'a Event,
+    pub(crate) matched: &'a Matched,
+}
+
+impl Consumers {
     /// Delivers as much as the consumers have room for, and reads the log if they need more.
-    pub(super) fn dispatch(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) {
+    pub(crate) fn dispatch(&mut self, name: &Arc<str>, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
         let mut expired = Vec::new();
-        while self.deliver_next(name, journal, net) || self.open_next(name, &mut expired, journal, &mut net.cx) {}
+        while self.deliver_next(name, stores, journal, net)
+            || self.open_next(name, &mut expired, stores, journal, &mut net.cx)
+        {}
         self.correct_backlog(name, &expired, journal, &mut net.cx);
-        if let Some(consumer) = self.consumers.get_mut(name)
+        if let Some(consumer) = self.by_name.get_mut(name)
             && !consumer.is_handover_due
             && consumer.has_blocked_keys()
         {
             consumer.is_handover_due = true;
-            self.schedule(net.cx.now + KEY_HANDOVER_DELAY, name, ScheduledTask::Handover, &mut net.cx);
+            stores.schedule.add_for(net.cx.now + KEY_HANDOVER_DELAY, name, NamedTask::Handover, &mut net.cx);
         }
     }
 
     /// Delivers, drops or dead-letters one ready event. Returns false if none can be handled now.
-    fn deliver_next(&mut self, name: &Arc<str>, journal: &mut Journal, net: &mut Network) -> bool {
+    fn deliver_next(&mut self, name: &Arc<str>, stores: &mut Stores, journal: &mut Journal, net: &mut Network) -> bool {
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return false };
-        let Some(consumer) = self.consumers.get(name) else { return false };
+        let Some(consumer) = self.by_name.get(name) else { return false };
         let Some((at, client)) = consumer.next_delivery() else { return false };
         let Some(open) = consumer.get(at) else { return false };
         let Some(event) = open.event.clone() else {
@@ -67,10 +86,10 @@ impl Durables {
             net.cx.counters_ext.discarded += 1;
             self.end_event(name, at, journal, &mut net.cx);
         } else if open.failures >= subscription.details.settings.max_attempts {
-            self.dead_letter(name, at, &event, age, journal, net);
+            self.dead_letter(name, at, Incoming { id, age, event: &event }, stores, journal, net);
         } else {
             let subscriptions = std::iter::once(name).chain(&*open.matched).cloned().collect();
-            if let Some(consumer) = self.consumers.get_mut(name) {
+            if let Some(consumer) = self.by_name.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);
             }
             net.cx.counters.delivered += 1;
@@ -85,20 +104,22 @@ impl Durables {
         &mut self,
         name: &Arc<str>,
         expired: &mut Vec<Position>,
+        stores: &mut Stores,
         journal: &mut Journal,
         cx: &mut Context,
     ) -> bool {
-        let (stored, evicting) = (journal.last_stored(), self.retention.counting_upto());
+        let stored = journal.last_stored();
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return false };
-        let Some(consumer) = self.consumers.get_mut(name) else { return false };
+        let Some(consumer) = self.by_name.get_mut(name) else { return false };
         consumer.offset = subscription.acked.skip_acked(consumer.offset);
+        let is_paused = self.paused_upto.is_some_and(|upto| consumer.offset < upto);
         // A count of the backlog is exact only if no event is opened while it runs.
-        if consumer.is_live || subscription.details.needs_count || consumer.offset < evicting {
+        if consumer.is_live || subscription.details.needs_count || is_paused {
             return false;
         }
         if consumer.offset >= stored {
             consumer.is_live = consumer.has_members();
-            self.catch_up.queues.remove(name);
+            self.catch_up.remove(name);
             return false;
         }
         if !consumer.wants_more() {
@@ -106,7 +127,7 @@ impl Durables {
         }
         let next = match subscription.span.skip(consumer.offset, stored) {
             start if start > consumer.offset => Next::SkipTo(start),
-            _ => self.catch_up.queues.next(name, &subscription.filter, consumer.offset),
+            _ => self.catch_up.next(name, &subscription.filter, consumer.offset),
         };
         let entry = match next {
             Next::Entry(entry) => entry,
@@ -115,7 +136,7 @@ impl Durables {
                 return true;
             }
             Next::Wait => {
-                self.read_backlogs(journal, cx);
+                self.catch_up.read_backlogs(stores.schedule, journal, cx);
                 return false;
             }
         };
@@ -133,27 +154,35 @@ impl Durables {
                 true => expired.push(entry.at),
                 false => {
                     let open = OpenEvent::new(id, entry.stored, age, event, entry.record.matched());
-                    self.open_event(name, entry.at, open, journal);
+                    self.open_event(name, entry.at, open, stores.subscriptions, journal);
                 }
             }
         }
         true
     }
 
-    fn open_event(&mut self, name: &Arc<str>, at: Position, mut open: OpenEvent, journal: &Journal) {
+    fn open_event(
+        &mut self,
+        name: &Arc<str>,
+        at: Position,
+        mut open: OpenEvent,
+        subscriptions: &SubscriptionStore,
+        journal: &Journal,
+    ) {
         let Some(subscription) = journal.ledger().subscriptions.get(name) else { return };
-        let Some(consumer) = self.consumers.get_mut(name) else { return };
+        let Some(consumer) = self.by_name.get_mut(name) else { return };
         let key = subscription.details.settings.key.as_deref().filter(|_| consumer.is_shared);
         let key = key.zip(open.event.as_ref()).and_then(|(key, event)| hash_key(event, key));
         // An earlier incarnation may have delivered it, if that had the subscription.
-        open.tries = u8::from(consumer.is_shared && at <= journal.recovered_upto() && !self.created.contains_key(name));
+        let is_old = at <= journal.recovered_upto() && subscriptions.created_at(name).is_none();
+        open.tries = u8::from(consumer.is_shared && is_old);
         consumer.open(at, open, key);
     }
 
     /// Removes the events from the backlog that were found to be expired. The backlog of a consumer that has finished
     /// everything is known exactly, and is corrected too.
     fn correct_backlog(&mut self, name: &Arc<str>, expired: &[Position], journal: &mut Journal, cx: &mut Context) {
-        let Some(consumer) = self.consumers.get(name) else { return };
+        let Some(consumer) = self.by_name.get(name) else { return };
         let (next, is_live, offset) = (consumer.oldest(), consumer.is_live, consumer.offset);
         cx.counters_ext.expired += expired.len() as u64;
         let ranges: Vec<_> = expired.iter().map(|at| consumer.acked_range_around(*at)).collect();
@@ -180,27 +209,76 @@ impl Durables {
 
     /// Reads an open event again, unless such a read is under way.
     fn reread(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
-        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.pending_read.is_none()) else { return };
+        let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.pending_read.is_none()) else { return };
         let read = journal.start_read(After::Position(before(at)), REREAD_BYTES, cx);
-        self.reads.insert(read, ReadPurpose::OpenEvent(name.clone(), at));
+        self.rereads.insert(read, Reread { name: name.clone(), needed: at });
         consumer.pending_read = Some(read);
     }
 
-    /// Takes the result of [`Durables::reread`]. It is stale if the consumer has been replaced since.
-    pub(super) fn on_reread(
+    pub(crate) fn has_read(&self, read: u64) -> bool {
+        self.rereads.contains_key(&read) || self.catch_up.has_read(read)
+    }
+
+    /// The subscriptions that take part in a read, with their filters, if it is a shared one.
+    pub(crate) fn filters_of_read(&self, read: u64) -> Option<impl Iterator<Item = (&Arc<str>, &Arc<PeerFilter>)>> {
+        self.catch_up.has_read(read).then(|| self.catch_up.filters_of(read))
+    }
+
+    pub(crate) fn on_read(
         &mut self,
-        name: &Arc<str>,
         read: u64,
-        needed: Position,
-        found: &ReadResult,
+        found: ReadResult,
+        stores: &mut Stores,
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.pending_read == Some(read)) else { return };
+        if let Some(reread) = self.rereads.remove(&read) {
+            self.on_reread(read, &reread, &found, stores, journal, net);
+        } else if found.lost.is_some() || found.entries.is_empty() {
+            for name in self.catch_up.on_read_failed(read) {
+                match found.lost {
+                    Some((lost, _)) => self.skip_lost(&name, lost, stores, journal, net),
+                    None => retry_read_later(&name, stores.schedule, &mut net.cx),
+                }
+            }
+            self.catch_up.end_step(read, stores.schedule, journal, &mut net.cx);
+        } else {
+            self.catch_up.on_read(read, found.entries);
+            self.distribute_read(read, stores, journal, net);
+        }
+    }
+
+    /// Passes the next entries of a shared read to the consumers.
+    pub(crate) fn distribute_read(&mut self, read: u64, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
+        let Some(served) = self.catch_up.distribute(read, stores.subscriptions) else { return };
+        for name in served {
+            self.dispatch(&name, stores, journal, net);
+        }
+        self.catch_up.end_step(read, stores.schedule, journal, &mut net.cx);
+    }
+
+    pub(crate) fn on_read_overdue(&mut self, schedule: &mut Schedule, journal: &mut Journal, cx: &mut Context) {
+        self.catch_up.on_read_overdue(schedule, journal, cx);
+    }
+
+    pub(crate) fn stop_expecting(&mut self) {
+        self.catch_up.stop_expecting();
+    }
+
+    /// Takes the result of [`Consumers::reread`]. It is stale if the consumer has been replaced since.
+    fn on_reread(
+        &mut self,
+        read: u64,
+        &Reread { ref name, needed }: &Reread,
+        found: &ReadResult,
+        stores: &mut Stores,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.pending_read == Some(read)) else { return };
         consumer.pending_read = None;
         if found.entries.is_empty() && found.lost.is_none() {
-            // The disk does not return the entries at the moment.
-            return self.retry_read_later(name, &mut net.cx);
+            return retry_read_later(name, stores.schedule, &mut net.cx);
         }
         for entry in &found.entries {
             consumer.cache(entry, needed);
@@ -209,21 +287,28 @@ impl Durables {
             self.report_unreadable(name, before(needed), needed, journal, &mut net.cx);
             self.end_event(name, needed, journal, &mut net.cx);
         }
-        self.dispatch(name, journal, net);
+        self.dispatch(name, stores, journal, net);
     }
 
     /// Moves a consumer past the entries up to `lost`, which the log does not have.
-    pub(super) fn skip_lost(&mut self, name: &Arc<str>, lost: Position, journal: &mut Journal, net: &mut Network) {
-        if let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.offset < lost) {
+    fn skip_lost(
+        &mut self,
+        name: &Arc<str>,
+        lost: Position,
+        stores: &mut Stores,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.offset < lost) {
             let offset = std::mem::replace(&mut consumer.offset, lost);
             self.report_unreadable(name, offset, lost, journal, &mut net.cx);
         }
-        self.dispatch(name, journal, net);
+        self.dispatch(name, stores, journal, net);
     }
 
     /// Reports a range that the log does not have, unless the subscription is known to have had nothing in it.
     fn report_unreadable(
-        &mut self,
+        &self,
         name: &Arc<str>,
         after: Position,
         until: Position,
@@ -243,10 +328,9 @@ impl Durables {
     /// Delivers an event that has just been stored to those of these subscriptions that have caught up.
     pub(crate) fn deliver_stored(
         &mut self,
-        at: Position,
-        (id, age): (EventId, Duration),
-        (event, matched): (&Event, &Matched),
+        StoredEvent { at, id, age, event, matched }: StoredEvent,
         names: &[Arc<str>],
+        stores: &mut Stores,
         journal: &mut Journal,
         net: &mut Network,
     ) {
@@ -254,12 +338,13 @@ impl Durables {
         for name in names {
             let Some(subscription) = journal.count_stored(name, at) else { continue };
             let is_wanted = !subscription.acked.has(at);
-            let Some(consumer) = self.consumers.get_mut(name).filter(|it| it.is_live && is_wanted) else {
+            let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.is_live && is_wanted) else {
                 continue;
             };
             if consumer.wants_more() {
-                self.open_event(name, at, OpenEvent::new(id, now, age, event.clone(), matched.clone()), journal);
-                self.dispatch(name, journal, net);
+                let open = OpenEvent::new(id, now, age, event.clone(), matched.clone());
+                self.open_event(name, at, open, stores.subscriptions, journal);
+                self.dispatch(name, stores, journal, net);
             } else {
                 (consumer.is_live, consumer.offset) = (false, consumer.offset.max(before(at)));
             }
@@ -275,7 +360,7 @@ impl Durables {
         journal: &Journal,
         cx: &Context,
     ) -> Option<LogRecord> {
-        let consumer = self.consumers.get_mut(name).filter(|it| it.has(client))?;
+        let consumer = self.by_name.get_mut(name).filter(|it| it.has(client))?;
         if consumer.is_shared {
             return Some(self.finish_event(Some(client), name, at, journal, cx));
         }
@@ -303,7 +388,7 @@ impl Durables {
         let (now, stored) = (cx.now, journal.last_stored());
         let subscription = journal.ledger().subscriptions.get(name);
         let (mut range, mut events, mut next) = ((at, at), 0, None);
-        if let (Some(consumer), Some(subscription)) = (self.consumers.get_mut(name), subscription) {
+        if let (Some(consumer), Some(subscription)) = (self.by_name.get_mut(name), subscription) {
             events = u64::from(consumer.finish(client, at, now));
             next = consumer.oldest();
             if at <= consumer.offset {
@@ -324,20 +409,20 @@ impl Durables {
     }
 
     /// Reports a stored gap to the consumers that have caught up. The others read it from the log.
-    pub(super) fn deliver_stored_gap(&mut self, at: Position, gap: Gap, cx: &mut Context) {
-        for consumer in self.consumers.values_mut().filter(|consumer| consumer.is_live) {
+    pub(crate) fn deliver_stored_gap(&mut self, at: Position, gap: Gap, cx: &mut Context) {
+        for consumer in self.by_name.values_mut().filter(|consumer| consumer.is_live) {
             consumer.offset = consumer.offset.max(at);
             consumer.note_gap(at, gap);
             report(gap, Cause::Stored, Audience::of(consumer.clients()), cx);
         }
     }
 
-    pub(crate) fn on_consumer_ack(
+    pub(crate) fn on_ack(
         &mut self,
-        client: ClientId,
-        request: RequestId,
+        (client, request): (ClientId, RequestId),
         name: &Arc<str>,
         upto: Position,
+        stores: &mut Stores,
         journal: &mut Journal,
         net: &mut Network,
     ) {
@@ -348,6 +433,6 @@ impl Durables {
             return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
         };
         journal.append(&record, None, OnCommit::Reply(client, request, Reply::Stored), &mut net.cx);
-        self.dispatch(name, journal, net);
+        self.dispatch(name, stores, journal, net);
     }
 }

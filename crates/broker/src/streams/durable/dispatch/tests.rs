@@ -1,9 +1,11 @@
-use super::inspect::Caller;
 use super::*;
 use crate::output::Output;
+use crate::streams::durable::requests::Caller;
 use crate::streams::fixtures::{PEER, at, event, network};
 use crate::streams::shared::event_id;
 use crate::{Reply, RequestId};
+use enroute_filter::Filter;
+use std::time::Duration;
 
 const CLIENT: ClientId = ClientId(1);
 

@@ -1,12 +1,13 @@
 //! The extension commands: administration of durable subscriptions and producer ids.
 
-use super::compat::only_guards_unseen;
-use super::inspect::{Caller, Located};
-use super::producers::producer_info;
-use super::subscriptions::{check_readable, check_room_for};
-use super::{Durables, Lower};
+use super::Durables;
 use crate::interest::Network;
 use crate::recipients::Recipients;
+use crate::streams::durable::compat::{only_adds_guards, only_guards_unseen};
+use crate::streams::durable::inspect::Located;
+use crate::streams::durable::lower::Lower;
+use crate::streams::durable::producers::producer_info;
+use crate::streams::durable::requests::{Caller, check_readable, check_room_for, unsupported, with_options};
 use crate::streams::journal::{OnCommit, Seek, Settings};
 use crate::{
     ClientId, CommandExt, DurableCommand, DurableOptions, FilterChange, Refusal, RejectionKind, Reply, ReplyExt,
@@ -14,35 +15,6 @@ use crate::{
 };
 use enroute_filter::Filter;
 use std::sync::Arc;
-use std::time::Duration;
-
-const MIN_BACKOFF: Duration = Duration::from_millis(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(7 * 86_400);
-const MAX_KEY_BYTES: usize = 255;
-
-/// The settings that result from changing some options.
-pub(super) fn with_options(current: &Settings, options: DurableOptions) -> Result<Settings, Refusal> {
-    let key = options.key.map_or_else(|| current.key.clone(), |key| Some(key).filter(|key| !key.is_empty()));
-    let backoff = options.backoff.unwrap_or(current.backoff);
-    let max_backoff = options.max_backoff.unwrap_or(current.max_backoff.max(backoff));
-    let max_attempts = options.max_attempts.unwrap_or(current.max_attempts);
-    let message = if max_attempts == 0 {
-        "the number of delivery attempts must be at least 1"
-    } else if backoff < MIN_BACKOFF || max_backoff > MAX_BACKOFF {
-        "a backoff must be between 1 ms and 7 days"
-    } else if max_backoff < backoff {
-        "the maximum backoff must not be shorter than the first backoff"
-    } else if key.as_ref().is_some_and(|key| key.len() > MAX_KEY_BYTES) {
-        "the name of an ordering key must not exceed 255 bytes"
-    } else {
-        return Ok(Settings { key, max_attempts, backoff, max_backoff });
-    };
-    Err(RejectionKind::InvalidArgument.refusal(message))
-}
-
-pub(super) fn unsupported() -> Refusal {
-    RejectionKind::Unsupported.refusal("this broker does not support the command")
-}
 
 impl Durables {
     /// `readable` is the filter of the events that the client may read, or `None` for all.
@@ -55,7 +27,7 @@ impl Durables {
         local: &mut Recipients,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        self.clients.entry(client).or_default();
+        self.clients.insert(client);
         match command {
             CommandExt::Durable { name, command } => {
                 self.on_durable_command(Caller { client, request, name }, command, readable, lower, net)?;
@@ -68,7 +40,7 @@ impl Durables {
                 let is_catching_up = lower.is_catching_up(net);
                 for info in &mut page.subscriptions {
                     info.is_catching_up = is_catching_up;
-                    info.is_backfilling |= self.is_backfill_behind(&info.name, lower, net);
+                    info.is_backfilling |= self.backfills.is_behind(&info.name, lower, net);
                 }
                 page.absent_homes = lower.journal.absent_homes(net);
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::DurablePage(page), &mut net.cx);
@@ -90,12 +62,12 @@ impl Durables {
                 self.lookups.on_find_durable(client, request, name, false, lower.journal, net)
             }
             CommandExt::State(name, command) => {
-                self.on_state_command(Caller { client, request, name }, command, lower.journal, &mut net.cx)?
+                let caller = Caller { client, request, name };
+                self.tables.on_state_command(caller, command, self.sessions.bytes(), lower.journal, &mut net.cx)?
             }
             CommandExt::Age => {
                 let age = lower.journal.session_clock(&net.cx).as_millis() as u64;
-                let has_earlier_runs = lower.journal.recovered_upto() != crate::Position::default();
-                net.cx.reply_ext(client, request, ReplyExt::Age(age, has_earlier_runs));
+                net.cx.reply_ext(client, request, ReplyExt::Age(age, lower.has_earlier_runs()));
             }
             CommandExt::AllowSequenceGaps => {
                 self.producers.allow_sequence_gaps(client);
@@ -116,15 +88,16 @@ impl Durables {
     ) -> Result<(), Refusal> {
         let Caller { client, request, name } = caller.clone();
         if matches!(command, DurableCommand::Update { .. } | DurableCommand::Seek { .. } | DurableCommand::Purge) {
-            self.check_state_owner(client, &name, lower.journal)?;
+            self.tables.check_state_owner(client, &name, lower.journal)?;
         }
         if let Some(subscription) = lower.journal.ledger().subscriptions.get(&name) {
             check_readable(&name, &subscription.filter, readable)?;
         }
         match command {
             DurableCommand::Attach(mut attachment) => {
-                if readable
-                    .is_some_and(|readable| self.only_adds_guards(&name, &attachment, readable, lower.journal, &net.cx))
+                if !self.consumers.has_any(&name)
+                    && readable
+                        .is_some_and(|readable| only_adds_guards(&name, &attachment, readable, lower.journal, &net.cx))
                 {
                     attachment.change = FilterChange::Force;
                 }
@@ -138,8 +111,8 @@ impl Durables {
                 let mut info =
                     self.durable_info(&name, subscription.ok_or(Refusal::UnknownName { name: name.clone() })?, &net.cx);
                 info.is_catching_up = lower.is_catching_up(net);
-                info.is_backfilling |= self.is_backfill_behind(&name, lower, net);
-                if self.clients.get(&client).is_some_and(|it| it.state.is_some()) {
+                info.is_backfilling |= self.backfills.is_behind(&name, lower, net);
+                if self.tables.is_table(client) {
                     info.source_lag = lower.readers.source_lag(lower.sources, lower.journal, net);
                 }
                 lower.journal.reply_ext_fenced(client, request, ReplyExt::Durable(Box::new(info)), &mut net.cx);

@@ -6,20 +6,25 @@
 //! resumes there.
 //!
 //! An unreachable source is reported as a gap without an end, and its events follow when it returns. The
-//! [handover](super::handover) decides when the backfill ends.
+//! [handover] decides when the backfill ends.
 
-use super::handover::Debts;
-use super::redelivery::ScheduledTask;
-use super::{Durables, Lower};
+pub(super) mod handover;
+
+use super::consumers::Consumers;
+use super::lower::{Lower, start_of_gap};
+use super::schedule::{NamedTask, Schedule, Task};
+use super::stores::{Incoming, Stores};
 use crate::context::{Context, Crossing, Received, Receiver, Subsystem};
 use crate::envelope::{Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::base::base;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::streams::replay::{AsksLeaves, Key, Namespace, ReplayOptions, ReplayRequest, Selection};
+use crate::streams::replay::{AsksLeaves, Key, Namespace, ReplayOptions, ReplayRequest, Replays, Selection};
 use crate::streams::shared::event_id;
 use crate::{BrokerId, EventId, Gap, Position, RequestId, Time};
 use enroute_filter::{Event, Filter};
+use handover::{Debts, schedule_review};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,23 +43,38 @@ const OPTIONS: ReplayOptions = ReplayOptions {
     ..ReplayOptions::MINIMAL
 };
 
+/// See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct Backfills {
+    /// The backfills that run, by the namespaces of their replays.
+    running: BTreeMap<Namespace, Backfill>,
+    /// The number of backfills so far.
+    started: u64,
+    /// The subscriptions whose backfills a restart has interrupted, until they resume.
+    interrupted: Vec<Arc<str>>,
+    /// The last event that any backfill has stored of each source.
+    stored_upto: BTreeMap<BrokerId, Position>,
+    /// A position in the new run of each restored source that a backfill has found first. A leaf gets no prompts.
+    restored_runs: BTreeMap<BrokerId, Position>,
+}
+
 #[derive(Debug)]
-pub(super) struct Backfill {
+struct Backfill {
     /// Its number as a [`Subsystem`].
     number: u64,
-    pub(super) name: Arc<str>,
+    name: Arc<str>,
     /// The last position of the replay, if it has not been acknowledged because the disk is busy.
     unacknowledged: Option<Position>,
     requested: Option<Requested>,
     /// The sources that the replay has reported as unreachable.
-    pub(super) unreachable: BTreeSet<BrokerId>,
-    pub(super) stage: Stage,
+    unreachable: BTreeSet<BrokerId>,
+    stage: Stage,
     /// The earliest time at which it stores its positions again.
-    pub(super) next_store: Time,
+    next_store: Time,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Stage {
+enum Stage {
     Fetching,
     /// The replay has all that is available. A leaf may still wait for a path, or for its feed.
     CaughtUp,
@@ -75,22 +95,53 @@ impl Backfill {
     fn position_at_request(&self, source: BrokerId) -> Option<&Position> {
         self.requested.as_ref()?.positions.get(&source)
     }
+
+    fn key(&self) -> Key {
+        (namespace_of(self.number), self.name.clone())
+    }
 }
 
 fn namespace_of(number: u64) -> Namespace {
     Namespace::of_subsystem(Subsystem::Backfill(number))
 }
 
-impl Durables {
+impl Backfills {
+    pub(super) fn check_invariants(&self, schedule: &Schedule, journal: &Journal, replays: &Replays) -> Checked {
+        for backfill in self.running.values() {
+            let (name, key) = (&backfill.name, backfill.key());
+            ensure!(replays.has_replay(&key), "the backfill of {name} has lost its replay");
+            ensure!(self.key_of(name) == Some(key), "{name} has two backfills");
+            ensure!(
+                journal.ledger().subscriptions.get(name).is_some_and(|it| it.details.backfill.is_some()),
+                "a restart would not resume the backfill of {name}"
+            );
+        }
+        ensure!(self.is_empty() || schedule.has(&Task::ReviewBackfills), "the backfills are no longer reviewed");
+        Ok(())
+    }
+
+    /// Whether no backfill runs.
     #[inline]
-    pub(crate) fn has_backfills(&self) -> bool {
-        !self.backfills.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    /// Learns from the recovered ledger how far earlier backfills have come.
+    pub(super) fn recover(&mut self, journal: &Journal) {
+        for (source, at) in journal.ledger().subscriptions.values().flat_map(|it| &it.details.backfilled) {
+            self.note_stored(*source, *at);
+        }
+    }
+
+    fn note_stored(&mut self, source: BrokerId, at: Position) {
+        let upto = self.stored_upto.entry(source).or_default();
+        *upto = at.max(*upto);
     }
 
     /// Learns from the age of lost events that a source had published them before a backfill was requested. A new
     /// broker has no positions that would show this. A loss of the source must be reported however old it is.
     fn learn_from_gap(&mut self, number: u64, gap: Gap, Crossing { resume, latest, is_damage }: Crossing) {
-        let requested = self.backfills.get_mut(&namespace_of(number)).and_then(|backfill| backfill.requested.as_mut());
+        let requested = self.running.get_mut(&namespace_of(number)).and_then(|backfill| backfill.requested.as_mut());
         let Some(requested) = requested else { return };
         requested.losses.extend(is_damage.then_some(gap.until));
         if latest < requested.at {
@@ -108,80 +159,71 @@ impl Durables {
         }
     }
 
-    /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
-    /// no longer hide the events below them, unless they are in the run of the source's `prompt`. An open backfill also
-    /// keeps its place in a lost run that the archive has, or it would get those events again.
-    pub(crate) fn note_rewind(
-        &mut self,
-        source: BrokerId,
-        [from, to]: [Position; 2],
-        prompt: Position,
-        journal: &mut Journal,
-        cx: &mut Context,
-    ) {
-        if to < from && self.has_durable_subscriptions() {
-            let head = journal.archive().head(source);
-            let is_archived =
-                |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
-            // The start of an incarnation does not show the base of its numbers.
-            let is_start = prompt.number == 0 && prompt.incarnation < from.incarnation;
-            let is_current =
-                |last: Position| is_same_run(last, prompt) || is_start && last.incarnation == prompt.incarnation;
-            let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {
-                let stays =
-                    |last: &&Position| is_current(**last) || it.details.backfill.is_some() && is_archived(**last);
-                let last = it.details.backfilled.get(&source).filter(stays)?;
-                Some(LogRecord::Backfilled { name: name.clone(), id: event_id(source, *last), age: Duration::ZERO })
-            });
-            for record in [LogRecord::Rewound { source, from, to }].into_iter().chain(current).collect::<Vec<_>>() {
-                journal.append(&record, None, OnCommit::Nothing, cx);
-            }
-        }
+    /// Takes the position in a restored source's new run, if a backfill has found that run first.
+    pub(super) fn take_restored_run(&mut self, source: BrokerId) -> Option<Position> {
+        self.restored_runs.remove(&source)
     }
 
     /// Excludes the subscriptions with a backfill from a received event, even if it does not match them. After a change
     /// of filter, they would get it from both the log and the backfill.
-    pub(super) fn exclude_backfills(&self, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
-        if self.has_backfills() || !self.interrupted_backfills.is_empty() {
+    pub(super) fn exclude_open(&self, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
+        if !self.is_empty() || !self.interrupted.is_empty() {
             let is_due = |name: &&Arc<str>| {
                 journal.ledger().subscriptions.get(*name).is_some_and(|it| it.details.backfill.is_some())
             };
-            excluded.extend(self.interrupted_backfills.iter().filter(is_due).cloned());
-            let running = self.backfills.values().map(|backfill| backfill.name.clone());
+            excluded.extend(self.interrupted.iter().filter(is_due).cloned());
+            let running = self.running.values().map(|backfill| backfill.name.clone());
             let names: BTreeSet<Arc<str>> = excluded.drain(..).chain(running).collect();
             excluded.extend(names);
         }
     }
 
+    /// Excludes the subscriptions whose backfills have passed an event, even if it does not match them. A later change
+    /// of filter would deliver it after its successors.
+    pub(super) fn exclude_overtakers(&self, id: EventId, excluded: &mut Vec<Arc<str>>, journal: &Journal) {
+        if self.stored_upto.get(&id.origin).is_some_and(|upto| Position::from(id) <= *upto) {
+            let ahead = journal.ledger().subscriptions.iter().filter(|(_, it)| it.is_backfilled(id));
+            excluded.extend(ahead.map(|(name, _)| name.clone()));
+            excluded.sort_unstable();
+            excluded.dedup();
+        }
+    }
+
     /// Whether a backfill has once had all that was available.
-    pub(super) fn is_backfill_waiting(&self, name: &str) -> bool {
-        self.backfills.values().any(|backfill| *backfill.name == *name && !matches!(backfill.stage, Stage::Fetching))
+    pub(super) fn is_waiting(&self, name: &str) -> bool {
+        self.running.values().any(|backfill| *backfill.name == *name && !matches!(backfill.stage, Stage::Fetching))
     }
 
     /// The key of the replay that fetches a subscription's history, while it runs.
-    pub(crate) fn backfill_key(&self, name: &str) -> Option<Key> {
-        self.backfills.iter().find(|(_, it)| *it.name == *name).map(|(namespace, it)| (*namespace, it.name.clone()))
+    pub(super) fn key_of(&self, name: &str) -> Option<Key> {
+        self.running.values().find(|it| *it.name == *name).map(Backfill::key)
     }
 
     /// Schedules the backfills that a restart has interrupted.
-    pub(crate) fn schedule_backfills(&mut self, journal: &Journal, cx: &mut Context) {
+    pub(super) fn schedule_interrupted(&mut self, schedule: &mut Schedule, journal: &Journal, cx: &mut Context) {
         let backfilling = journal.ledger().subscriptions.iter().filter(|(_, it)| it.details.backfill.is_some());
         for name in backfilling.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.schedule(cx.now + RESUME_DELAY, &name, ScheduledTask::Backfill, cx);
-            self.interrupted_backfills.push(name);
+            schedule.add_for(cx.now + RESUME_DELAY, &name, NamedTask::Backfill, cx);
+            self.interrupted.push(name);
         }
     }
 
     /// Starts the replay that a subscription's ledger asks for, if it asks for one and none runs. With
     /// `is_harmless`, it replaces no unacknowledged events, so those that a source has deleted already are no loss.
-    pub(super) fn resume_backfill(&mut self, name: &Arc<str>, is_harmless: bool, lower: &mut Lower, net: &mut Network) {
-        self.interrupted_backfills.retain(|it| it != name);
-        let sources = lower.readers.offsets().filter(|((_, stream), _)| *stream == Stream::Durable);
-        let positions = sources.map(|((source, _), at)| (source, at)).collect();
+    pub(super) fn resume(
+        &mut self,
+        name: &Arc<str>,
+        is_harmless: bool,
+        schedule: &mut Schedule,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) {
+        self.interrupted.retain(|it| it != name);
+        let positions = lower.durable_offsets().collect();
         let requested = is_harmless.then_some(Requested { at: net.cx.now, positions, losses: BTreeSet::new() });
         let Some(subscription) = lower.journal.ledger().subscriptions.get(name) else { return };
         let Some(reach) = &subscription.details.backfill else { return };
-        if self.backfills.values().any(|backfill| backfill.name == *name) {
+        if self.running.values().any(|backfill| backfill.name == *name) {
             return;
         }
         let since = reach.length(lower.journal.lifetime(&net.cx));
@@ -190,8 +232,8 @@ impl Durables {
         // The subscription reads this broker's own events straight from the log.
         after.extend(lower.journal.ledger().publishes.then(|| net.cx.own_id(lower.journal.last_stored())));
         let filter = Filter::clone(&subscription.filter);
-        let number = self.started_backfills;
-        self.started_backfills += 1;
+        let number = self.started;
+        self.started += 1;
         let backfill = Backfill {
             number,
             name: name.clone(),
@@ -201,8 +243,8 @@ impl Durables {
             stage: Stage::Fetching,
             next_store: net.cx.now,
         };
-        self.backfills.insert(namespace_of(number), backfill);
-        self.schedule_review(&mut net.cx);
+        self.running.insert(namespace_of(number), backfill);
+        schedule_review(schedule, &mut net.cx);
         let request = ReplayRequest {
             receiver: Receiver::Internal(Subsystem::Backfill(number)),
             name: name.clone(),
@@ -212,8 +254,8 @@ impl Durables {
         lower.replays.on_replay(request, RequestId(0), base!(lower), net);
     }
 
-    pub(super) fn stop_backfill(&mut self, name: &Arc<str>, lower: &mut Lower, net: &mut Network) {
-        let stopped = self.backfills.extract_if(.., |_, backfill| backfill.name == *name).next();
+    pub(super) fn stop(&mut self, name: &Arc<str>, lower: &mut Lower, net: &mut Network) {
+        let stopped = self.running.extract_if(.., |_, backfill| backfill.name == *name).next();
         if let Some((namespace, Backfill { number, .. })) = stopped {
             net.interest.drop_waits_of_subsystem(Subsystem::Backfill(number), &mut net.cx);
             lower.replays.end_replay(&(namespace, name.clone()), base!(lower), net);
@@ -222,8 +264,14 @@ impl Durables {
     }
 
     /// Takes the results of the backfills' replays. Returns whether there were any, or a backfill has advanced.
-    pub(crate) fn run_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
-        if !self.has_backfills() {
+    pub(super) fn run(
+        &mut self,
+        consumers: &Consumers,
+        stores: &mut Stores,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> bool {
+        if self.is_empty() {
             return false;
         }
         let results = std::mem::take(&mut net.cx.queues.backfills);
@@ -235,17 +283,25 @@ impl Durables {
         }
         let has_results = !results.is_empty();
         for (number, received) in results {
-            self.on_backfill_result(number, received, lower, &mut net.cx);
+            self.on_result(number, received, consumers, stores, lower, &mut net.cx);
         }
-        let has_changes = self.advance_backfills(lower, net);
+        let has_changes = self.advance_all(consumers, stores, lower, net);
         if has_results {
-            self.acknowledge_backfills(lower, net);
+            self.acknowledge(lower, net);
         }
         has_results || has_changes
     }
 
-    fn on_backfill_result(&mut self, number: u64, received: Received, lower: &mut Lower, cx: &mut Context) {
-        let Some(backfill) = self.backfills.get_mut(&namespace_of(number)) else { return };
+    fn on_result(
+        &mut self,
+        number: u64,
+        received: Received,
+        consumers: &Consumers,
+        stores: &mut Stores,
+        lower: &mut Lower,
+        cx: &mut Context,
+    ) {
+        let Some(backfill) = self.running.get_mut(&namespace_of(number)) else { return };
         let name = backfill.name.clone();
         match received {
             Received::Event { at, id, event, is_durable, age } => {
@@ -254,7 +310,8 @@ impl Durables {
                 if is_remote && let Ok(event) = Event::from_bytes(event, &cx.config.limits) {
                     self.note_restored_run(&name, id, lower);
                     let record = LogRecord::Backfilled { name: name.clone(), id, age };
-                    self.append_for(vec![name], &record, (id, age), &event, lower.journal, cx);
+                    self.note_stored(id.origin, id.into());
+                    stores.append_for(vec![name], &record, Incoming { id, age, event: &event }, lower.journal, cx);
                 }
             }
             // Each new relay repeats the report.
@@ -266,11 +323,11 @@ impl Durables {
                 let details = lower.journal.ledger().subscriptions.get(&name).map(|it| &it.details);
                 let is_from_start = details.and_then(|it| it.backfill.as_ref()).is_some_and(|it| it.since.is_none());
                 // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
-                let is_before_start = is_from_start && gap.after.incarnation == 0 && is_old && !is_loss;
+                let is_before_start = is_from_start && start_of_gap(gap).is_none() && is_old && !is_loss;
                 // The subscription reads this broker's own log directly, and finds its gaps there.
                 let is_own = gap.until.origin == cx.identity.id && !gap.is_unreachable();
                 if !is_own && !is_before_start {
-                    self.record_gap(&name, gap, lower.journal, cx);
+                    consumers.record_gap(&name, gap, lower.journal, cx);
                 }
             }
             Received::CaughtUp => backfill.stage = Stage::CaughtUp,
@@ -279,15 +336,42 @@ impl Durables {
     }
 
     /// Lets the replays continue, if the disk keeps up.
-    pub(crate) fn acknowledge_backfills(&mut self, lower: &mut Lower, net: &mut Network) {
-        if !self.has_backfills() || lower.journal.is_disk_behind(&net.cx) {
+    pub(super) fn acknowledge(&mut self, lower: &mut Lower, net: &mut Network) {
+        if self.is_empty() || lower.journal.is_disk_behind(&net.cx) {
             return;
         }
-        let due = |(namespace, it): (&Namespace, &mut Backfill)| {
-            Some(((*namespace, it.name.clone()), it.unacknowledged.take()?))
-        };
-        for (key, upto) in self.backfills.iter_mut().filter_map(due).collect::<Vec<_>>() {
+        let due = |it: &mut Backfill| Some((it.key(), it.unacknowledged.take()?));
+        for (key, upto) in self.running.values_mut().filter_map(due).collect::<Vec<_>>() {
             lower.replays.acknowledge_replay(&key, upto, base!(lower), net);
+        }
+    }
+}
+
+/// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
+/// no longer hide the events below them, unless they are in the run of the source's `prompt`. An open backfill also
+/// keeps its place in a lost run that the archive has, or it would get those events again.
+pub(super) fn note_rewind(
+    source: BrokerId,
+    [from, to]: [Position; 2],
+    prompt: Position,
+    journal: &mut Journal,
+    cx: &mut Context,
+) {
+    if to < from {
+        let head = journal.archive().head(source);
+        let is_archived =
+            |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
+        // The start of an incarnation does not show the base of its numbers.
+        let is_start = prompt.number == 0 && prompt.incarnation < from.incarnation;
+        let is_current =
+            |last: Position| is_same_run(last, prompt) || is_start && last.incarnation == prompt.incarnation;
+        let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {
+            let stays = |last: &&Position| is_current(**last) || it.details.backfill.is_some() && is_archived(**last);
+            let last = it.details.backfilled.get(&source).filter(stays)?;
+            Some(LogRecord::Backfilled { name: name.clone(), id: event_id(source, *last), age: Duration::ZERO })
+        });
+        for record in [LogRecord::Rewound { source, from, to }].into_iter().chain(current).collect::<Vec<_>>() {
+            journal.append(&record, None, OnCommit::Nothing, cx);
         }
     }
 }

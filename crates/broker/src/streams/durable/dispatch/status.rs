@@ -1,29 +1,27 @@
 //! The status of durable subscriptions, and the problems of the storage.
 
 use super::Durables;
-use super::producers::producer_problem;
-use super::retention::UNSENT_EVICTION;
-use super::state::crowding_problem;
-use super::subscriptions::check_readable;
 use crate::common::Expense;
 use crate::context::Context;
 use crate::interest::Network;
+use crate::streams::durable::producers::producer_problem;
+use crate::streams::durable::requests::{MAX_STATUS_FILTER, check_readable};
+use crate::streams::durable::tables::crowding_problem;
 use crate::streams::journal::{Journal, Subscription};
-use crate::{DurableInfo, DurablePage, DurableStatus, DurableSubscriptionStatus, Problem, StatusExt};
+use crate::{DurableInfo, DurablePage, DurableStatus, DurableSubscriptionStatus, Problem, StatusExt, StoredMemory};
 use enroute_filter::Filter;
 use std::cmp::Reverse;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The most subscriptions in a status or a page.
 const MAX_LISTED: usize = 1_000;
 /// A page ends when its filters have this many bytes.
 const MAX_PAGE_BYTES: usize = 1 << 20;
-/// The most characters of a filter in the extension of the status.
-pub(super) const MAX_STATUS_FILTER: usize = 500;
-/// An eviction makes the broker degraded for this long.
-const EVICTION_ALERT_TIME: Duration = Duration::from_secs(3_600);
+/// The estimated memory of one item with its indexes, besides its encoded bytes.
+const SESSION_OVERHEAD: usize = 1_100;
+const FILTER_OVERHEAD: usize = 600;
+const QUEUED_OVERHEAD: usize = 64;
 
 /// " and 3 more", or nothing.
 fn and_more(count: usize) -> String {
@@ -33,7 +31,7 @@ fn and_more(count: usize) -> String {
 impl Durables {
     pub(crate) fn durable_status(&self, journal: &Journal, cx: &Context) -> DurableStatus {
         let subscriptions = journal.ledger().subscriptions.iter().take(MAX_LISTED).map(|(name, it)| {
-            let counts = self.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
+            let counts = self.consumers.counts(name, cx.now);
             DurableSubscriptionStatus {
                 name: name.to_string(),
                 filter: format!("{:#}", it.filter),
@@ -58,12 +56,11 @@ impl Durables {
     }
 
     fn oldest_seconds(&self, name: &str, subscription: &Subscription, cx: &Context) -> Option<u64> {
-        let open = self.consumers.get(name).and_then(|consumer| consumer.oldest());
-        open.or(subscription.oldest).map(|oldest| cx.uptime().since(oldest).as_secs())
+        self.consumers.oldest(name).or(subscription.oldest).map(|oldest| cx.uptime().since(oldest).as_secs())
     }
 
     pub(super) fn durable_info(&self, name: &str, subscription: &Subscription, cx: &Context) -> DurableInfo {
-        let counts = self.consumers.get(name).map(|consumer| consumer.counts(cx.now)).unwrap_or_default();
+        let counts = self.consumers.counts(name, cx.now);
         let (details, settings) = (&subscription.details, &subscription.details.settings);
         let mut info = DurableInfo::default();
         info.name = name.to_owned();
@@ -83,9 +80,9 @@ impl Durables {
         info.dead_letters = details.dead_letters;
         info.evicted = details.evicted;
         info.gaps = details.gaps;
-        info.delayed_sources = self.delayed_sources(name, cx).len() as u64;
+        info.delayed_sources = self.subscriptions.delayed_sources(name, cx).len() as u64;
         info.stalled_seconds = counts.stalled.map(|stalled| stalled.as_secs());
-        info.is_backfilling = details.backfill.is_some() && !self.is_backfill_waiting(name);
+        info.is_backfilling = details.backfill.is_some() && !self.backfills.is_waiting(name);
         info
     }
 
@@ -117,7 +114,7 @@ impl Durables {
 
     /// The most expensive filter of the subscriptions, of the sets and of the sessions.
     pub(crate) fn expenses(&self) -> impl Iterator<Item = Expense<'_>> {
-        let subscription = self.subscriptions.most_expensive(|name| format!("durable subscription '{name}'"));
+        let subscription = self.subscriptions.most_expensive();
         [subscription, self.sets.most_expensive(), self.sessions.most_expensive()].into_iter().flatten()
     }
 
@@ -136,7 +133,7 @@ impl Durables {
             info.filter.truncate(info.filter.floor_char_boundary(MAX_STATUS_FILTER));
             status.durable.push(info);
         }
-        status.problems.extend(self.retention_problems(&net.cx));
+        status.problems.extend(self.retention.problems(&net.cx));
         status.problems.extend(crowding_problem(journal, &net.cx));
         status.problems.extend(producer_problem(journal.ledger()));
         status.problems.extend(self.stall_problem(&net.cx));
@@ -144,34 +141,8 @@ impl Durables {
         self.sessions.add_session_status(status, journal, &net.cx);
     }
 
-    fn retention_problems(&self, cx: &Context) -> impl Iterator<Item = Problem> {
-        let retention = &self.retention;
-        let recent = retention.last_eviction.as_ref().filter(|(at, _)| cx.now < *at + EVICTION_ALERT_TIME);
-        let evicted = recent.map(|(_, name)| {
-            Problem::new(
-                "events_evicted",
-                format!("retention deleted unacknowledged events or dead letters, most recently of the durable subscription '{name}'"),
-                "run or add consumers, raise retention_size or retention_age, or set retention_policy = \"refuse\"",
-            )
-        });
-        let full = retention.is_full.then(|| {
-            Problem::new(
-                "log_full",
-                format!("the log is full and refuses durable events: {}", retention.describe_blocker()),
-                "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
-            )
-        });
-        let unsent = retention.last_unsent_eviction.filter(|at| cx.now < *at + EVICTION_ALERT_TIME).map(|_| {
-            let remedy =
-                "restore the uplink, raise retention_size or retention_age, or set retention_policy = \"refuse\"";
-            Problem::new("events_evicted", UNSENT_EVICTION, remedy)
-        });
-        evicted.into_iter().chain(unsent).chain(full)
-    }
-
     fn stall_problem(&self, cx: &Context) -> Option<Problem> {
-        let consumers = self.consumers.iter();
-        let stalled: Vec<_> = consumers.filter_map(|(name, it)| Some((it.counts(cx.now).stalled?, name))).collect();
+        let stalled: Vec<_> = self.consumers.stalled(cx.now).collect();
         let (time, name) = stalled.iter().max()?;
         let (seconds, more) = (time.as_secs(), and_more(stalled.len()));
         Some(Problem::new(
@@ -184,7 +155,7 @@ impl Durables {
     }
 
     fn home_problem(&self, journal: &Journal, net: &Network) -> Option<Problem> {
-        let rivals = self.second_homes(journal, net);
+        let rivals = self.lookups.homes.second_homes(journal, net);
         let (name, other) = rivals.first()?;
         Some(Problem::new(
             "two_homes",
@@ -194,5 +165,20 @@ impl Durables {
             ),
             "drain one of the two, then delete it at its broker with `enroute durable delete NAME --here`",
         ))
+    }
+
+    pub(crate) fn stored_memory(&self, journal: &Journal) -> StoredMemory {
+        let (ledger, retained) = (journal.ledger(), journal.retained());
+        let sessions = self.sessions.bytes()
+            + ledger.sessions.sessions.len() * SESSION_OVERHEAD
+            + self.sessions.filter_count() * FILTER_OVERHEAD
+            + self.sessions.queued() * QUEUED_OVERHEAD;
+        StoredMemory {
+            retained: retained.memory(),
+            sessions: sessions + self.sessions.only_copies(journal),
+            filter_sets: ledger.set_bytes + self.sets.clauses() * FILTER_OVERHEAD,
+            tables: ledger.states.bytes(),
+            passing: self.sessions.passing_memory(),
+        }
     }
 }

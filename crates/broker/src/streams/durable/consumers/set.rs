@@ -158,14 +158,14 @@ impl Member {
 
 /// The consumers' part of a subscription's status.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
-    pub(super) consumers: u64,
-    pub(super) in_flight: u64,
-    pub(super) retrying: u64,
-    pub(super) per_minute: u64,
-    pub(super) given_up: u64,
+pub(crate) struct Counts {
+    pub(crate) consumers: u64,
+    pub(crate) in_flight: u64,
+    pub(crate) retrying: u64,
+    pub(crate) per_minute: u64,
+    pub(crate) given_up: u64,
     /// The longest time for which a stalled member has finished nothing.
-    pub(super) stalled: Option<Duration>,
+    pub(crate) stalled: Option<Duration>,
 }
 
 impl ConsumerSet {

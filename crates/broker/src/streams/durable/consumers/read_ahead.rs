@@ -7,7 +7,7 @@
 //!    Some reads go to the consumer that has waited longest instead, so that none starves.
 
 use crate::Position;
-use crate::common::{FilterIndex, PeerFilter};
+use crate::common::PeerFilter;
 use crate::streams::journal::{Entry, LogRecord, MAX_TESTED_FILTERS, READ_BYTES, size_of_names};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, VecDeque};
@@ -169,12 +169,12 @@ impl ReadAhead {
     }
 
     /// Distributes the first entries of a read, which ends when none are left. Returns the subscriptions whose wait is
-    /// over. `index` has the filters of all subscriptions.
+    /// over. `matching` returns all subscriptions that match an event.
     pub(super) fn distribute(
         &mut self,
         read: u64,
         entries: &mut VecDeque<Entry>,
-        index: &mut FilterIndex<Arc<str>>,
+        mut matching: impl FnMut(&Event) -> Vec<Arc<str>>,
     ) -> Vec<Arc<str>> {
         let (names, mut queues): (Vec<_>, Vec<_>) = self.in_read(read).unzip();
         let (mut end, mut additions, mut places) = (None, 0, Vec::new());
@@ -185,7 +185,7 @@ impl ReadAhead {
             match &entry.event {
                 _ if let Some(message) = entry.record.as_queued() => places.extend(names.binary_search(&&message.set)),
                 Some(event) if queues.len() > MAX_TESTED_FILTERS => {
-                    places.extend(index.matches(event).iter().filter_map(|name| names.binary_search(&name).ok()));
+                    places.extend(matching(event).iter().filter_map(|name| names.binary_search(&name).ok()));
                 }
                 Some(event) => {
                     places.extend((0..queues.len()).filter(|it| queues[*it].filter.requested.matches(event)))
@@ -238,7 +238,7 @@ mod tests {
         let entry = Entry { at: at(0), stored: Time(0), record: LogRecord::Published { publisher: None }, event };
         let entries = &mut (1..=length).map(|n| Entry { at: at(after + n), ..entry.clone() }).collect();
         ahead.begin_read(1, at(after));
-        ahead.distribute(1, entries, &mut FilterIndex::default());
+        ahead.distribute(1, entries, |_| Vec::new());
         after
     }
 

@@ -1,4 +1,4 @@
-//! Hands a subscription over from its [backfill](super::backfill) to the streams, or to the feed of a leaf.
+//! Hands a subscription over from its [backfill](super) to the streams, or to the feed of a leaf.
 //!
 //! The streams keep moving while a backfill runs, and the subscription gets none of their durable events.
 //!
@@ -8,14 +8,15 @@
 //! 3. The backfill ends when its replay has reached all owed positions. An unreachable source keeps it open.
 //! 4. A source that is retired before that is a gap.
 
-use super::backfill::Stage;
-use super::redelivery::ScheduledTask;
-use super::{Durables, Lower};
+use super::{Backfill, Backfills, Stage};
 use crate::capabilities::Capability;
 use crate::context::{Context, Waiter};
 use crate::envelope::{Stream, is_bookmark};
 use crate::interest::Network;
-use crate::streams::gaps::Audience;
+use crate::streams::durable::consumers::Consumers;
+use crate::streams::durable::lower::Lower;
+use crate::streams::durable::schedule::{Schedule, Task};
+use crate::streams::durable::stores::Stores;
 use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, RETIREMENT_TIME, is_table};
 use crate::streams::replay::{Key, Reach, Relay, RelayState};
 use crate::streams::shared::{core_of, event_id};
@@ -58,10 +59,16 @@ fn reach(key: &Key, source: BrokerId, Owed { upto, since }: Owed, lower: &Lower,
     }
 }
 
-impl Durables {
+/// Schedules the next review. Reviews fall on multiples of their interval, so that all backfills share one task.
+pub(super) fn schedule_review(schedule: &mut Schedule, cx: &mut Context) {
+    let time = Time((cx.now.0 + 1).next_multiple_of(REVIEW_INTERVAL.as_micros() as u64));
+    schedule.add(time, Task::ReviewBackfills, cx);
+}
+
+impl Backfills {
     /// Records that a stream has passed an event which these subscriptions match, but have not been given.
-    pub(super) fn owe_to_backfills(&mut self, id: EventId, names: &[Arc<str>], now: Time) {
-        for backfill in self.backfills.values_mut().filter(|_| !names.is_empty()) {
+    pub(crate) fn owe(&mut self, id: EventId, names: &[Arc<str>], now: Time) {
+        for backfill in self.running.values_mut().filter(|_| !names.is_empty()) {
             if let Stage::HandingOver(debts) = &mut backfill.stage
                 && names.contains(&backfill.name)
             {
@@ -70,22 +77,10 @@ impl Durables {
         }
     }
 
-    /// Whether a subscription's history includes a durable event of this age.
-    pub(super) fn is_in_history(&self, name: &str, age: Duration, journal: &Journal, cx: &Context) -> bool {
-        self.histories.get(name).is_some_and(|history| age <= history.length(journal.lifetime(cx)))
-    }
-
-    /// The audience of a gap from before this run: the subscriptions with a history. Those from the start ask only for the
-    /// events that are retained, so a source's retention is no gap for them.
-    pub(crate) fn audience_of_history<'a>(&self, is_retention: bool, journal: &'a mut Journal) -> Audience<'a> {
-        let concerned = self.histories.iter().filter(|(_, it)| it.since.is_some() || !is_retention);
-        self.audience_named(concerned.map(|(name, _)| name.clone()).collect(), journal)
-    }
-
     /// Whether a backfill has yet to bring events that are available now.
-    pub(super) fn is_backfill_behind(&self, name: &str, lower: &Lower, net: &Network) -> bool {
-        self.backfills.iter().filter(|(_, it)| *it.name == *name).any(|(namespace, backfill)| {
-            let key = (*namespace, backfill.name.clone());
+    pub(crate) fn is_behind(&self, name: &str, lower: &Lower, net: &Network) -> bool {
+        self.running.values().filter(|it| *it.name == *name).any(|backfill| {
+            let key = backfill.key();
             let is_relay_behind = lower.replays.relay_of(&key).is_some_and(Relay::is_behind);
             let is_behind =
                 |(source, owed): (&BrokerId, &Owed)| reach(&key, *source, *owed, lower, net) == Reach::Behind;
@@ -94,48 +89,65 @@ impl Durables {
     }
 
     /// Moves each backfill to its next stage if it is ready. Returns whether any was.
-    pub(super) fn advance_backfills(&mut self, lower: &mut Lower, net: &mut Network) -> bool {
+    pub(super) fn advance_all(
+        &mut self,
+        consumers: &Consumers,
+        stores: &mut Stores,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> bool {
         let mut has_changes = false;
-        for key in self.backfills.iter().map(|(namespace, it)| (*namespace, it.name.clone())).collect::<Vec<_>>() {
-            has_changes |= self.advance_backfill(&key, lower, net);
+        for key in self.running.values().map(Backfill::key).collect::<Vec<_>>() {
+            has_changes |= self.advance(&key, consumers, stores, lower, net);
         }
         has_changes
     }
 
-    fn advance_backfill(&mut self, key: &Key, lower: &mut Lower, net: &mut Network) -> bool {
-        let Some(backfill) = self.backfills.get_mut(&key.0) else { return false };
+    fn advance(
+        &mut self,
+        key @ (namespace, name): &Key,
+        consumers: &Consumers,
+        stores: &mut Stores,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> bool {
+        let Some(backfill) = self.running.get_mut(namespace) else { return false };
         match (&mut backfill.stage, lower.replays.relay_of(key).map(Relay::state)) {
             (Stage::Fetching, _) => return false,
             // Only the feed can bring any events, and the sources have been reported as unreachable.
             (_, Some(RelayState::Unsupported))
                 if lower.leaf_streams.has_feed_begun() && !net.supports(core_of(net), Capability::ReplayRelay) =>
             {
-                self.end_backfill(key, lower, net)
+                self.end(name, lower, net)
             }
-            (Stage::CaughtUp, None) => self.begin_handover(key, lower, net),
+            (Stage::CaughtUp, None) => self.begin_handover(key, stores, lower, net),
             // A feed without positions would bring the history a second time.
             (Stage::CaughtUp, Some(RelayState::CaughtUp)) if !lower.leaf_streams.is_feed_behind(lower.pacer, net) => {
-                self.begin_handover(key, lower, net)
+                self.begin_handover(key, stores, lower, net)
             }
             (Stage::CaughtUp, _) => return false,
             // One open debt is enough to keep waiting, so an input costs the same however many there are.
             (Stage::HandingOver(debts), _) => match debts.first_key_value() {
-                Some((&source, &owed)) => return self.settle(key, source, owed, lower, net),
-                None if is_delayed_table(&key.1, net) => return false,
-                None => self.end_backfill(key, lower, net),
+                Some((&source, &owed)) => return self.settle(key, source, owed, consumers, lower, net),
+                None if is_delayed_table(name, net) => return false,
+                None => self.end(name, lower, net),
             },
         }
         true
     }
 
-    fn begin_handover(&mut self, key: &Key, lower: &mut Lower, net: &mut Network) {
-        let Some((backfill, range)) = self.backfills.get_mut(&key.0).zip(range_of(&key.1, lower.journal)) else {
+    fn begin_handover(
+        &mut self,
+        key @ (namespace, name): &Key,
+        stores: &mut Stores,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) {
+        let Some((backfill, range)) = self.running.get_mut(namespace).zip(range_of(name, lower.journal)) else {
             return;
         };
-        let passed = lower.readers.offsets().filter(|((source, stream), at)| {
-            *stream == Stream::Durable && *source != net.cx.identity.id && *at != Position::default()
-        });
-        let debts: Debts = passed.map(|((source, _), upto)| (source, Owed { upto, since: net.cx.now })).collect();
+        let passed = lower.durable_positions().filter(|(source, _)| *source != net.cx.identity.id);
+        let debts: Debts = passed.map(|(source, upto)| (source, Owed { upto, since: net.cx.now })).collect();
         let is_open = |(source, owed): &(&BrokerId, &Owed)| reach(key, **source, **owed, lower, net) != Reach::Reached;
         let open: Debts = debts.iter().filter(is_open).map(|(source, owed)| (*source, *owed)).collect();
         if !open.is_empty() {
@@ -144,16 +156,24 @@ impl Durables {
         }
         backfill.stage = Stage::HandingOver(open);
         lower.journal.note_history(range.since);
-        self.histories.insert(key.1.clone(), range);
+        stores.subscriptions.begin_history(name, range);
         if net.interest.uplink.is_some() {
-            self.restart_feed(lower, net);
+            stores.subscriptions.restart_feed(stores.sets, lower, net);
         }
     }
 
     /// Removes a debt that is paid or lost, and returns whether it has.
-    fn settle(&mut self, key: &Key, source: BrokerId, owed: Owed, lower: &mut Lower, net: &mut Network) -> bool {
+    fn settle(
+        &mut self,
+        key @ (namespace, name): &Key,
+        source: BrokerId,
+        owed: Owed,
+        consumers: &Consumers,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> bool {
         let reach = reach(key, source, owed, lower, net);
-        let Some(backfill) = self.backfills.get_mut(&key.0) else { return false };
+        let Some(backfill) = self.running.get_mut(namespace) else { return false };
         let (Stage::HandingOver(debts), Reach::Reached | Reach::Retired(_)) = (&mut backfill.stage, reach) else {
             return false;
         };
@@ -161,46 +181,41 @@ impl Durables {
         // A subscription expects nothing of a source that was retired before it asked, or had left before its start.
         if let Reach::Retired(at) = reach
             && (backfill.unreachable.contains(&source)
-                || has_pending_gap(&key.1, source, lower.journal)
-                || is_retired_since_request(&key.1, source, lower.journal, &net.cx))
-            && !has_left_before_start(&key.1, source, lower.journal, &net.cx)
+                || has_pending_gap(name, source, lower.journal)
+                || is_retired_since_request(name, source, lower.journal, &net.cx))
+            && !has_left_before_start(name, source, lower.journal, &net.cx)
         {
             let gap = Gap { after: event_id(source, at), until: event_id(source, owed.upto) };
-            self.record_gap(&key.1, gap, lower.journal, &mut net.cx);
+            consumers.record_gap(name, gap, lower.journal, &mut net.cx);
         }
         true
     }
 
-    fn end_backfill(&mut self, (_, name): &Key, lower: &mut Lower, net: &mut Network) {
-        self.stop_backfill(name, lower, net);
+    fn end(&mut self, name: &Arc<str>, lower: &mut Lower, net: &mut Network) {
+        self.stop(name, lower, net);
         lower.journal.append(&LogRecord::BackfillEnded { name: name.clone() }, None, OnCommit::Nothing, &mut net.cx);
     }
 
-    /// Schedules the next review. Reviews fall on multiples of their interval, so that all backfills share one task.
-    pub(super) fn schedule_review(&mut self, cx: &mut Context) {
-        let time = Time((cx.now.0 + 1).next_multiple_of(REVIEW_INTERVAL.as_micros() as u64));
-        self.schedule(time, &"".into(), ScheduledTask::ReviewBackfills, cx);
-    }
-
     /// Settles the debts behind the first open one, and repeats the relays that a core broker had no room for.
-    pub(crate) fn review_backfills(&mut self, lower: &mut Lower, net: &mut Network) {
+    pub(crate) fn review(&mut self, consumers: &Consumers, stores: &mut Stores, lower: &mut Lower, net: &mut Network) {
         // A position counts only when the events before it are in the log.
-        while self.run_backfills(lower, net) {}
-        let open = self.backfills.iter().map(|(namespace, it)| ((*namespace, it.name.clone()), it.stage.clone()));
+        while self.run(consumers, stores, lower, net) {}
+        let open = self.running.values().map(|it| (it.key(), it.stage.clone()));
         for (key, stage) in open.collect::<Vec<_>>() {
+            let (namespace, _) = &key;
             if lower.replays.relay_of(&key).is_some_and(|relay| relay.state() == RelayState::Refused) {
                 lower.replays.ask_relay_about(&key, [], net);
             }
             if let Stage::HandingOver(debts) = stage {
                 for (source, owed) in debts {
-                    self.settle(&key, source, owed, lower, net);
+                    self.settle(&key, source, owed, consumers, lower, net);
                 }
-                if let Some(backfill) = self.backfills.get_mut(&key.0).filter(|it| it.next_store <= net.cx.now) {
+                if let Some(backfill) = self.running.get_mut(namespace).filter(|it| it.next_store <= net.cx.now) {
                     backfill.next_store = net.cx.now + STORE_INTERVAL;
                     store_positions(&key, lower, &mut net.cx);
                 }
             }
-            self.schedule_review(&mut net.cx);
+            schedule_review(stores.schedule, &mut net.cx);
         }
     }
 }
@@ -232,13 +247,13 @@ fn has_left_before_start(name: &str, source: BrokerId, journal: &Journal, cx: &C
 }
 
 /// Stores how far a backfill has read. A restart would otherwise return to its last matches, which retention may pass.
-fn store_positions(key: &Key, lower: &mut Lower, cx: &mut Context) {
+fn store_positions(key @ (_, name): &Key, lower: &mut Lower, cx: &mut Context) {
     let mut positions = lower.replays.replay_positions(key, lower.readers, lower.journal, cx);
     positions.extend(lower.replays.relay_of(key).into_iter().flat_map(Relay::positions));
     for (source, at) in positions {
-        let stored = lower.journal.ledger().subscriptions.get(&key.1).and_then(|it| it.details.backfilled.get(&source));
+        let stored = lower.journal.ledger().subscriptions.get(name).and_then(|it| it.details.backfilled.get(&source));
         if source != cx.identity.id && stored < Some(&at) {
-            let record = LogRecord::Backfilled { name: key.1.clone(), id: event_id(source, at), age: Duration::ZERO };
+            let record = LogRecord::Backfilled { name: name.clone(), id: event_id(source, at), age: Duration::ZERO };
             lower.journal.append(&record, None, OnCommit::Nothing, cx);
         }
     }

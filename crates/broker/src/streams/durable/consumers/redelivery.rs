@@ -1,0 +1,121 @@
+//! Redelivery and dead letters of shared durable subscriptions.
+//!
+//! An event is redelivered immediately if its consumer disconnects or times out, and after a backoff if it is rejected,
+//! so that whatever the work depends on can recover. When a consumer disconnects, only its oldest event counts as
+//! failed. After the subscription's `max_attempts` failures, the event is published again as a **dead letter**.
+
+use super::Consumers;
+use crate::context::Context;
+use crate::envelope::max_event_bytes;
+use crate::envelope::reserved::attribute::{EVENT, FAILED, ORIGINAL_PREFIX, REASON};
+use crate::interest::Network;
+use crate::streams::durable::requests::Caller;
+use crate::streams::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule};
+use crate::streams::durable::stores::{Incoming, Stores};
+use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::{ClientId, EventId, Position, Refusal, Reply, Time};
+use enroute_filter::{Event, Limits};
+use std::sync::Arc;
+use std::time::Duration;
+
+const MAX_REASON_BYTES: usize = 256;
+
+impl Consumers {
+    /// Handles a consumer's negative acknowledgement.
+    pub(crate) fn on_nack(
+        &mut self,
+        &Caller { client, request, ref name }: &Caller,
+        at: Position,
+        reason: &str,
+        stores: &mut Stores,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let consumer = self.by_name.get_mut(name).filter(|it| it.is_shared && it.has(client));
+        let Some((consumer, subscription)) = consumer.zip(journal.ledger().subscriptions.get(name)) else {
+            return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
+        };
+        let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
+        match consumer.refuse(client, at, reason, &subscription.details.settings, net.cx.now) {
+            Some(Duration::ZERO) => consumer.end_backoff(at),
+            Some(backoff) => stores.schedule.add_for(net.cx.now + backoff, name, NamedTask::Retry(at), &mut net.cx),
+            None => {}
+        }
+        net.cx.reply(client, request, Reply::Stored);
+        self.dispatch(name, stores, journal, net);
+    }
+
+    /// Applies a consumer's ack timeout, if it has one, and schedules the next check.
+    pub(crate) fn check_ack_timeout(
+        &mut self,
+        client: ClientId,
+        name: &Arc<str>,
+        schedule: &mut Schedule,
+        cx: &mut Context,
+    ) {
+        let consumer = self.by_name.get_mut(name);
+        if let Some(next) = consumer.and_then(|consumer| consumer.check_ack_timeout(client, cx.now)) {
+            schedule.add_for(next, name, NamedTask::AckTimeout(client), cx);
+        }
+    }
+
+    /// Publishes a dead letter for an event, and keeps the original for redelivery. A dead letter that fails in turn is
+    /// only kept.
+    pub(super) fn dead_letter(
+        &mut self,
+        name: &Arc<str>,
+        at: Position,
+        Incoming { id, age, event }: Incoming,
+        stores: &mut Stores,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        let has_room = journal.check_storage(2 * event.as_bytes().len(), &net.cx).is_ok();
+        let Some(consumer) = self.by_name.get_mut(name) else { return };
+        if !has_room {
+            consumer.postpone(at);
+            return stores.schedule.add_for(net.cx.now + DISK_RETRY_DELAY, name, NamedTask::Retry(at), &mut net.cx);
+        }
+        let Some(open) = consumer.get(at) else { return };
+        let (matched, reason) = (open.matched.clone(), open.reason.clone().unwrap_or_default());
+        consumer.given_up += 1;
+        net.cx.counters.given_up += 1;
+        if event.get(FAILED).is_none() {
+            let letter = dead_letter_of(name, id, event, &reason, &net.cx.config.limits);
+            // The scope did not include dead letters, so other brokers have not announced their filters for them.
+            if !std::mem::replace(&mut self.has_dead_letters, true) {
+                net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+            }
+            let names = stores.subscriptions.add_to_backlog(&letter, journal, &net.cx);
+            let record = LogRecord::Published { publisher: None };
+            stores.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, net);
+        }
+        let record = LogRecord::dead_lettered(name.clone(), id, age, matched);
+        journal.append(&record, Some(event), OnCommit::Nothing, &mut net.cx);
+        self.end_event(name, at, journal, &mut net.cx);
+    }
+
+    pub(crate) fn end_backoff(&mut self, name: &str, at: Position) {
+        if let Some(set) = self.by_name.get_mut(name) {
+            set.end_backoff(at);
+        }
+    }
+
+    pub(crate) fn hand_over_keys(&mut self, name: &str, now: Time) {
+        if let Some(set) = self.by_name.get_mut(name) {
+            set.hand_over_keys(now);
+        }
+    }
+}
+
+/// The dead letter of an event. If the original is as large as an event may be, the dead letter only names it.
+fn dead_letter_of(name: &str, id: EventId, event: &Event, reason: &str, limits: &Limits) -> Event {
+    let about = || {
+        let about = Event::builder().attribute(FAILED, name).attribute(REASON, reason);
+        about.attribute(EVENT, id.to_string())
+    };
+    let own = event.attributes().map(|(name, value)| (format!("{ORIGINAL_PREFIX}{name}"), value.to_value()));
+    let whole = own.fold(about(), |builder, (name, value)| builder.attribute(name, value)).payload(event.payload());
+    let whole = whole.build_with(limits).ok().filter(|event| event.as_bytes().len() <= max_event_bytes());
+    whole.unwrap_or_else(|| about().build().expect("three short attributes are within all limits"))
+}
