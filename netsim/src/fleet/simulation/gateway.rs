@@ -1,17 +1,24 @@
 //! A broker's MQTT gateway and its one client, as the requests that the core receives from them.
+//!
+//! It shares the commands and messages of a [`World`](crate::World)'s gateways, but not their procedures. Those serve
+//! devices that move, stall and compete for sessions. They report each step to the oracles, and excuse the refusals that
+//! a fault causes. This gateway plays one fixed sequence with the real gateway's names and filters, whose bytes the
+//! simulation counts, and takes any refusal for a violation.
 
 use super::{EPOCH, Stimulus};
 use crate::fleet::{Ledger, Publication, name, subscription};
-use crate::world::mqtt::messages::message;
+use crate::world::mqtt::commands::{acknowledge, in_session, open, subscribe};
+use crate::world::mqtt::messages::{message, retained};
 use enroute_broker::output::Output;
 use enroute_broker::session_delivery::REDELIVERY;
 use enroute_broker::{
-    ClientId, CommandExt, Input, InputExt, Mode, OpenSession, Purpose, Reply, ReplyExt, RequestId, RetainedQuery,
-    SessionChange, SessionCommand, SessionEntry, Time,
+    ClientId, CommandExt, Input, InputExt, Mode, OpenMode, Purpose, Reply, ReplyExt, RequestId, RetainedQuery,
+    SessionChange, SessionCommand, Time,
 };
 use enroute_filter::{Event, Filter, Limits};
 use enroute_wire::session_name::SessionName;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The gateway's own connection, which also publishes, and the one that holds the client's session.
 const SHARED: ClientId = ClientId(1);
@@ -48,11 +55,7 @@ impl Gateway {
     }
 
     pub(super) fn publish(&mut self, Publication { topic, payload, is_retained }: &Publication, now: Time) {
-        let mut content = Event::builder().attribute("mqtt.qos", 1);
-        if *is_retained {
-            let time = (now + EPOCH).0 as i64;
-            content = content.attribute("mqtt.retain", true).attribute("mqtt.at", time);
-        }
+        let content = if *is_retained { retained(wall_clock(now)) } else { Event::builder().attribute("mqtt.qos", 1) };
         let base = message(content, topic).expect("the ledger's topics are valid");
         let fields = crate::read_event(payload).expect("the ledger's payloads are JSON");
         let event = base.merged(&fields, payload.as_bytes()).expect("the ledger's payloads are small");
@@ -76,9 +79,7 @@ impl Gateway {
                 };
                 let topic = event.get("topic").and_then(|topic| topic.as_str()).unwrap_or_default();
                 ledger.delivered(self.broker, topic, &event.payload(), tries & REDELIVERY != 0);
-                let mut change = SessionChange::default();
-                change.ack.push(at.number);
-                self.session(None, SessionCommand::Update(change));
+                self.session(None, acknowledge(vec![at.number]));
                 self.session(None, SessionCommand::Credit(1));
             }
             output => ledger.complain(self.broker, format!("has the unexpected output {output:?}")),
@@ -91,18 +92,14 @@ impl Gateway {
         match step {
             Step::Serve => {
                 self.command(SHARED, None, CommandExt::WatchSessions);
-                let mut options = OpenSession::default();
-                options.change.is_persistent = Some(true);
                 let name = SessionName { user: None, client_id: &name(self.broker), stated_user: None }.encode();
-                let (name, clock_ms) = (name.into(), (now + EPOCH).0 / 1_000);
-                self.session(Some(Step::Connect), SessionCommand::Open { name, options, clock_ms });
+                let open = open(&name, OpenMode::Resume, SessionChange::default(), wall_clock(now));
+                self.session(Some(Step::Connect), open);
             }
             Step::Connect => {
                 ledger.connected(self.broker, is_session_present);
                 if !is_session_present {
-                    let mut change = SessionChange::default();
-                    change.put.push((pattern.as_str().into(), SessionEntry::subscription("", filter(&pattern), true)));
-                    self.session(Some(Step::Subscribe), SessionCommand::Update(change));
+                    self.session(Some(Step::Subscribe), subscribe(&pattern, filter(&pattern)));
                 }
             }
             Step::Subscribe => {
@@ -129,8 +126,12 @@ impl Gateway {
     }
 
     fn session(&mut self, step: Option<Step>, command: SessionCommand) {
-        self.command(HOLDER, step, CommandExt::Session { handle: 1, command: Box::new(command) });
+        self.command(HOLDER, step, in_session(command));
     }
+}
+
+fn wall_clock(now: Time) -> Duration {
+    EPOCH + now.since(Time(0))
 }
 
 /// Translates a topic filter that ends in `/#`.

@@ -1,17 +1,15 @@
 //! Devices: MQTT clients that move between gateways. A device has either a persistent session, which subscribes and
 //! publishes with QoS 2, or a clean one with a will.
 
-use super::Request;
 use super::messages::{LAST_KEY, stored_number, subscribing, topics_of};
 use super::sites::ScopedId;
 use super::wills::with_will;
+use super::{Request, commands};
 use crate::World;
 use crate::oracle::sessions::{Opening, Queued, SessionModel};
 use crate::oracle::wills::Wills;
 use enroute_broker::session_delivery::REDELIVERY;
-use enroute_broker::{
-    ClientId, Delivery, OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionState, Time,
-};
+use enroute_broker::{ClientId, Delivery, OpenMode, SessionChange, SessionCommand, SessionEntry, SessionState, Time};
 use enroute_filter::Event;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -98,12 +96,8 @@ impl World {
 
     pub(super) fn claim_session(&mut self, client: ClientId, purpose: Request, mode: OpenMode, change: SessionChange) {
         let Some(connection) = self.mqtt.connections.get(&client) else { return };
-        let mut options = OpenSession::default();
-        (options.mode, options.change) = (mode, change);
-        options.change.is_persistent = (mode != OpenMode::Maintain).then_some(mode != OpenMode::Clean);
-        let name = self.mqtt.session_name(&connection.device).into();
-        let clock_ms = self.wall_clock(connection.host).as_millis() as u64;
-        self.submit_to_session(client, purpose, SessionCommand::Open { name, options, clock_ms });
+        let (name, clock) = (self.mqtt.session_name(&connection.device), self.wall_clock(connection.host));
+        self.submit_to_session(client, purpose, commands::open(name, mode, change, clock));
     }
 
     /// A refused device waits for its next step, so that a partitioned network can converge.
@@ -130,7 +124,7 @@ impl World {
         let (device, stored) = (self.mqtt.device(&name), topics_of(&state.entries));
         let missing = device.topics.iter().filter(|it| !stored.contains(*it) || !device.session.is_subscribed(it));
         for topic in missing.cloned().collect::<Vec<_>>() {
-            let update = SessionCommand::Update(subscribing([topic.clone()]));
+            let update = subscribing(&topic);
             self.submit_to_session(client, Request::Subscribe(topic), update);
         }
         self.flush_outbox(&name);
@@ -267,8 +261,7 @@ impl World {
 
     fn acknowledge_messages(&mut self, client: ClientId) {
         let Some(connection) = self.mqtt.connections.get_mut(&client) else { return };
-        let mut change = SessionChange::default();
-        change.ack = std::mem::take(&mut connection.unacknowledged);
-        self.submit_to_session(client, Request::Acknowledge(change.ack.clone()), SessionCommand::Update(change));
+        let sequences = std::mem::take(&mut connection.unacknowledged);
+        self.submit_to_session(client, Request::Acknowledge(sequences.clone()), commands::acknowledge(sequences));
     }
 }

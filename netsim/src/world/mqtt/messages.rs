@@ -1,13 +1,13 @@
 //! MQTT messages and subscriptions in the core's terms. A message is a durable event, which the other oracles check too.
 
-use super::Request;
+use super::{Request, commands};
 use crate::oracle::history::{DELETION, number_of};
 use crate::oracle::loss::stores;
 use crate::oracle::retained::Map;
 use crate::{ScenarioError, World};
 use bytes::Bytes;
 use enroute_broker::{
-    CommandExt, EventId, Mode, Position, RetainedPage, RetainedQuery, SessionChange, SessionEntry, Time,
+    CommandExt, EventId, Mode, Position, RetainedPage, RetainedQuery, SessionChange, SessionCommand, Time,
 };
 use enroute_filter::{Event, EventBuilder, Filter, Limits};
 use std::collections::BTreeSet;
@@ -48,14 +48,16 @@ pub(crate) fn message(content: EventBuilder, topic: &str) -> Result<Event, Scena
     event.attribute("topic", topic).build().map_err(|error| ScenarioError::value(error.to_string()))
 }
 
-/// The change that subscribes a session to topics.
-pub(super) fn subscribing(topics: impl IntoIterator<Item = String>) -> SessionChange {
-    let mut change = SessionChange::default();
-    for topic in topics {
-        let filter = Filter::parse(&format!("topic = '{topic}'")).expect("a topic needs no quoting");
-        change.put.push((format!("{TOPIC_PREFIX}{topic}").into(), SessionEntry::subscription("", filter, true)));
-    }
-    change
+/// The attributes of a retained message with QoS 1. `clock` is the gateway's wall clock.
+pub(crate) fn retained(clock: Duration) -> EventBuilder {
+    let content = Event::builder().attribute("mqtt.retain", true).attribute("mqtt.at", clock.as_micros() as i64);
+    content.attribute("mqtt.qos", 1_i64)
+}
+
+/// The command that subscribes a session to a topic.
+pub(super) fn subscribing(topic: &str) -> SessionCommand {
+    let filter = Filter::parse(&format!("topic = '{topic}'")).expect("a topic needs no quoting");
+    commands::subscribe(&format!("{TOPIC_PREFIX}{topic}"), filter)
 }
 
 /// The topics that a session subscribes to.
@@ -127,8 +129,7 @@ impl World {
         let (host, number) = (self.clients[client].host, self.oracle.publications());
         self.mqtt.last_retained_us = self.now.0.max(self.mqtt.last_retained_us + 1);
         let time = self.wall_clock(host) + Time(self.mqtt.last_retained_us).since(self.now);
-        let content = Event::builder().attribute("mqtt.retain", true).attribute("mqtt.at", time.as_micros() as i64);
-        let content = content.attribute("mqtt.qos", 1_i64);
+        let content = retained(time);
         let mut content = if is_deletion { content.attribute(DELETION, number as i64) } else { content };
         if let Some(seconds) = expiry_s {
             content = content.attribute("enroute.ttl", i64::from(seconds));

@@ -3,8 +3,11 @@
 //!
 //! A gateway has one connection to its broker for each job. This module keeps those connections, and passes the
 //! broker's outputs to the [devices], the [wills] and the [check].
+//!
+//! The [fleet simulation](crate::fleet) has a gateway of its own, which shares the [commands] and [messages].
 
 mod check;
+pub(crate) mod commands;
 mod devices;
 pub(crate) mod messages;
 pub(crate) mod sites;
@@ -202,7 +205,7 @@ impl World {
     }
 
     fn submit_to_session(&mut self, client: ClientId, purpose: Request, command: SessionCommand) {
-        self.submit(client, purpose, CommandExt::Session { handle: 1, command: Box::new(command) });
+        self.submit(client, purpose, commands::in_session(command));
     }
 
     pub(crate) fn on_gateway_output(&mut self, output: Output) {
