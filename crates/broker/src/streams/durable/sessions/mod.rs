@@ -7,7 +7,7 @@
 //! The layer above decides who may change a session, and carries the deliveries to the holders.
 
 mod compat;
-mod edits;
+
 mod merge;
 mod overlap;
 mod passing;
@@ -15,12 +15,13 @@ mod queue;
 
 pub(crate) use queue::Body;
 
-use super::state::checkpoint_room;
+use super::memory::checkpoint_room;
 use crate::common::{Expense, FilterIndex};
 use crate::context::Context;
 use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
 use crate::interest::Network;
+use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, Session, SessionRecord, Step, certain_absence, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
@@ -47,8 +48,7 @@ const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 /// The state that is derived from the sessions in the ledger, or that ends with the incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct SessionStore {
-    /// The subscriptions, by session and key.
-    filters: FilterIndex<(Arc<str>, Arc<str>)>,
+    filters: FilterIndex<FilterKey>,
     filter_count: usize,
     /// The number of changes of `filters`.
     filter_changes: u64,
@@ -59,13 +59,39 @@ pub(crate) struct SessionStore {
     alarms: BTreeSet<(Duration, Arc<str>)>,
     queues: Queues,
     pub(crate) overlaps: Overlaps,
-    /// The pending reads by number, each with its session and the position of the queued event.
-    reads: BTreeMap<u64, (Arc<str>, Position)>,
+    /// The pending reads, by number.
+    reads: BTreeMap<u64, SessionRead>,
     /// Whether a session has published in this incarnation.
     has_published: bool,
 }
 
+/// Identifies a subscription of a session.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FilterKey {
+    session: Arc<str>,
+    key: Arc<str>,
+}
+
+/// A read of a queued event that is not cached.
+#[derive(Debug)]
+pub(crate) struct SessionRead {
+    pub(crate) session: Arc<str>,
+    needed: Position,
+}
+
 impl SessionStore {
+    pub(super) fn check_invariants(&self, journal: &Journal) -> Checked {
+        let sessions = || journal.ledger().sessions.sessions.values();
+        ensure!(self.bytes == sessions().map(|it| it.bytes).sum::<usize>(), "the size of the sessions is miscounted");
+        let filters: u64 = sessions().map(|it| it.subscriptions).sum();
+        ensure!(self.filter_count as u64 == filters, "the subscriptions of the sessions are miscounted");
+        let alarms = sessions().filter(|it| it.due_at.is_some()).count();
+        ensure!(self.alarms.len() == alarms, "the alarms differ from the sessions that will be due");
+        let queued: usize = sessions().map(|it| it.queue.len()).sum();
+        ensure!(self.queues.total() == queued, "the queued events of the sessions are miscounted");
+        Ok(())
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -85,7 +111,7 @@ impl SessionStore {
 
     /// Replaces the filter of a key in the matcher and in the network.
     fn set_filter(&mut self, name: &Arc<str>, key: &Arc<str>, filter: Option<&Arc<Filter>>, net: &mut Network) {
-        let key = (name.clone(), key.clone());
+        let key = FilterKey { session: name.clone(), key: key.clone() };
         let added = filter.map(|filter| (net.cx.new_subscription_id(), filter.clone()));
         let removed = match &added {
             Some((id, filter)) => self.filters.insert(*id, key, filter),
@@ -117,7 +143,7 @@ fn change_size(Change { put, remove, ack, .. }: &Change) -> usize {
 
 impl SessionStore {
     pub(super) fn most_expensive(&self) -> Option<Expense<'_>> {
-        self.filters.most_expensive(|(session, _)| format!("a subscription of the session '{session}'"))
+        self.filters.most_expensive(|FilterKey { session, .. }| format!("a subscription of the session '{session}'"))
     }
 
     pub(super) fn add_session_status(&self, status: &mut StatusExt, journal: &Journal, cx: &Context) {
@@ -152,7 +178,7 @@ impl SessionStore {
     }
 
     /// Refuses an edit that exceeds a limit of the sessions.
-    fn check_limits(&self, name: &str, edit: &Edit, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
+    pub(super) fn check_limits(&self, name: &str, edit: &Edit, journal: &Journal, cx: &Context) -> Result<(), Refusal> {
         let limit = |what: &str, limit: u64| Err(Refusal::Limit { what: what.into(), limit });
         let (session, Change { put, remove, .. }) = (journal.session(name), &edit.change);
         if session.is_none() && journal.ledger().sessions.sessions.len() >= MAX_SESSIONS {
@@ -169,8 +195,8 @@ impl SessionStore {
         let removed = remove.iter().map(|key| (key, None));
         let result: BTreeMap<_, Option<&SessionValue>> =
             removed.chain(put.iter().map(|(key, value)| (key, Some(value)))).collect();
-        let before = session.map_or((0, 0), |it| (it.bytes, it.subscriptions));
-        let (mut bytes, mut subscriptions) = before;
+        let (old_bytes, old_subscriptions) = session.map_or((0, 0), |it| (it.bytes, it.subscriptions));
+        let (mut bytes, mut subscriptions) = (old_bytes, old_subscriptions);
         for (key, new) in result {
             if let Some(old) = session.and_then(|session| session.get(key)) {
                 bytes -= value_size(key, &old.value);
@@ -187,13 +213,33 @@ impl SessionStore {
             0 => MAX_TOTAL_SESSION_BYTES,
             _ => MAX_TOTAL_SESSION_BYTES.min(self.bytes + checkpoint_room(self.bytes, journal, cx)),
         };
-        if bytes > before.0 && self.bytes + (bytes - before.0) > max_bytes {
+        if bytes > old_bytes && self.bytes + (bytes - old_bytes) > max_bytes {
             return limit("bytes of the state of all sessions of this broker", max_bytes as u64);
         }
-        if let Some(most) = edit.max_subscriptions.filter(|most| subscriptions > before.1.max(*most)) {
+        if let Some(most) = edit.max_subscriptions.filter(|most| subscriptions > old_subscriptions.max(*most)) {
             return limit("subscriptions of a session", most);
         }
         Ok(())
+    }
+
+    /// Applies a change that the caller appends next. Returns whether it has changed any filter.
+    pub(super) fn apply_edit(&mut self, record: &SessionRecord, journal: &mut Journal, net: &mut Network) -> bool {
+        let changes = self.filter_changes;
+        if let SessionRecord::Changed { change, .. } = record
+            && journal.is_logging()
+        {
+            self.unstored_bytes += change_size(change);
+        }
+        self.apply_session(record, net.cx.now, journal, net);
+        changes != self.filter_changes
+    }
+
+    /// Notes that a session publishes an event. The first one widens the scope, which did not include such events.
+    pub(super) fn note_publication(&mut self, net: &mut Network) {
+        if !std::mem::replace(&mut self.has_published, true) {
+            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
+        }
+        net.cx.counters.published += 1;
     }
 
     /// Applies an entry, apart from its event. `now` is 0 during recovery.
