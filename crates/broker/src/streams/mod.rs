@@ -39,7 +39,7 @@
 //!
 //! | owner | state |
 //! | --- | --- |
-//! | [`Journal`] | the log: its ledger, its unstored entries and its free space |
+//! | [`Journal`] | the log: its ledger, its unstored entries, its pending reads and its free space |
 //! | [`Pacer`](pacing::Pacer) | the outboxes and their windows |
 //! | [`Sources`](sources::Sources) | the streams that this broker serves, and the responses from them |
 //! | [`Readers`](readers::Readers) | the cursors in the streams of other brokers |

@@ -9,7 +9,7 @@ use crate::common::Backoff;
 use crate::context::Timer;
 use crate::envelope::{Age, ArchiveEntry, ArchiveMessage, EntryKind, Page, Stream, content, is_same_run};
 use crate::interest::Network;
-use crate::streams::journal::{Journal, READ_BYTES, ReadResult};
+use crate::streams::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::pacing::{Flow, Pacer};
 use crate::{After, BrokerId, Position, Time};
 use bytes::Bytes;
@@ -121,32 +121,24 @@ impl Archive {
         match items {
             Some(items) => self.send_page(id, Page { until: last, ..page }, items, pacer, journal, net),
             None => {
-                let number = journal.start_read(After::Position(start), READ_BYTES, &mut net.cx);
+                let number =
+                    journal.start_read(ReadOwner::Follower(id), After::Position(start), READ_BYTES, &mut net.cx);
                 follower.read = Some(PageRead { number, page, last })
             }
         }
     }
 
-    /// The follower for which a read was started.
-    pub(crate) fn follower_of_read(&self, read: u64) -> Option<BrokerId> {
-        self.hubs
-            .iter()
-            .find(|(_, hub)| hub.follower.read.as_ref().is_some_and(|it| it.number == read))
-            .map(|(id, _)| *id)
-    }
-
     pub(crate) fn on_read_for_follower(
         &mut self,
         id: BrokerId,
+        read: u64,
         found: ReadResult,
         pacer: &mut Pacer,
         journal: &Journal,
         net: &mut Network,
     ) {
-        let Some(PageRead { mut page, last, .. }) = self.hubs.get_mut(&id).and_then(|hub| hub.follower.read.take())
-        else {
-            return;
-        };
+        let pending = self.hubs.get_mut(&id).and_then(|hub| hub.follower.read.take_if(|it| it.number == read));
+        let Some(PageRead { mut page, last, .. }) = pending else { return };
         // After a failed read, the next prompt starts another.
         let Some(end) = found.end(last) else { return };
         let (start, index) = (std::mem::replace(&mut page.until, end.min(self.last())), journal.archive());

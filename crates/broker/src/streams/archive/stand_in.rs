@@ -5,7 +5,7 @@
 
 use super::Item;
 use crate::context::Context;
-use crate::streams::journal::{Journal, READ_BYTES, ReadResult};
+use crate::streams::journal::{Journal, READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::shared::before;
 use crate::{After, BrokerId, Position, Time};
 use std::collections::BTreeMap;
@@ -51,8 +51,12 @@ impl StandIn {
             self.pass = start.zip(end).map(|(start, end)| Pass { leaves, start, at: None, end, read: None });
         }
         if let Some(pass) = self.pass.as_mut().filter(|pass| pass.read.is_none()) {
-            pass.read =
-                Some(journal.start_read(pass.at.map_or(After::Ran(pass.start), After::Position), READ_BYTES, cx));
+            pass.read = Some(journal.start_read(
+                ReadOwner::StandIn,
+                pass.at.map_or(After::Ran(pass.start), After::Position),
+                READ_BYTES,
+                cx,
+            ));
         }
     }
 

@@ -7,7 +7,7 @@ use crate::recipients::Recipients;
 use crate::streams::archive::Archive;
 use crate::streams::base::base;
 use crate::streams::durable::Durables;
-use crate::streams::journal::{Journal, OnCommit};
+use crate::streams::journal::{Journal, OnCommit, ReadOwner};
 use crate::streams::signals::send_verdict;
 use crate::{Fetched, Position, ReadFilter, Recovered};
 use enroute_filter::Filter;
@@ -107,34 +107,34 @@ impl Streams {
     /// Handles the result of a read.
     pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, local: &mut Recipients, net: &mut Network) {
         net.cx.check_delays_soon();
-        match self.sources.take_reading_response(read) {
-            Some(response) => {
-                let found = self.journal.decode_read(fetched, &mut net.cx);
-                self.sources.on_read_for_response(response, &found, outlets!(self), net);
+        let Some(owner) = self.journal.finish_read(read) else { return };
+        let found = self.journal.decode_read(fetched, &mut net.cx);
+        match owner {
+            ReadOwner::Response => self.sources.on_read(read, &found, outlets!(self), net),
+            ReadOwner::ArchiveScan => self.replays.on_read_for_scan(read, found, base!(self), net),
+            ReadOwner::Follower(hub) => {
+                self.replays.archive.on_read_for_follower(hub, read, found, &mut self.pacer, &self.journal, net)
             }
-            None if self.replays.has_scan(read) => {
-                let found = self.journal.decode_read(fetched, &mut net.cx);
-                self.replays.on_read_for_scan(read, found, base!(self), net);
+            ReadOwner::StandIn if self.replays.archive.stand_in.has_read(read) => {
+                self.on_read_for_stand_in(found, local, net)
             }
-            None if let Some(hub) = self.replays.archive.follower_of_read(read) => {
-                let found = self.journal.decode_read(fetched, &mut net.cx);
-                self.replays.archive.on_read_for_follower(hub, found, &mut self.pacer, &self.journal, net);
-            }
-            None if self.replays.archive.stand_in.has_read(read) => {
-                let found = self.journal.decode_read(fetched, &mut net.cx);
-                self.on_read_for_stand_in(found, local, net);
-            }
-            None => self.durables.on_read(read, fetched, lower!(self), net),
+            ReadOwner::StandIn => {}
+            ReadOwner::Session => self.durables.on_session_read(read, found, &mut self.journal, &mut net.cx),
+            ReadOwner::Consumers => self.durables.on_consumers_read(read, found, &mut self.journal, net),
+            ReadOwner::Scan => self.durables.on_scan_read(read, found, lower!(self), net),
         }
     }
 
     /// The filter of a pending read, unless the read needs all events.
     pub(crate) fn read_filter(&self, read: u64) -> Option<ReadFilter> {
-        let of_replay =
-            || self.sources.filter_of_response(read).or_else(|| Some((self.replays.filter_of_scan(read)?, false)));
-        let needed = self.durables.filters_of_read(read, &self.journal).or_else(|| {
-            of_replay().map(|(filter, is_optional)| ReadFilter { filters: vec![filter], sets: Vec::new(), is_optional })
-        })?;
+        let only = |(filter, is_optional)| ReadFilter { filters: vec![filter], sets: Vec::new(), is_optional };
+        let needed = match self.journal.owner_of_read(read)? {
+            ReadOwner::Response => only(self.sources.filter_of_response(read)?),
+            ReadOwner::ArchiveScan => only((self.replays.filter_of_scan(read)?, false)),
+            ReadOwner::Consumers | ReadOwner::Scan => self.durables.filters_of_read(read, &self.journal)?,
+            // These select entries by their source or their position, which no filter can test.
+            ReadOwner::Follower(_) | ReadOwner::StandIn | ReadOwner::Session => return None,
+        };
         let always = Filter::always();
         (needed.is_optional || needed.filters.iter().all(|it| *it.requested != always)).then_some(needed)
     }

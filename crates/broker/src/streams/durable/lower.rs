@@ -1,6 +1,6 @@
 //! The owners below this layer, and the translation of their values.
 
-use crate::envelope::Stream;
+use crate::envelope::{PositionKind, Stream};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::leaf::LeafStreams;
@@ -47,7 +47,7 @@ impl Lower<'_> {
 
 /// The log and the messages use position 0.0 for no position.
 pub(super) fn decode_position(at: Position) -> Option<Position> {
-    (at != Position::default()).then_some(at)
+    (at.is_set()).then_some(at)
 }
 
 /// The position after which a gap begins. It has none if its reader had no position in the source.

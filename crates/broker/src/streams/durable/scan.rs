@@ -6,6 +6,7 @@
 use crate::context::Context;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::Journal;
+use crate::streams::journal::ReadOwner;
 use crate::{After, Position};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -71,7 +72,7 @@ impl<T> Scans<T> {
 
     /// Reads the next piece of a scan.
     pub(super) fn read(&mut self, scan: Scan<T>, bytes: usize, journal: &mut Journal, cx: &mut Context) {
-        self.reading.insert(journal.start_read(scan.after, bytes, cx), scan);
+        self.reading.insert(journal.start_read(ReadOwner::Scan, scan.after, bytes, cx), scan);
     }
 
     pub(super) fn task_of_read(&self, read: u64) -> Option<&T> {

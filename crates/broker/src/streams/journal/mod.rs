@@ -26,6 +26,7 @@ mod lineage;
 mod pieces;
 mod producers;
 mod read_filter;
+mod reads;
 mod reliable_scope;
 mod retained;
 mod roster;
@@ -55,6 +56,7 @@ pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
 pub(crate) use lineage::{Branch, Loss};
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
+pub(crate) use reads::ReadOwner;
 pub(crate) use retained::{
     ExpiryKey, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint, hidden_from_maps, is_deletion,
     old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
@@ -70,7 +72,7 @@ use crate::context::{Context, Timer};
 use crate::envelope::Origin;
 use crate::envelope::Stream;
 use crate::output::Output;
-use crate::{After, BrokerId, Fetched, Gap, Notice, Position, Refusal, Time};
+use crate::{BrokerId, Fetched, Gap, Notice, Position, Refusal, Time};
 use enroute_filter::Event;
 use history::History;
 use space::Space;
@@ -109,8 +111,7 @@ pub(crate) struct Journal {
     /// The part of it that the messages of sets take.
     unstored_match_bytes: usize,
     appended_bytes: u64,
-    /// The number of the last read.
-    last_read: u64,
+    reads: reads::Reads,
     /// Whether this incarnation has appended an entry.
     has_begun: bool,
     /// The last incarnation whose run this process has recorded.
@@ -197,14 +198,6 @@ impl Journal {
         let entry = entry::to_bytes(record, event);
         self.appended_bytes += entry.len() as u64 + ENTRY_HEADER_BYTES;
         cx.out.push(Output::Append { at, entry });
-    }
-
-    /// Starts a read from the log, and returns its number.
-    pub(super) fn start_read(&mut self, after: After, bytes: usize, cx: &mut Context) -> u64 {
-        self.last_read += 1;
-        let read = self.last_read;
-        cx.out.push(Output::Fetch { read, after, bytes, filter: None });
-        read
     }
 
     /// Decodes the result of a read. Entries that have not been reported as stored yet are left for a later read.

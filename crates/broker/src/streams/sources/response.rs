@@ -534,7 +534,7 @@ impl Sources {
     }
 
     /// Continues a response with entries that were read from the log.
-    pub(crate) fn on_read_for_response(
+    pub(super) fn on_read_for_response(
         &mut self,
         response: Response,
         found: &ReadResult,

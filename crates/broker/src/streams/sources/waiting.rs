@@ -7,7 +7,7 @@ use crate::common::PeerFilter;
 use crate::context::Context;
 use crate::envelope::{FetchStatus, Stream};
 use crate::interest::Network;
-use crate::streams::journal::{Deferral, Journal, OnCommit};
+use crate::streams::journal::{Deferral, Journal, OnCommit, ReadOwner, ReadResult};
 use crate::streams::pacing::{Destination, Dropped, Flow, Pacer};
 use crate::{After, BrokerId, EventId};
 use std::sync::Arc;
@@ -147,12 +147,14 @@ impl Sources {
         journal: &mut Journal,
         cx: &mut Context,
     ) {
-        self.reads.insert(journal.start_read(after, bytes, cx), response);
+        self.reads.insert(journal.start_read(ReadOwner::Response, after, bytes, cx), response);
     }
 
-    /// Takes the response that waits for a read.
-    pub(crate) fn take_reading_response(&mut self, read: u64) -> Option<Response> {
-        self.reads.remove(&read)
+    /// Continues the response that waits for a read, unless it has been cancelled.
+    pub(crate) fn on_read(&mut self, read: u64, found: &ReadResult, outlets: &mut Outlets, net: &mut Network) {
+        if let Some(response) = self.reads.remove(&read) {
+            self.on_read_for_response(response, found, outlets, net);
+        }
     }
 
     /// The filter of the response that waits for a read, and whether the memory has its events too.

@@ -15,7 +15,7 @@ use super::lower::{Lower, start_of_gap};
 use super::schedule::{NamedTask, Schedule, Task};
 use super::stores::{Incoming, Stores};
 use crate::context::{Context, Crossing, Received, Receiver, Subsystem};
-use crate::envelope::{Stream, is_same_run};
+use crate::envelope::{PositionKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::base::base;
 use crate::streams::invariants::{Checked, ensure};
@@ -362,7 +362,7 @@ pub(super) fn note_rewind(
         let is_archived =
             |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
         // The start of an incarnation does not show the base of its numbers.
-        let is_start = prompt.number == 0 && prompt.incarnation < from.incarnation;
+        let is_start = !prompt.is_entry() && prompt.incarnation < from.incarnation;
         let is_current =
             |last: Position| is_same_run(last, prompt) || is_start && last.incarnation == prompt.incarnation;
         let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {

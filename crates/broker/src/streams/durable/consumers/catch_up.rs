@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::streams::durable::schedule::{DISK_RETRY_DELAY, Schedule, Task};
 use crate::streams::durable::subscriptions::SubscriptionStore;
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Entry, Journal, READ_BYTES, Subscription};
+use crate::streams::journal::{Entry, Journal, READ_BYTES, ReadOwner, Subscription};
 use crate::{After, Position, Time};
 use enroute_filter::Filter;
 use std::collections::{BTreeMap, VecDeque};
@@ -111,7 +111,7 @@ impl CatchUp {
         if self.current.is_none()
             && let Some(after) = self.queues.next_start()
         {
-            let number = journal.start_read(After::Position(after), READ_BYTES, cx);
+            let number = journal.start_read(ReadOwner::Consumers, After::Position(after), READ_BYTES, cx);
             let overdue_at = cx.now + DISK_RETRY_DELAY;
             self.starts.insert(number, after);
             self.queues.begin_read(number, after);

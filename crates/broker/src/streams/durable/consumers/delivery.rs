@@ -14,7 +14,7 @@ use crate::streams::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule};
 use crate::streams::durable::stores::{Incoming, Stores};
 use crate::streams::durable::subscriptions::SubscriptionStore;
 use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::journal::{Journal, LogRecord, Matched, OnCommit, ReadResult, Subscription, before};
+use crate::streams::journal::{Journal, LogRecord, Matched, OnCommit, ReadOwner, ReadResult, Subscription, before};
 use crate::{After, ClientId, Delivery, EventId, Gap, Position, Refusal, Reply, RequestId};
 use enroute_filter::{Event, ValueRef};
 use std::sync::Arc;
@@ -210,7 +210,7 @@ impl Consumers {
     /// Reads an open event again, unless such a read is under way.
     fn reread(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
         let Some(consumer) = self.by_name.get_mut(name).filter(|it| it.pending_read.is_none()) else { return };
-        let read = journal.start_read(After::Position(before(at)), REREAD_BYTES, cx);
+        let read = journal.start_read(ReadOwner::Consumers, After::Position(before(at)), REREAD_BYTES, cx);
         self.rereads.insert(read, Reread { name: name.clone(), needed: at });
         consumer.pending_read = Some(read);
     }

@@ -38,10 +38,10 @@ use crate::context::Context;
 use crate::interest::{Network, Requester};
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Deferral, Journal, OnCommit};
+use crate::streams::journal::{Deferral, Journal, OnCommit, ReadResult};
 use crate::streams::readers::Readers;
 use crate::streams::replay::Replays;
-use crate::{BrokerId, ClientId, Fetched, Gap, Position, ReadFilter};
+use crate::{BrokerId, ClientId, Gap, Position, ReadFilter};
 use publish::acknowledge_duplicate;
 use scans::ScanTask;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,21 +184,23 @@ impl Durables {
         }
     }
 
-    /// Handles the result of a read for a session, a subscription or a scan.
-    pub(crate) fn on_read(&mut self, read: u64, fetched: Fetched, lower: &mut Lower, net: &mut Network) {
-        if let Some(read) = self.sessions.take_session_read(read) {
-            let found = lower.journal.decode_read(fetched, &mut net.cx);
-            if found.entries.is_empty() && found.lost.is_none() {
-                // The disk does not return the entries at the moment.
-                let retry_at = net.cx.now + DISK_RETRY_DELAY;
-                return self.schedule.add_for(retry_at, &read.session, NamedTask::SessionRead, &mut net.cx);
-            }
-            self.sessions.on_read_for_session(read, found, lower.journal, &mut net.cx);
-        } else if self.consumers.has_read(read) {
-            let found = lower.journal.decode_read(fetched, &mut net.cx);
-            self.consumers.on_read(read, found, stores!(self), lower.journal, net);
-        } else if let Some(scan) = self.scans.take_read(read) {
-            let found = lower.journal.decode_read(fetched, &mut net.cx);
+    pub(crate) fn on_session_read(&mut self, read: u64, found: ReadResult, journal: &mut Journal, cx: &mut Context) {
+        let Some(read) = self.sessions.take_session_read(read) else { return };
+        if found.entries.is_empty() && found.lost.is_none() {
+            // The disk does not return the entries at the moment.
+            return self.schedule.add_for(cx.now + DISK_RETRY_DELAY, &read.session, NamedTask::SessionRead, cx);
+        }
+        self.sessions.on_read_for_session(read, found, journal, cx);
+    }
+
+    pub(crate) fn on_consumers_read(&mut self, read: u64, found: ReadResult, journal: &mut Journal, net: &mut Network) {
+        if self.consumers.has_read(read) {
+            self.consumers.on_read(read, found, stores!(self), journal, net);
+        }
+    }
+
+    pub(crate) fn on_scan_read(&mut self, read: u64, found: ReadResult, lower: &mut Lower, net: &mut Network) {
+        if let Some(scan) = self.scans.take_read(read) {
             self.on_read_for_scan(scan, found, lower, net);
         }
     }

@@ -17,7 +17,7 @@ use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::envelope::session::{Change, SessionDelivery};
 use crate::output::Output;
-use crate::streams::journal::{Entry, Journal, LogRecord, ReadResult, Session, SessionRecord, Step, before};
+use crate::streams::journal::{Entry, Journal, LogRecord, ReadOwner, ReadResult, Session, SessionRecord, Step, before};
 use crate::subscribers::ANY_TIME;
 use crate::{After, EventId, Position, Problem, Time};
 use enroute_filter::{Event, ValueRef};
@@ -586,7 +586,7 @@ impl SessionStore {
     }
 
     pub(super) fn read_queued(&mut self, name: &Arc<str>, at: Position, journal: &mut Journal, cx: &mut Context) {
-        let read = journal.start_read(After::Position(before(at)), READ_BYTES, cx);
+        let read = journal.start_read(ReadOwner::Session, After::Position(before(at)), READ_BYTES, cx);
         self.reads.insert(read, SessionRead { session: name.clone(), needed: at });
     }
 

@@ -6,7 +6,7 @@ use crate::envelope::{PositionKind, Stream, to_bookmark};
 use crate::interest::Network;
 use crate::streams::archive::Item;
 use crate::streams::base::Base;
-use crate::streams::journal::{READ_BYTES, ReadResult};
+use crate::streams::journal::{READ_BYTES, ReadOwner, ReadResult};
 use crate::streams::replay::fetch::START_MARGIN;
 use crate::streams::replay::{Key, Progress, Replay, Replays, Target};
 use crate::streams::shared::{FOREVER, before};
@@ -36,8 +36,12 @@ impl Replays {
         let Some(reading) = replay.reading.as_mut().filter(|it| it.phase == Phase::Behind) else { return };
         reading.at = reading.at.or_else(|| self.archive.position_at(start));
         let Some(items) = reading.at.and_then(|at| self.archive.in_memory(at)) else {
-            let read =
-                base.journal.start_read(reading.at.map_or(After::Ran(start), After::Position), READ_BYTES, &mut net.cx);
+            let read = base.journal.start_read(
+                ReadOwner::ArchiveScan,
+                reading.at.map_or(After::Ran(start), After::Position),
+                READ_BYTES,
+                &mut net.cx,
+            );
             reading.phase = Phase::Reading(read);
             self.scans.insert(read, (key.clone(), self.archive.last()));
             return;
@@ -146,10 +150,6 @@ impl Replays {
     /// The filter of a read, if that is for a scan.
     pub(crate) fn filter_of_scan(&self, read: u64) -> Option<Arc<PeerFilter>> {
         Some(Arc::new(PeerFilter::new(self.replays.get(&self.scans.get(&read)?.0)?.filter.clone())))
-    }
-
-    pub(crate) fn has_scan(&self, read: u64) -> bool {
-        self.scans.contains_key(&read)
     }
 
     pub(crate) fn on_read_for_scan(&mut self, read: u64, found: ReadResult, base: &mut Base, net: &mut Network) {
