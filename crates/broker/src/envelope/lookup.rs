@@ -8,6 +8,14 @@ use super::reserved::{CONTROL_MARKER, DELETED_BIT, HOME_BIT};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The name under which a broker announces that its stored sessions have subscriptions.
+pub(crate) const SESSIONS_NAME: &str = super::reserved::SESSION_NAME_PREFIX;
+
+/// Whether a lookup asks for stored sessions, and not for a durable subscription.
+pub(crate) fn asks_for_sessions(name: &str) -> bool {
+    name == SESSIONS_NAME
+}
+
 const HASH_BITS: u64 = DELETED_BIT - 1;
 
 /// A lookup with which a broker states whether it has a subscription. Its number has one of the two top bits set, and the

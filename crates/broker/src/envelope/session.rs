@@ -192,6 +192,11 @@ pub(crate) const READS_WORDS: u64 = 1 << 18;
 /// delivered the first. Release 0.1.3 sends 0, and ignores the number.
 pub(crate) const DROPS_SECOND_COPIES: u64 = 1;
 
+/// Whether the number in a confirmation states [`DROPS_SECOND_COPIES`].
+pub(crate) fn drops_second_copies(number: u64) -> bool {
+    number == DROPS_SECOND_COPIES
+}
+
 /// The far end of a circuit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Target {

@@ -12,7 +12,7 @@ use super::aftermath::Aftermath;
 use super::{Layers, SessionTimer, Sessions};
 use crate::context::Waiter;
 use crate::envelope::session::{
-    Change, CircuitId, DROPS_SECOND_COPIES, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target,
+    Change, CircuitId, Findings, Offer, Request, Response, SessionDelivery, SessionMessage, Target, drops_second_copies,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -292,7 +292,7 @@ impl Sessions {
                     let session = lower.streams.journal.session(&name);
                     let waits = session.is_some_and(|it| it.subscriptions > 0 && !it.standing.is_unclaimed());
                     transfer.aftermath =
-                        waits.then(|| Aftermath::begin(accepted, number == DROPS_SECOND_COPIES, lower.net));
+                        waits.then(|| Aftermath::begin(accepted, drops_second_copies(number), lower.net));
                     self.check_transfers_soon(lower.net);
                 }
             }

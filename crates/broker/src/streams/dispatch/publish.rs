@@ -4,11 +4,11 @@
 use super::{Streams, lower, outlets};
 use crate::context::Timer;
 use crate::envelope::session::Change;
-use crate::envelope::{Age, Stream};
+use crate::envelope::{Age, SESSIONS_NAME, Stream};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
-use crate::streams::durable::{Arrival, SESSIONS_NAME, StoredEvent, announce_home};
+use crate::streams::durable::{Arrival, StoredEvent, announce_home};
 use crate::streams::journal::{Matched, SessionRecord, Step};
 use crate::subscribers::{ANY_TIME, DeliveryCounts, Passage};
 use crate::{ClientId, EventId, LinkId, Position, Refusal, RequestId};

@@ -10,7 +10,7 @@ use super::lower::Lower;
 use super::schedule::{Schedule, Task};
 use crate::BrokerId;
 use crate::context::{Context, Timer};
-use crate::envelope::{Announcement, LookupMessage, Stream, name_hash};
+use crate::envelope::{Announcement, LookupMessage, SESSIONS_NAME, Stream, name_hash};
 use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{CONTACT_INTERVAL, Journal, Ledger};
@@ -18,9 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The name under which a broker announces that its stored sessions have subscriptions.
-pub(crate) const SESSIONS_NAME: &str = crate::envelope::reserved::SESSION_NAME_PREFIX;
 
 /// The most names that are remembered of all other brokers together.
 const MAX_KNOWN: usize = 1 << 20;

@@ -10,11 +10,11 @@
 //! starts without links, and waits as long for the homes that its log remembers. The successor also does not know
 //! which names its clients were about to create, so the other brokers remember the old leader's queries for it.
 
-use super::homes::{Homes, SESSIONS_NAME, send_query};
+use super::homes::{Homes, send_query};
 use super::schedule::Schedule;
 use super::sessions::SessionStore;
 use crate::context::{Context, Timer};
-use crate::envelope::{Announcement, Location, LookupMessage, name_hash};
+use crate::envelope::{Announcement, Location, LookupMessage, asks_for_sessions, name_hash};
 use crate::interest::Network;
 use crate::routing::FAILOVER_TIMEOUT;
 use crate::streams::invariants::{Checked, ensure};
@@ -281,7 +281,8 @@ impl Lookups {
         };
         if !journal.has_log() {
             Location::No
-        } else if journal.ledger().subscriptions.contains_key(name) || name == SESSIONS_NAME && sessions.has_filters() {
+        } else if journal.ledger().subscriptions.contains_key(name) || asks_for_sessions(name) && sessions.has_filters()
+        {
             Location::Here
         } else if self.expects(name, cx.now)
             || open.values().any(|lookup| *lookup.name == *name && lookup.may_create && goes_first(lookup))

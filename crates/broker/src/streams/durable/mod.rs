@@ -62,7 +62,7 @@ mod tables;
 
 pub(crate) use consumers::StoredEvent;
 pub(crate) use dispatch::{Arrival, Durables};
-pub(crate) use homes::{SESSIONS_NAME, announce_home};
+pub(crate) use homes::announce_home;
 pub(crate) use lower::Lower;
 pub(crate) use memory::check_memory;
 pub(crate) use retained::Urgency;
