@@ -43,7 +43,8 @@ pub(crate) enum Capability {
     /// Feeds and relays that keep positions in the hubs' archives.
     Bookmarks = 17,
     /// A leaf's questions about the sources that were unreachable, and the rechecks of its audits. Such a leaf also
-    /// accepts its parent's refusal of a relay and its notice of a partition, and forwards a forbidden event's position without the event.
+    /// accepts its parent's refusal of a relay and its notice of a partition, and
+    /// forwards a forbidden event's position without the event.
     Inquiries = 19,
 }
 

@@ -13,7 +13,7 @@
 //! | missed | source, after, until, first, microseconds; a [`RunScope`] may follow |
 //! | inquiry | source, feed |
 //! | outcome | source, feed, number, 1 for a loss |
-//! | partition | its age in microseconds, or none at its end |
+//! | partition | its age in microseconds; no number once the partition has ended |
 //! | audited | id; since 0.1.4, the microseconds since the request |
 //! | recheck | id, source, after, the number of received events, their positions, the number of starts, 1 if narrow; then until and microseconds if narrow, and the starts |
 //! | narrow missed | as in missed |

@@ -30,7 +30,8 @@
 //!    source that it has never read, and a source's downtime counts only towards an event's age.
 //! 10. A source that restarts reports its unconfirmed reliable events, even to readers that never heard of them.
 //!
-//! On slow links, [pacing] keeps a backlog at its source, and the rules of a [fetch] ensure that no timeout sends an event twice.
+//! On slow links, [pacing] keeps a backlog at its source, and the rules of a [fetch] ensure that no timeout
+//! sends an event twice.
 //!
 //! # Owners
 //!

@@ -70,7 +70,7 @@ pub(crate) struct Auditor {
     suspected: BTreeSet<BrokerId>,
     /// The audits that stay open during [`DISCOVERY_TIME`], each under a number of its own.
     held: BTreeMap<u64, Origin>,
-    partition: Option<Partition>,
+    partition: Partition,
 }
 
 #[derive(Debug)]
@@ -182,10 +182,6 @@ impl Auditor {
                 plain_filters,
             },
         );
-        if let Some(partition) = self.partition.as_ref().filter(|_| audit.reports_delays) {
-            let age = net.cx.now.since(partition.since);
-            base.pacer.send_signal(leaf, (leaf, stream), Signal::Partition(Some(age)), net);
-        }
         for origin in origins.iter().filter(|it| cursors.get(it).is_some_and(|it| it.is_given_up_since(start))) {
             report_delay(&audit, *origin, base.pacer, net);
         }

@@ -234,7 +234,8 @@ impl Streams {
             }
         }
         if let StreamMessage::Signal(Signal::Capabilities { hop, capabilities }) = message {
-            return on_statement_from_leaf(link, &frame, hop, capabilities, net);
+            on_statement_from_leaf(link, &frame, hop, capabilities, net);
+            return self.auditor.repeat_partition(leaf, &mut self.pacer, net);
         }
         if net.interest.uplink.is_some() {
             if is_packed(&frame.event) && !net.parent_supports(Capability::Signals) {

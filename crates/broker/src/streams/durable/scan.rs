@@ -5,8 +5,7 @@
 
 use crate::context::Context;
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::Journal;
-use crate::streams::journal::ReadOwner;
+use crate::streams::journal::{Journal, ReadOwner};
 use crate::{After, Position};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -80,10 +80,14 @@ impl Outage {
         let lag = if stream == Stream::Durable { net.cx.config.stream_age } else { net.cx.config.grace };
         let mut own = self.start;
         if self.core.is_some() && !self.has_same_core(net) {
-            let partition = self.partition.map(|since| since.max(before(self.start, MAX_PARTITION_AGE)));
-            own = before(self.start, lag).min(partition.unwrap_or(self.start));
+            own = before(self.start, lag).min(self.start_of_partition());
         }
         self.provisional.map_or(own, |it| own.min(it.from))
+    }
+
+    /// The start of the former core broker's partition, or else that of the outage.
+    fn start_of_partition(&self) -> Time {
+        self.partition.map_or(self.start, |since| since.max(before(self.start, MAX_PARTITION_AGE)))
     }
 
     /// Makes the audit that has just ended provisional, if the leaf had another core broker before.
@@ -91,7 +95,8 @@ impl Outage {
         if !self.has_same_core(net) {
             let (from, until) = (self.audited_from(stream, net), net.cx.now + DISCOVERY_TIME);
             // A leaf that keeps changing its core broker must not reach back ever further.
-            let from = from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME));
+            let from =
+                from.max(before(self.start, net.cx.config.stream_age + DISCOVERY_TIME).min(self.start_of_partition()));
             self.provisional = Some(Provisional { from, until });
             (self.core, self.has_core_restarted, self.partition) = (Some(core_of(net)), false, None);
         }

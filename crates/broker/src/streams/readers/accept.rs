@@ -105,7 +105,7 @@ impl Readers {
     ) -> Prompted {
         let (present, has_lineage) = (net.router.topology().incarnation(origin.0), shares_lineage(proxy, net));
         self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
-        let cursor = self.cursors.entry(origin).or_insert_with(|| Cursor::unread());
+        let cursor = self.cursors.entry(origin).or_insert_with(Cursor::unread);
         cursor.given_up_at = cursor.given_up_at.and(Some(net.cx.uptime()));
         cursor.presence = Presence::Expected;
         let before = cursor.prompted_in;

@@ -218,7 +218,8 @@ impl Cursor {
         self.presence == Presence::Awaited
     }
 
-    /// The time at which the proxy of an awaited source became unreachable, unless it has reported the source's absence.
+    /// The time at which the proxy of an awaited source became unreachable, unless that proxy has reported the
+    /// source's absence.
     pub(crate) fn cut_off_since(&self) -> Option<Time> {
         self.interruptions.current().filter(|_| self.is_awaited() && self.proxy.is_some()).map(|it| it.since)
     }

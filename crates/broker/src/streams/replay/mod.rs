@@ -245,7 +245,8 @@ enum Fetching {
     #[default]
     Idle,
     Open(Fetch),
-    /// The response to the fetch with this number has ended behind the broker's cursor. The next one follows its timeout.
+    /// The response to the fetch with this number has ended behind the broker's cursor. The next fetch is sent when
+    /// this one's timer expires.
     Resting(u64),
 }
 
