@@ -160,7 +160,10 @@ impl Sources {
     ) {
         let Response { to: from, origin, fetch_id, at: after, .. } = response;
         let is_synced = from == net.cx.identity.id || net.interest.knows_interest_of(from, &net.router);
-        let Some(reader) = self.streams[origin].readers.get_mut(&from) else { return };
+        let Some(reader) = self.streams[origin].readers.get_mut(&from) else {
+            // A source without publishers gets no interest that would make it prompt a forgotten reader again.
+            return self.prompt_for(origin, from, outlets.pacer, net);
+        };
         if reader.prompt != prompt || fetch_id <= reader.fetch_id || !is_synced {
             return;
         }
