@@ -34,8 +34,8 @@ use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::common::PeerFilter;
 use crate::context::{Context, Timer};
-use crate::envelope::RunScope;
 use crate::envelope::{FeedRequest, Missed, Origin, Recheck, Signal, Stream, StreamMessage, has_reserved_constraint};
+use crate::envelope::{PositionKind, RunScope};
 use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
 use fetch::AuditFetch;
@@ -161,7 +161,7 @@ impl Auditor {
         let audit = Arc::new(Audit {
             leaf,
             filter: Arc::new(PeerFilter::new(Arc::new(request.filter.clone()))),
-            positions: request.after.iter().copied().collect(),
+            positions: request.after.iter().copied().filter(|(_, at)| at.is_set()).collect(),
             asked_early: origins
                 .iter()
                 .copied()
