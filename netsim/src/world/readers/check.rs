@@ -73,10 +73,11 @@ impl World {
         // Release 0.1.2 stores no marker, so nothing remains of a reliable stream that it has not announced.
         let is_untraceable = |it: &ReliableEvent| {
             let (source, reader) = (&self.hosts[it.host], self.hosts[*host].id);
-            let are_core_brokers = it.host != *host && !self.net.is_leaf(it.host) && !self.net.is_leaf(*host);
+            let is_at_other_core_broker = it.host != *host && !self.net.is_leaf(*host);
             let has_ended = |id: &EventId| source.core.as_ref().is_some_and(|core| id.incarnation < core.incarnation());
-            let is_unheard = |id| !self.oracle.reliable.has_heard(reader, id);
-            are_core_brokers && source.profile.legacy && it.id.filter(has_ended).is_some_and(is_unheard)
+            let has_uploaded = |id| self.net.is_leaf(it.host) && self.oracle.reliable.has_reached(reader, id);
+            let is_unheard = |id| !self.oracle.reliable.has_heard(reader, id) && !has_uploaded(id);
+            is_at_other_core_broker && source.profile.legacy && it.id.filter(has_ended).is_some_and(is_unheard)
         };
         for (&number, event) in &self.oracle.reliable.publications {
             let is_promised = (event.is_durable || is_plain && !is_untraceable(event)) && !has_expired(event);
