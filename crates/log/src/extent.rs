@@ -3,12 +3,12 @@
 use crate::disk::Disk;
 use crate::format::Stamp;
 use crate::platform::evict;
-use crate::recovery::read_checkpoint;
+use crate::recovery::copy_checkpoint;
 use crate::segment::{self, MISSING, Segment, WriteScanner, read_header};
 use crate::state::{State, StateFile};
 use crate::{Error, Log, LogFiles, Position, Reader};
 use std::fs::File;
-use std::io::{ErrorKind, Seek};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The committed part of a segment. It never changes, and only grows while the segment is the last one.
@@ -103,8 +103,7 @@ fn verify(path: &Path, extent: &Extent) -> Result<Stamp, Error> {
     if (header.number, header.stamp.stored) != (extent.number, extent.after) {
         return Err(damaged(0, "the file holds another segment"));
     }
-    file.rewind().map_err(Error::io("read", path))?;
-    read_checkpoint(path, &mut file)?;
+    copy_checkpoint(path, &file, &header, io::sink())?;
     let first_write = Segment::new(&header, seed, 0).index[0];
     let mut scanner = WriteScanner::new(path.to_owned(), seed, &first_write, extent.last)?;
     let mut time = header.stamp;

@@ -121,7 +121,7 @@ mod write_buffer;
 pub use check::{Damage, Loss, Report};
 pub use disk::{Disk, RealDisk};
 #[doc(hidden)]
-pub use draft::Draft;
+pub use draft::{Draft, Drafted};
 pub use error::Error;
 pub use extent::Extent;
 pub use files::{LogFiles, Opening, Strictness};

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A commit checks the modification time of its segment only after a pause of this many milliseconds. Once that time
@@ -56,7 +57,7 @@ pub struct Log {
     pub(crate) next_format: u32,
     pub(crate) disk: Box<dyn Disk>,
     /// The last segment.
-    pub(crate) file: File,
+    pub(crate) file: Arc<File>,
     /// The offset of the next write.
     pub(crate) end: u64,
     /// The last commit.

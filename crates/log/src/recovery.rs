@@ -1,7 +1,7 @@
 //! Opens a log: finds its segments, removes a write that a crash has torn, and detects the loss of committed data.
 
 use crate::disk::{Disk, is_full};
-use crate::format::{FIRST_VERSION, SEGMENT_HEADER_BYTES, Stamp};
+use crate::format::{FIRST_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp};
 use crate::lock::Lock;
 use crate::log::{Log, Settings};
 use crate::platform::{create_directory, sync_directory};
@@ -11,12 +11,16 @@ use crate::segment::{add_to_index, ends_at, looks_truncated, path, read_header, 
 use crate::state::{State, StateFile};
 use crate::write_buffer::WriteBuffer;
 use crate::{Draft, Error, LogFiles, Opening, Position, Strictness};
-use crc32c::crc32c;
+use crc32c::Crc32cWriter;
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
+
+/// The size of each read of a checkpoint.
+const CHECKPOINT_READ_BYTES: usize = 256 << 10;
 
 /// The state of a log when it was opened.
 #[derive(Debug)]
@@ -95,7 +99,7 @@ pub(crate) fn open_verified(
         settings,
         next_format,
         disk,
-        file,
+        file: Arc::new(file),
         end: tail.end,
         stamp: tail.stamp,
         first_commit: tail.first_commit,
@@ -196,13 +200,20 @@ fn not_written(dir: &Path, error: io::Error) -> Error {
 
 pub(crate) fn read_checkpoint(path: &Path, file: &mut File) -> Result<Vec<u8>, Error> {
     let (header, _) = read_header(path, file)?;
-    let length = u64::from(header.checkpoint_bytes);
     // A growing buffer would need twice the memory.
     let file_bytes = file.metadata().map_err(Error::io("read", path))?.len();
-    let mut checkpoint = Vec::with_capacity(length.min(file_bytes) as usize);
-    file.take(length).read_to_end(&mut checkpoint).map_err(Error::io("read", path))?;
-    if checkpoint.len() as u64 == length && crc32c(&checkpoint) == header.checkpoint_checksum {
-        return Ok(checkpoint);
+    let mut checkpoint = Vec::with_capacity(u64::from(header.checkpoint_bytes).min(file_bytes) as usize);
+    copy_checkpoint(path, file, &header, &mut checkpoint)?;
+    Ok(checkpoint)
+}
+
+/// Copies and verifies the checkpoint of a file whose header has just been read.
+pub(crate) fn copy_checkpoint(path: &Path, file: &File, header: &SegmentHeader, to: impl Write) -> Result<(), Error> {
+    let (length, mut to) = (u64::from(header.checkpoint_bytes), Crc32cWriter::new(to));
+    let mut from = BufReader::with_capacity(CHECKPOINT_READ_BYTES, file.take(length));
+    let copied = io::copy(&mut from, &mut to).map_err(Error::io("read", path))?;
+    if copied == length && to.crc32c() == header.checkpoint_checksum {
+        return Ok(());
     }
     let cure = "the checkpoint is unreadable";
     Err(Error::Damaged { file: path.to_owned(), offset: SEGMENT_HEADER_BYTES as u64, cure: cure.into() })
