@@ -5,12 +5,12 @@
 //! between other batches, and entries wait only for what the second one adds.
 
 use super::entry::{ENTRY_FORMAT, Record};
+use super::pieces::{Pieces, size_of_all};
 use super::proposer::BATCH_BYTES;
 use super::room::Room;
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
 use enroute_log::Position;
-use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ pub(super) struct Checkpoints {
     /// The prefix that a second checkpoint has yet to complete.
     prefix: Option<Vec<Bytes>>,
     /// The pieces that are not proposed yet.
-    rest: VecDeque<Bytes>,
+    rest: Pieces,
     /// Whether the next record has to discard the prefix on all replicas.
     is_discard_due: bool,
     /// The bytes of the prefix that must be proposed before further entries.
@@ -45,7 +45,7 @@ impl Checkpoints {
             begun_format: None,
             due_at: None,
             prefix: None,
-            rest: VecDeque::new(),
+            rest: Pieces::default(),
             is_discard_due: false,
             owed_bytes: 0,
         }
@@ -73,30 +73,31 @@ impl Checkpoints {
     }
 
     /// Takes a checkpoint from the core.
-    pub(super) fn accept(&mut self, checkpoint: &Checkpoint, room: &Room) {
-        let (earlier, whole) = (self.prefix.take(), checkpoint.pieces());
-        let whole_bytes = size_of_all(&whole);
+    pub(super) fn accept(&mut self, checkpoint: Checkpoint, room: &Room) {
+        let earlier = self.prefix.take();
+        let whole_bytes = checkpoint.stream().map(|piece| piece.len()).sum();
         let (event_log_bytes, raft_log_bytes) =
             match earlier.as_ref().map(|prefix| (size_of_all(prefix), checkpoint.complete(prefix))) {
                 None => {
                     self.prefix = checkpoint.prefix().filter(|_| room.fits_prefix(whole_bytes));
-                    (self.rest, self.owed_bytes) = (self.prefix.clone().unwrap_or(whole).into(), 0);
+                    self.rest = self.prefix.clone().map_or_else(|| Pieces::whole(checkpoint, whole_bytes), Pieces::of);
+                    self.owed_bytes = 0;
                     (whole_bytes, whole_bytes)
                 }
                 Some((prefix_bytes, Some(changes))) => {
                     let stored_bytes = prefix_bytes + size_of_all(&changes);
                     self.rest.extend(changes);
-                    (stored_bytes, size_of_all(&self.rest))
+                    (stored_bytes, self.rest.bytes())
                 }
                 // Another prefix could become outdated as fast, and the last segment would grow without a limit.
                 Some((_, None)) => {
-                    (self.rest, self.is_discard_due) = (whole.into(), true);
+                    (self.rest, self.is_discard_due) = (Pieces::whole(checkpoint, whole_bytes), true);
                     (whole_bytes, whole_bytes)
                 }
             };
         if !room.fits_checkpoint(event_log_bytes + raft_log_bytes) {
             // The last segment grows meanwhile.
-            (self.prefix, self.rest, self.is_discard_due) = (None, VecDeque::new(), earlier.is_some());
+            (self.prefix, self.rest, self.is_discard_due) = (None, Pieces::default(), earlier.is_some());
             self.due_at = Some(Instant::now() + RETRY_DELAY);
         }
     }
@@ -126,26 +127,26 @@ impl Checkpoints {
             return push(Record::DiscardParts);
         }
         // A checkpoint of the first format has no blocks, and so is one piece.
-        if let Some(content) = self.rest.pop_front_if(|_| self.format < ENTRY_FORMAT) {
+        if self.format < ENTRY_FORMAT
+            && let Some(content) = self.rest.pop(usize::MAX)
+        {
             return push(Record::Checkpoint { after, segment_bytes, content: &content });
         }
-        let mut content = Vec::new();
-        while let Some(piece) = self.rest.front_mut().filter(|_| content.len() < BATCH_BYTES) {
-            content.extend_from_slice(&piece.split_to(piece.len().min(BATCH_BYTES - content.len())));
-            self.rest.pop_front_if(|piece| piece.is_empty());
+        let mut content = Vec::with_capacity(self.rest.bytes().min(BATCH_BYTES));
+        while content.len() < BATCH_BYTES
+            && let Some(piece) = self.rest.pop(BATCH_BYTES - content.len())
+        {
+            content.extend_from_slice(&piece);
         }
         self.owed_bytes = self.owed_bytes.saturating_sub(content.len());
         // The changes that complete a prefix usually fit in one part.
-        let remaining = size_of_all(&self.rest) + self.prefix.as_ref().map_or(0, |_| BATCH_BYTES);
+        let remaining = self.rest.bytes() + self.prefix.as_ref().map_or(0, |_| BATCH_BYTES);
         push(Record::CheckpointPart { after, segment_bytes, remaining: remaining as u64, content: &content });
         if remaining == 0 {
-            self.begun_format = Some(self.format);
+            // Only empty pieces can be left.
+            (self.rest, self.begun_format) = (Pieces::default(), Some(self.format));
         } else if self.rest.is_empty() {
             self.request();
         }
     }
-}
-
-fn size_of_all<'a>(pieces: impl IntoIterator<Item = &'a Bytes>) -> usize {
-    pieces.into_iter().map(Bytes::len).sum()
 }

@@ -146,7 +146,7 @@ impl EventLog {
                     (self.times.downtime, is_checkpoint) = (Duration::ZERO, true);
                 }
                 Record::CheckpointPart { remaining: remaining @ 1.., content, .. } => {
-                    self.parts.push(content, remaining, &mut self.log, self.store.disk());
+                    self.parts.push(content, remaining, &mut self.log, self.store.disk())?;
                     return Ok(false);
                 }
                 Record::DiscardParts => self.parts = Parts::default(),
@@ -207,9 +207,9 @@ impl EventLog {
 
     /// Frees the disk space that the log can do without.
     pub(super) fn free_space(&mut self) {
-        // If this fails, the attempt after the disk has room again reports why.
+        // If these fail, the attempt after the disk has room again reports why.
         let _ = self.delete_released();
-        self.parts.remove_draft();
+        let _ = self.parts.move_to_memory();
         self.log.remove_spare();
         self.measure_space();
     }
@@ -260,7 +260,7 @@ impl EventLog {
 
     /// Commits and closes the log, with the times from which a detached broker continues.
     pub(super) fn close(mut self) -> Result<(), LogError> {
-        self.parts.remove_draft();
+        self.parts = Parts::default();
         self.commit()?;
         self.log.set_downtime(self.times.downtime);
         self.log.close(self.times.clock, self.times.running)

@@ -18,6 +18,7 @@ mod checkpoints;
 mod entry;
 mod event_log;
 mod parts;
+mod pieces;
 mod proposer;
 mod reads;
 mod room;
@@ -31,13 +32,13 @@ pub(crate) use entry::{Command, ENTRY_FORMAT, FIRST_FORMAT, Outcome};
 use crate::Error;
 use crate::lineage::Lineage;
 use crate::store::{SnapshotFiles, StateFiles};
-use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
+use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, payload_size};
 use enroute_node::replication::ReplicatedStorage;
 use entry::Header;
 use event_log::EventLog;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::{Raft, RaftSnapshotBuilder};
+use openraft::{EntryPayload, Raft, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use proposer::{Channels, Propose, Proposer};
 use room::Room;
@@ -51,6 +52,9 @@ use worker::{Job, TenureStart, Worker};
 
 /// The most bytes of applied commands that wait for the worker. Beyond that, a slow disk delays the receipts.
 const MAX_QUEUED_BYTES: usize = 32 << 20;
+/// A part of a checkpoint counts this many times. The worker syncs each one, so they would always fill its queue. The few
+/// that wait are still in the Raft log's cache, and take no further memory.
+const PART_WEIGHT: usize = 4;
 
 /// The limits that the other members of the set put on a leader's proposals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -176,16 +180,11 @@ impl Machine {
     }
 
     async fn apply_entry(&self, entry: Entry) -> io::Result<Outcome> {
-        let bytes = match &entry.payload {
-            openraft::EntryPayload::Normal(command) => command.size().min(MAX_QUEUED_BYTES),
-            _ => 0,
-        };
+        let is_part = matches!(&entry.payload, EntryPayload::Normal(Command::Batch(batch)) if batch.expects_parts() == Some(true));
+        let bytes = (payload_size(&entry) * if is_part { PART_WEIGHT } else { 1 }).min(MAX_QUEUED_BYTES);
         let memory = self.0.queued_bytes.clone().acquire_many_owned(bytes as u32).await.map_err(worker_ended)?;
         let mut sequencer = self.0.sequencer.lock();
-        if let openraft::EntryPayload::Normal(Command::Batch(batch)) = &entry.payload
-            && !sequencer.expects_parts
-            && batch.expects_parts() == Some(true)
-        {
+        if is_part && !sequencer.expects_parts {
             self.0.jobs.send(Job::SnapshotIfDue(sequencer.clone())).map_err(worker_ended)?;
         }
         let (outcome, command) = sequencer.admit(entry);

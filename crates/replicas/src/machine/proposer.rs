@@ -203,7 +203,7 @@ impl Proposer {
                 self.appended = at;
                 self.checkpoints.note_entry(entry.len());
             }
-            LogRequest::Checkpoint(checkpoint) => self.checkpoints.accept(&checkpoint, &self.channels.room),
+            LogRequest::Checkpoint(checkpoint) => self.checkpoints.accept(checkpoint, &self.channels.room),
             LogRequest::Release { upto } => self.open.push(Record::Release { upto: to_log(upto) }),
             LogRequest::Incarnation(incarnation) => self.open.push(Record::Incarnation(incarnation)),
             LogRequest::File { name, content, stored } => {

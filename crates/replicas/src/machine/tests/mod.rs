@@ -13,7 +13,6 @@ use bytes::Bytes;
 use enroute_broker::{Input, Position};
 use enroute_node::Keypair;
 use enroute_node::replication::LogRequest;
-use openraft::EntryPayload;
 use std::collections::VecDeque;
 use std::time::Duration;
 

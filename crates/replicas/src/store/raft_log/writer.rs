@@ -5,6 +5,7 @@ use super::{Progress, position};
 use crate::error::{Error, is_transient};
 use crate::store::faults::{Faults, Source};
 use crate::store::{Disk, LogKind, encoding};
+use crate::types::Entry;
 use enroute_log::{Log, Position};
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ pub(super) enum Request {
     Write {
         record: u64,
         change: Change,
-        bytes: Vec<u8>,
+        /// It shares its command with the cache.
+        entry: Option<Entry>,
     },
     /// Asks for a call when all earlier records are durable.
     Confirm(Callback),
@@ -69,6 +71,7 @@ impl Writer {
         callbacks: &mut Vec<Callback>,
         closing: &mut Option<oneshot::Sender<()>>,
     ) -> Result<(), enroute_log::Error> {
+        let mut bytes = Vec::new();
         while closing.is_none()
             && let Some(first) = self.requests.recv().await
         {
@@ -78,8 +81,14 @@ impl Writer {
             let (mut next, mut wants_segment) = (Some(first), false);
             while let Some(request) = next.take() {
                 match request {
-                    Request::Write { record, change, bytes } => {
+                    Request::Write { record, change, entry } => {
+                        encoding::put(&mut bytes, &change);
+                        if let Some(entry) = entry {
+                            encoding::put(&mut bytes, &entry.payload);
+                        }
                         self.log.append(position(record), &bytes)?;
+                        bytes.clear();
+                        bytes.shrink_to(MAX_COMMIT_BYTES);
                         self.index.apply(record, &change);
                     }
                     Request::Confirm(callback) => callbacks.push(callback),
