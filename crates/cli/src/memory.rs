@@ -1,9 +1,10 @@
 //! Tunes the allocator so that allocating and releasing memory does not delay events. See
 //! docs/design/core-and-node.md#memory.
 
-#![allow(unsafe_code, reason = "two functions of the allocator, which take numbers")]
+#![allow(unsafe_code, reason = "three functions of the allocator, which take or return numbers")]
 
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
@@ -16,10 +17,11 @@ const PURGE_DELAY: mi_option_t = 15;
 /// `mi_option_page_max_reclaim`: the pages of one size above which a thread does not take back a page that it has left.
 /// Without a limit, an idle thread keeps the pages of a past peak, and no other thread can purge them.
 const PAGE_MAX_RECLAIM: mi_option_t = 41;
-/// How often a broker that uses more than half of its `memory_limit` returns free memory.
+/// How often free memory is returned while it is [tight](set_tight).
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(500);
 
 static PURGE_THREAD: OnceLock<Thread> = OnceLock::new();
+static IS_TIGHT: AtomicBool = AtomicBool::new(false);
 
 /// Returns free memory from a dedicated thread. By default, mimalloc does that in whichever thread frees memory next.
 ///
@@ -40,7 +42,11 @@ pub(crate) fn spawn_purge_thread() {
         drop(std::hint::black_box(Box::new(0_u8)));
         loop {
             // Memory that is reused meanwhile need not be purged.
-            std::thread::park_timeout(PURGE_INTERVAL);
+            std::thread::park_timeout(if IS_TIGHT.load(Ordering::Relaxed) {
+                TIGHT_PURGE_INTERVAL
+            } else {
+                PURGE_INTERVAL
+            });
             // SAFETY: any thread may call this at any time; it touches only unused memory.
             unsafe { mi_collect(true) };
         }
@@ -50,12 +56,37 @@ pub(crate) fn spawn_purge_thread() {
     }
 }
 
+/// Chooses whether free memory is returned sooner. Under `memory_limit`, that applies above half of the limit, and while
+/// no broker runs: the recovery of one allocates on other threads, which reuse little of what is free.
+pub(crate) fn set_tight(is_tight: bool) {
+    let was_tight = IS_TIGHT.swap(is_tight, Ordering::Relaxed);
+    if let Some(thread) = PURGE_THREAD.get().filter(|_| is_tight && !was_tight) {
+        thread.unpark();
+    }
+}
+
 /// Returns free memory sooner as the broker approaches its `memory_limit`, where it would look like a shortage.
 pub(crate) async fn purge_near_limit(node: Arc<enroute_node::Node>) {
     let account = node.memory();
-    let Some((limit, thread)) = account.limit().zip(PURGE_THREAD.get()) else { return };
+    let Some(limit) = account.limit() else { return };
     while tokio::time::timeout(TIGHT_PURGE_INTERVAL, node.stopped()).await.is_err() {
-        if account.resident() > limit / 2 {
+        set_tight(account.resident() > limit / 2);
+    }
+    set_tight(true);
+}
+
+/// Returns free memory whenever the process has reached a new peak. A replica frees many large buffers, and new state
+/// that is allocated in their place would keep all of that memory resident. A steady load reaches no new peaks.
+#[cfg(feature = "replicas")]
+pub(crate) async fn purge_while_growing() {
+    let Some(thread) = PURGE_THREAD.get() else { return };
+    let mut known_peak = 0;
+    loop {
+        tokio::time::sleep(TIGHT_PURGE_INTERVAL).await; // sleep: poll interval
+        let (mut peak, unused) = (0, std::ptr::null_mut());
+        // SAFETY: this writes a number through each pointer that is not null.
+        unsafe { libmimalloc_sys::mi_process_info(unused, unused, unused, unused, &mut peak, unused, unused, unused) };
+        if std::mem::replace(&mut known_peak, peak) < peak {
             thread.unpark();
         }
     }
@@ -78,7 +109,8 @@ pub(crate) async fn defer_huge_pages(node: Arc<enroute_node::Node>) {
 
 /// Keeps transparent huge pages disabled until it is dropped.
 ///
-/// Clearing a huge page can take longer than a whole filtered replay, and a subscriber has no use for one.
+/// Clearing a huge page can take longer than a whole filtered replay, and a subscriber has no use for one. Nor has a
+/// follower, whose memory they would enlarge.
 pub(crate) struct SmallPages {
     #[cfg(target_os = "linux")]
     were_huge_pages_enabled: bool,

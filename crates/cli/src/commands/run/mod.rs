@@ -89,6 +89,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         let (file, result_file) = (options.config.clone(), options.reload_result.clone());
         let reloader = Reloader::new(file, environment, &loaded, result_file);
         let configuration = configuration(options, loaded)?;
+        crate::memory::set_tight(configuration.settings.memory_limit.is_some());
         if configuration.replicas.is_replicated()? {
             #[cfg(feature = "replicas")]
             return replica::run(configuration, reloader, hangups, ignores_loss).await;

@@ -6,6 +6,7 @@ use crate::commands::config::Configuration;
 use crate::commands::gateway::standby::Standby;
 use crate::commands::replicas;
 use crate::failure::{Context, Failure};
+use crate::memory::SmallPages;
 use crate::output::tell;
 use crate::runtime::{Hangups, Interrupts};
 use enroute_gateway::ReplicaProbes;
@@ -35,7 +36,11 @@ pub(super) async fn run(
     config.settings = with_reloadable_settings(&fixed, &configuration);
 
     let mut interrupts = Interrupts::new()?;
-    let start = async { Replica::start(config).await.context("cannot start the replica") };
+    tokio::spawn(crate::memory::purge_while_growing());
+    let start = async {
+        let _small_pages = SmallPages::begin();
+        Replica::start(config).await.context("cannot start the replica")
+    };
     let replica = Arc::new(interrupts.interruptible(start).await?);
     let with_peer = |address: &Multiaddr| address.clone().with_p2p(peer).unwrap_or_else(|address| address);
     let mut lines = identity_lines(peer, &node.listen.iter().map(with_peer).collect::<Vec<_>>());
@@ -101,6 +106,7 @@ impl Process<'_> {
 
     /// Waits until this replica is the leader. Returns `None` if the process is asked to stop.
     async fn follow(&mut self) -> Result<Option<Tenure>, Failure> {
+        let _small_pages = SmallPages::begin();
         loop {
             tokio::select! {
                 biased;
