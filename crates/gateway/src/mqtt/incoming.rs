@@ -17,6 +17,7 @@ use enroute_filter::Event;
 use enroute_protocol::Refusal;
 use enroute_session::memory::Lease;
 use enroute_session::{Client, ClientError, Publication, SessionChange};
+use futures::FutureExt;
 use futures::future::{BoxFuture, poll_fn};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::num::NonZeroU16;
@@ -121,7 +122,7 @@ impl Incoming {
                 let message = Some((publish.qos, publish.topic.to_string()));
                 self.open.push_back(Pending { id, message, state, warning, _lease: lease });
             }
-            (None, State::Publishing(publication)) => self.unconfirmed.push(publication, &publish.topic, lease),
+            (None, State::Publishing(publication)) => self.unconfirmed.push(publication, publish, lease),
             (None, State::Refused(_, detail)) => self.sender.log_refusal(&publish.topic, &detail),
             (None, State::Storing(stored)) => {
                 if let Err(error) = stored.await {
@@ -209,18 +210,18 @@ impl Incoming {
     /// # Errors
     /// A transient error must close the connection, because MQTT clients retransmit only after reconnecting.
     pub(super) async fn acknowledgement(&mut self) -> Result<Packet, Malformed> {
-        poll_fn(|context| {
+        let result = poll_fn(|context| {
+            // QoS 0 messages return their leases also while a request waits for the disk.
             let _ = self.poll_unconfirmed(context);
             self.unconfirmed.ignore_success();
-            if self.open.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+            match self.open.front_mut().map(|oldest| &mut oldest.state) {
+                None => Poll::Pending,
+                Some(State::Publishing(publication)) => publication.poll_unpin(context).map_ok(drop),
+                Some(State::Storing(stored)) => stored.poll_unpin(context),
+                Some(State::Refused(..) | State::Done) => Poll::Ready(Ok(())),
+            }
         })
         .await;
-        let oldest = self.open.front_mut().expect("a request is open");
-        let result = match &mut oldest.state {
-            State::Publishing(publication) => publication.await.map(drop),
-            State::Storing(stored) => stored.await,
-            State::Refused(..) | State::Done => Ok(()),
-        };
         let Pending { id, message, state, warning, .. } = self.open.pop_front().expect("the oldest request exists");
         let refused = match (result, state) {
             (Err(error), _) => {

@@ -1,5 +1,6 @@
 //! QoS 0 messages that the broker has not answered yet. The client learns of no refusal, so only the log can report it.
 
+use super::packet::Publish;
 use enroute_session::memory::Lease;
 use enroute_session::{ClientError, Publication};
 use futures::FutureExt;
@@ -11,27 +12,45 @@ const MAX_MESSAGES: usize = 16_384;
 /// The capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 4;
 
-/// The publications in order, each with its topic and its room in the memory.
+/// Retained messages may wait for the disk, which must not keep the others from returning their leases.
 #[derive(Default)]
-pub(super) struct Unconfirmed(VecDeque<(Publication, String, Option<Lease>)>);
+pub(super) struct Unconfirmed {
+    plain: Queue,
+    retained: Queue,
+}
 
 impl Unconfirmed {
-    pub(super) fn push(&mut self, publication: Publication, topic: &str, lease: Option<Lease>) {
-        if self.0.len() >= MAX_MESSAGES {
-            self.0.pop_front();
+    pub(super) fn push(&mut self, publication: Publication, publish: &Publish, lease: Option<Lease>) {
+        let Queue(queue) = if publish.retain { &mut self.retained } else { &mut self.plain };
+        if queue.len() >= MAX_MESSAGES {
+            queue.pop_front();
         }
-        self.0.push_back((publication, topic.to_owned(), lease));
+        queue.push_back((publication, publish.topic.to_string(), lease));
     }
 
-    /// Spares the connection a wake-up if its only message succeeds and has no lease to return. The next poll undoes that.
+    /// Spares the connection a wake-up if a single message succeeds and has no lease to return. The next poll undoes that.
     pub(super) fn ignore_success(&self) {
-        if self.0.len() == 1 && self.0[0].2.is_none() {
-            self.0[0].0.wake_only_on_failure();
+        for Queue(queue) in [&self.plain, &self.retained] {
+            if queue.len() == 1 && queue[0].2.is_none() {
+                queue[0].0.wake_only_on_failure();
+            }
         }
     }
 
     /// Removes the messages that have their answers, and reports each refusal. It is ready when none is left.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, refused: impl Fn(&str, ClientError)) -> Poll<()> {
+        let plain = self.plain.poll(context, &refused);
+        ready!(self.retained.poll(context, &refused));
+        plain
+    }
+}
+
+/// Publications in order, each with its topic and its room in the memory.
+#[derive(Default)]
+struct Queue(VecDeque<(Publication, String, Option<Lease>)>);
+
+impl Queue {
+    fn poll(&mut self, context: &mut Context<'_>, refused: impl Fn(&str, ClientError)) -> Poll<()> {
         while let Some((publication, topic, _)) = self.0.front_mut() {
             if let Err(error) = ready!(publication.poll_unpin(context)) {
                 refused(topic, error);
@@ -40,5 +59,33 @@ impl Unconfirmed {
         }
         self.0.shrink_to(IDLE_CAPACITY);
         Poll::Ready(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::mqtt::packet::QoS;
+    use enroute_node::replication::ReplicatedStorage;
+    use enroute_node::{Event, Mode, Node};
+    use enroute_session::memory::{Inlet, STEP_BYTES};
+
+    #[tokio::test]
+    async fn a_retained_message_that_waits_for_the_disk_keeps_only_its_own_lease() {
+        let (storage, _stalled_disk) = ReplicatedStorage::new(1, Default::default(), Default::default());
+        let node = Node::builder().start_replicated(storage).await.unwrap();
+        let (client, event) = (node.client().await.unwrap(), Event::builder().build().unwrap());
+        let (mut unconfirmed, mut inlet) = (Unconfirmed::default(), Inlet::new(node.memory()));
+        for (retain, mode) in [(true, Mode::Durable), (false, Mode::BestEffort)] {
+            let (topic, payload) = Default::default();
+            let publish =
+                Publish { dup: false, retain, qos: QoS::AtMostOnce, topic, packet_id: None, payload, properties: None };
+            assert!(inlet.admits(STEP_BYTES, STEP_BYTES));
+            let publication = client.publish_as_nowait(mode, event.clone()).await.unwrap();
+            unconfirmed.push(publication, &publish, inlet.finish(STEP_BYTES));
+        }
+        client.publish(event).await.unwrap();
+        assert!(unconfirmed.poll(&mut Context::from_waker(std::task::Waker::noop()), |_, _| {}).is_pending());
+        assert_eq!(node.memory().input_bytes(), STEP_BYTES);
     }
 }

@@ -4,6 +4,7 @@
 //! therefore takes no room. Only publications pass through an inlet, so no other request ever waits for one of another
 //! connection.
 
+use super::leases::Unanswered;
 use super::{Account, Lease};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ const MAX_SHORT_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 pub struct Inlet {
     account: Arc<Account>,
+    unanswered: Arc<Unanswered>,
     turn: Turn,
     /// The size of the earlier messages that had no lease. The next lease covers them too.
     unleased: usize,
@@ -37,7 +39,7 @@ enum Turn {
 impl Inlet {
     /// Creates the inlet of a new connection.
     pub fn new(account: Arc<Account>) -> Inlet {
-        Inlet { account: account.for_input(), turn: Turn::None, unleased: 0, checked: 0 }
+        Inlet { account: account.for_input(), unanswered: Arc::default(), turn: Turn::None, unleased: 0, checked: 0 }
     }
 
     /// Whether a message may proceed, now that `received` of its `length` bytes have arrived. If not, it may after
@@ -52,10 +54,10 @@ impl Inlet {
         if steps > 0 && !self.is_waiting() {
             self.checked = self.unleased + received;
             if !matches!(&self.turn, Turn::Held(lease) if lease.extend(steps)) {
-                let bytes = self.unleased + length;
-                self.turn = match Lease::try_take(&self.account, bytes) {
+                let (account, own, bytes) = (&self.account, &self.unanswered, self.unleased + length);
+                self.turn = match Lease::try_take(account, own, bytes) {
                     Some(lease) => Turn::Held(lease),
-                    None => Turn::Awaited(tokio::spawn(Lease::take(Arc::clone(&self.account), bytes))),
+                    None => Turn::Awaited(tokio::spawn(Lease::take(Arc::clone(account), Arc::clone(own), bytes))),
                 };
             }
         }
@@ -96,12 +98,12 @@ impl Inlet {
             return None;
         }
         self.checked = 0;
-        let Turn::Held(lease) = std::mem::replace(&mut self.turn, Turn::None) else {
+        let Turn::Held(mut lease) = std::mem::replace(&mut self.turn, Turn::None) else {
             self.unleased = (self.unleased + length).min(2 * STEP_BYTES);
             return None;
         };
         self.unleased = 0;
-        lease.submit();
+        lease.submit(&self.unanswered);
         Some(lease)
     }
 }

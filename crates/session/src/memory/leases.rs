@@ -2,13 +2,16 @@
 //!
 //! A lease has a deadline, after which a waiting message may take its room. Its holder needs no timer, and neither a
 //! slow sender nor a full disk can keep the others out.
+//!
+//! A complete message stays in memory even if it loses its room. While such messages fill the share, a connection that
+//! has one of them gets no further lease. A blocked broker therefore holds the share, and one message for each connection.
 
 use super::Account;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -26,6 +29,15 @@ pub(super) struct Leases {
     /// Held by the first of the waiting messages.
     turn: tokio::sync::Mutex<()>,
     released: Notify,
+    /// The size of the messages in all [`Unanswered`] counts.
+    unanswered_bytes: AtomicUsize,
+}
+
+/// The complete messages of one connection that wait for the broker's answer.
+#[derive(Debug, Default)]
+pub(super) struct Unanswered {
+    count: AtomicUsize,
+    answered: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -49,15 +61,19 @@ pub struct Lease {
     account: Arc<Account>,
     number: u64,
     bytes: usize,
+    /// The count that has this message.
+    counted_in: Option<Arc<Unanswered>>,
 }
 
 impl Leases {
     pub(super) fn new(share: usize) -> Leases {
-        Leases { share, state: Mutex::default(), turn: tokio::sync::Mutex::default(), released: Notify::new() }
+        let (state, turn, released, unanswered_bytes) = Default::default();
+        Leases { share, state, turn, released, unanswered_bytes }
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        self.state.lock().bytes
+    /// Whether a connection has to wait for an answer before it asks for a lease.
+    fn needs_answer(&self, own: &Unanswered, bytes: usize) -> bool {
+        own.count.load(Ordering::Acquire) > 0 && self.unanswered_bytes.load(Ordering::Relaxed) + bytes > self.share
     }
 
     /// Returns the number of a new lease, or else the time for the next attempt.
@@ -91,20 +107,25 @@ impl State {
 
 impl Lease {
     fn new(account: &Arc<Account>, number: u64, bytes: usize) -> Lease {
-        if let Some(parent) = &account.parent {
-            parent.separate_input.fetch_add(bytes, Ordering::Relaxed);
-        }
-        Lease { account: Arc::clone(account), number, bytes }
+        account.of_broker().input.fetch_add(bytes, Ordering::Relaxed);
+        Lease { account: Arc::clone(account), number, bytes, counted_in: None }
     }
 
     /// Takes room if there is some, and no other message waits for it.
-    pub(super) fn try_take(account: &Arc<Account>, bytes: usize) -> Option<Lease> {
+    pub(super) fn try_take(account: &Arc<Account>, own: &Unanswered, bytes: usize) -> Option<Lease> {
+        if account.leases.needs_answer(own, bytes) {
+            return None;
+        }
         let _turn = account.leases.turn.try_lock().ok()?;
         let number = account.leases.begin(bytes).ok()?;
         Some(Lease::new(account, number, bytes))
     }
 
-    pub(super) async fn take(account: Arc<Account>, bytes: usize) -> Lease {
+    pub(super) async fn take(account: Arc<Account>, own: Arc<Unanswered>, bytes: usize) -> Lease {
+        // This precedes the turn, so that it delays no other connection.
+        while account.leases.needs_answer(&own, bytes) {
+            own.answered.notified().await;
+        }
         let _turn = account.leases.turn.lock().await;
         loop {
             // Register before checking, so that no notification is missed.
@@ -137,7 +158,10 @@ impl Lease {
     }
 
     /// Records that the message is complete, and now waits for the broker.
-    pub(super) fn submit(&self) {
+    pub(super) fn submit(&mut self, own: &Arc<Unanswered>) {
+        own.count.fetch_add(1, Ordering::Relaxed);
+        self.account.leases.unanswered_bytes.fetch_add(self.bytes, Ordering::Relaxed);
+        self.counted_in = Some(Arc::clone(own));
         let (mut state, now) = (self.account.leases.state.lock(), Instant::now());
         state.insert(self.number, Terms { bytes: self.bytes, deadline: now + PROCESSING_TIME });
         let pause = self.account.pause_after(self.bytes);
@@ -146,17 +170,26 @@ impl Lease {
         }
     }
 
-    /// Ties the lease to the lifetime of a message's bytes.
-    pub fn attach(self, bytes: Bytes) -> Bytes {
+    fn stop_counting(&mut self) {
+        if let Some(own) = self.counted_in.take() {
+            self.account.leases.unanswered_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+            own.count.fetch_sub(1, Ordering::Release);
+            own.answered.notify_one();
+        }
+    }
+
+    /// Ties the lease to the lifetime of a message's bytes. A recipient may keep those for any time, so the connection
+    /// never waits for them beyond the deadline. The caller must limit the messages that wait for the broker.
+    pub fn attach(mut self, bytes: Bytes) -> Bytes {
+        self.stop_counting();
         Bytes::from_owner(Leased { bytes, _lease: self })
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if let Some(parent) = &self.account.parent {
-            parent.separate_input.fetch_sub(self.bytes, Ordering::Relaxed);
-        }
+        self.stop_counting();
+        self.account.of_broker().input.fetch_sub(self.bytes, Ordering::Relaxed);
         let mut state = self.account.leases.state.lock();
         state.bytes -= state.by_number.remove(&self.number).map_or(0, |terms| terms.bytes);
         drop(state);

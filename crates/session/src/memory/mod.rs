@@ -41,8 +41,8 @@ pub struct Account {
     leases: Leases,
     /// The broker's account, if this one holds only the input of one connection.
     parent: Option<Arc<Account>>,
-    /// The leases of such connections.
-    separate_input: AtomicUsize,
+    /// The size of all messages with a lease, also those of such connections and those that have lost their room.
+    input: AtomicUsize,
 }
 
 impl Default for Account {
@@ -56,13 +56,17 @@ impl Account {
     pub fn new(limit: Option<u64>) -> Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
         let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
-        let (resident, buffered, separate_input) = Default::default();
-        Account { limit, resident, buffered, leases, parent: None, separate_input }
+        let (resident, buffered, input) = Default::default();
+        Account { limit, resident, buffered, leases, parent: None, input }
     }
 
     /// The account from which a new connection leases room for its input.
     fn for_input(self: Arc<Account>) -> Arc<Account> {
         if self.limit.is_some() { self } else { Arc::new(Account { parent: Some(self), ..Account::default() }) }
+    }
+
+    fn of_broker(&self) -> &Account {
+        self.parent.as_deref().unwrap_or(self)
     }
 
     /// The broker's `memory_limit`, in bytes.
@@ -87,7 +91,7 @@ impl Account {
 
     /// The size of the messages that are being read, or that wait for the broker.
     pub fn input_bytes(&self) -> usize {
-        self.leases.bytes() + self.separate_input.load(Ordering::Relaxed)
+        self.input.load(Ordering::Relaxed)
     }
 
     /// The sum of all [`Charge`]s.

@@ -101,3 +101,36 @@ async fn without_a_limit_a_connection_waits_only_for_its_own_messages() {
     drop((fast, other, leases));
     assert_eq!(account.input_bytes(), 0);
 }
+
+/// Passes messages of 1 MiB that get no answer, until one waits for a minute.
+async fn pass_until_blocked(inlet: &mut Inlet) -> Vec<Lease> {
+    let mut leases = Vec::new();
+    while let Ok((lease, _)) = tokio::time::timeout(Duration::from_secs(60), pass(inlet, MIB)).await {
+        leases.extend(lease);
+        assert!(leases.len() < 100, "the input has no bound");
+    }
+    leases
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_broker_holds_the_share_and_one_message_of_each_other_connection() {
+    for (limit, expected) in [(Some(LIMIT), [2, 1]), (None, [32, 32])] {
+        let account = Arc::new(Account::new(limit));
+        let [mut first, mut second, mut healthy] = [(); 3].map(|()| Inlet::new(Arc::clone(&account)));
+        let unanswered = [pass_until_blocked(&mut first).await, pass_until_blocked(&mut second).await];
+        assert_eq!(unanswered.each_ref().map(Vec::len), expected);
+        assert_eq!(account.input_bytes(), (expected[0] + expected[1]) * MIB);
+        for _ in 0..3 {
+            assert_eq!(pass(&mut healthy, MIB).await.1, Duration::ZERO);
+        }
+        drop(unanswered);
+        assert_eq!(pass(&mut first, MIB).await.1, Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bytes_that_a_recipient_keeps_do_not_block_their_publisher() {
+    let (_, [mut inlet]) = inlets();
+    let _kept = pass(&mut inlet, 2 * MIB).await.0.unwrap().attach(bytes::Bytes::new());
+    assert_eq!(pass(&mut inlet, MIB).await.1, Duration::from_secs(2));
+}
