@@ -183,7 +183,7 @@ impl Broker {
     /// Estimates the memory of the stored state, in constant time. Only this project's driver uses it, and it may change.
     #[doc(hidden)]
     pub fn stored_memory(&self) -> crate::StoredMemory {
-        self.streams.durables.stored_memory(&self.streams.journal)
+        self.streams.stored_memory(&self.net)
     }
 
     /// Makes the broker refuse new stored state with an error that names this limit, or with `None` accept it again.

@@ -65,6 +65,8 @@ pub struct StoredMemory {
     pub tables: usize,
     /// The events that wait for the holders of sessions. They are not stored, and are not part of the total.
     pub passing: usize,
+    /// The cache of the latest durable events. The log has them too, and they are not part of the total.
+    pub durable_cache: usize,
 }
 
 impl StoredMemory {

@@ -22,6 +22,7 @@ const MEMORY_OWNERS = {
   session_bytes: "sessions",
   filter_set_bytes: "filter sets",
   table_bytes: "tables",
+  durable_cache_bytes: "durable cache",
 };
 
 /**

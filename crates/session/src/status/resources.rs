@@ -25,7 +25,7 @@ pub struct Resources {
 }
 
 /// The limits on a broker's memory, and estimates of the bytes that each owner holds. The owners do not add up to the
-/// resident memory, which also has subscriptions, caches and the allocator's free memory.
+/// resident memory, which also has subscriptions, other caches and the allocator's free memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -52,6 +52,8 @@ pub struct MemoryUsage {
     pub filter_set_bytes: u64,
     /// The stored form of tables.
     pub table_bytes: u64,
+    /// The cache of the latest durable events, which the log has too.
+    pub durable_cache_bytes: u64,
 }
 
 impl MemoryUsage {
@@ -66,6 +68,7 @@ impl MemoryUsage {
             ("sessions", self.session_bytes),
             ("filter_sets", self.filter_set_bytes),
             ("tables", self.table_bytes),
+            ("durable_cache", self.durable_cache_bytes),
         ]
         .into_iter()
     }

@@ -143,6 +143,10 @@ impl Streams {
         self.durables.has_sets()
     }
 
+    pub(crate) fn stored_memory(&self, net: &Network) -> crate::StoredMemory {
+        self.durables.stored_memory(&self.journal, self.sources.durable_cache_bytes(&net.cx))
+    }
+
     pub(crate) fn is_behind_with_matches(&self, net: &Network) -> bool {
         self.journal.is_behind_with_matches(&net.cx)
     }

@@ -56,7 +56,7 @@ impl Durables {
         published.map_or(Ok(()), |event| check_retained_memory(event, journal, cx))
     }
 
-    pub(crate) fn stored_memory(&self, journal: &Journal) -> StoredMemory {
+    pub(crate) fn stored_memory(&self, journal: &Journal, durable_cache: usize) -> StoredMemory {
         let (ledger, retained) = (journal.ledger(), journal.retained());
         let sessions = self.sessions.bytes()
             + ledger.sessions.sessions.len() * SESSION_OVERHEAD
@@ -68,6 +68,7 @@ impl Durables {
             filter_sets: ledger.set_bytes + self.sets.clauses() * FILTER_OVERHEAD,
             tables: ledger.states.bytes(),
             passing: self.sessions.passing_memory(),
+            durable_cache,
         }
     }
 }

@@ -94,6 +94,11 @@ impl Sources {
         self.streams[origin].head()
     }
 
+    /// The size of the latest durable events of this broker that are in memory.
+    pub(super) fn durable_cache_bytes(&self, cx: &Context) -> usize {
+        self.streams[cx.own_stream(Stream::Durable)].bytes
+    }
+
     /// The status of this broker's own streams.
     pub(super) fn own_status(&self, net: &Network) -> ReliableStatus {
         let is_reachable = |broker: &BrokerId| net.router.topology().route(*broker).is_some();

@@ -3,7 +3,7 @@
 use super::client::{Client, message, persistent, will, with_qos};
 use crate::site::{Site, Stream, soon};
 use enroute_filter::Event;
-use enroute_node::{MemoryLimit, Node, NodeBuilder, Settings};
+use enroute_node::{MemoryLimit, Mode, Node, NodeBuilder, Settings};
 use enroute_session::MemoryUsage;
 use enroute_session::memory::Inlet;
 use enroute_testkit::TempDir;
@@ -68,6 +68,28 @@ async fn a_lower_limit_keeps_what_is_stored_and_refuses_more_except_for_wills() 
     client.publish(retained("maps/0", "")).await;
     let retained = site.node.status_ext().await.unwrap().retained;
     assert_eq!((retained.messages, retained.tombstones, retained.dropped), (12 + 2, 1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cache_of_durable_events_is_an_owner_and_keeps_to_its_share() {
+    const BYTES: u64 = 100_000;
+    const SHARE: u64 = 32 << 20;
+    // The test process stays far below this limit, so no publisher is slowed.
+    for (limit, expected) in [(Some(32 * SHARE), SHARE), (None, 400 * BYTES)] {
+        let directory = TempDir::new("memory");
+        let site = Site::of(limited(limit, &directory), MQTT).await;
+        let publisher = site.node.client().await.unwrap();
+        let event = Event::builder().payload(vec![0; BYTES as usize]).build().unwrap();
+        let publications = (0..400).map(|_| publisher.publish_as(Mode::Durable, event.clone()));
+        futures::future::try_join_all(publications).await.unwrap();
+        let cached = usage(&site).await.durable_cache_bytes;
+        assert!(cached.abs_diff(expected) <= BYTES, "{cached}");
+        let metrics = site.call("GET /metrics", "", "").await.body;
+        assert!(
+            metrics.contains(&format!("enroute_memory_used_bytes{{owner=\"durable_cache\"}} {cached}")),
+            "{metrics}"
+        );
+    }
 }
 
 #[tokio::test]
