@@ -535,3 +535,50 @@ async fn supervise(
     // Unlike `send`, this succeeds without a receiver.
     finished.send_replace(Some(reason));
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::{MemoryLimit, Node, NodeError, Settings, cgroup};
+    use enroute_testkit::TempDir;
+    use std::fs;
+
+    /// Makes the nodes on this thread find a control group with this `memory.max`.
+    fn enter_group(directory: &TempDir, max: &str) {
+        for (file, text) in [("proc/self/cgroup", "0::/broker"), ("sys/fs/cgroup/broker/memory.max", max)] {
+            let path = directory.join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, format!("{text}\n")).unwrap();
+        }
+        cgroup::ROOT.set(directory.to_path_buf());
+    }
+
+    async fn start(memory_limit: Option<MemoryLimit>) -> Result<Node, NodeError> {
+        Node::builder().settings(Settings { memory_limit, ..Settings::default() }).start().await
+    }
+
+    #[tokio::test]
+    async fn an_automatic_memory_limit_is_that_of_the_control_group() {
+        let directory = TempDir::new("cgroup");
+        for (max, reason) in [("max", "no control group"), ("1048576", "at least 64 MiB")] {
+            enter_group(&directory, max);
+            assert!(start(Some(MemoryLimit::Auto)).await.unwrap_err().to_string().contains(reason));
+        }
+        enter_group(&directory, "10000000000");
+        let report = start(Some(MemoryLimit::Auto)).await.unwrap().status_report().await.unwrap();
+        let memory = report.resources.unwrap().memory.unwrap();
+        assert_eq!([memory.limit_bytes, memory.container_limit_bytes], [Some(10_000_000_000); 2]);
+        assert_eq!(memory.stored_limit_bytes, Some(2_000_000_000));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_node_without_a_memory_limit_warns_near_that_of_its_control_group() {
+        let (directory, node) = (TempDir::new("cgroup"), start(None).await.unwrap());
+        for (max, is_near) in [("10000000000", false), ("1048576", true), ("max", false)] {
+            enter_group(&directory, max);
+            let problems = node.status_report().await.unwrap().health.problems;
+            let warning = problems.iter().find(|problem| problem.kind == "memory_low");
+            assert_eq!(warning.is_some_and(|it| it.cause.contains("its container's 1 MiB")), is_near, "{problems:?}");
+        }
+    }
+}

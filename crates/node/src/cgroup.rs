@@ -8,7 +8,19 @@ const UNLIMITED: u64 = 1 << 60;
 
 /// The lowest limit of the process's group and its ancestors, in bytes.
 pub(crate) fn limit() -> Option<u64> {
-    limit_of(&fs::read_to_string("/proc/self/cgroup").ok()?, |path| fs::read_to_string(path).ok())
+    limit_of(&read_file(Path::new("/proc/self/cgroup"))?, read_file)
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The directory that a test has in place of the root of the file system.
+    pub(crate) static ROOT: std::cell::RefCell<std::path::PathBuf> = std::cell::RefCell::new("/".into());
+}
+
+fn read_file(path: &Path) -> Option<String> {
+    #[cfg(test)]
+    let path = ROOT.with_borrow(|root| root.join(path.strip_prefix("/").unwrap()));
+    fs::read_to_string(path).ok()
 }
 
 /// A container may see its own group as the root and still read the host's path, so missing levels are skipped.
