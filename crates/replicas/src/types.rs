@@ -70,11 +70,3 @@ pub(crate) struct Member {
     /// The `host:port` at which the other replicas reach it.
     pub(crate) address: String,
 }
-
-/// The approximate size of an entry's command.
-pub(crate) fn payload_size(entry: &Entry) -> usize {
-    match &entry.payload {
-        openraft::EntryPayload::Normal(command) => command.size(),
-        _ => 0,
-    }
-}

@@ -32,7 +32,7 @@ pub(crate) use entry::{Command, ENTRY_FORMAT, FIRST_FORMAT, Outcome};
 use crate::Error;
 use crate::lineage::Lineage;
 use crate::store::{SnapshotFiles, StateFiles};
-use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types, payload_size};
+use crate::types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use enroute_node::replication::ReplicatedStorage;
 use entry::Header;
 use event_log::EventLog;
@@ -181,7 +181,12 @@ impl Machine {
 
     async fn apply_entry(&self, entry: Entry) -> io::Result<Outcome> {
         let is_part = matches!(&entry.payload, EntryPayload::Normal(Command::Batch(batch)) if batch.expects_parts() == Some(true));
-        let bytes = (payload_size(&entry) * if is_part { PART_WEIGHT } else { 1 }).min(MAX_QUEUED_BYTES);
+        let bytes = match &entry.payload {
+            EntryPayload::Normal(command) => {
+                (command.size() * if is_part { PART_WEIGHT } else { 1 }).min(MAX_QUEUED_BYTES)
+            }
+            _ => 0,
+        };
         let memory = self.0.queued_bytes.clone().acquire_many_owned(bytes as u32).await.map_err(worker_ended)?;
         let mut sequencer = self.0.sequencer.lock();
         if is_part && !sequencer.expects_parts {

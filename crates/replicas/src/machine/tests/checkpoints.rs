@@ -110,7 +110,9 @@ async fn a_checkpoint_is_stored_whenever_the_disk_runs_short() {
 
 /// A real node's checkpoint with about 4 MB of tombstones.
 async fn checkpoint_of_tombstones() -> Checkpoint {
-    let (storage, mut port) = ReplicatedStorage::new(1, Default::default(), CancellationToken::new());
+    let directory = enroute_testkit::TempDir::new("tombstones");
+    let (mut storage, mut port) = ReplicatedStorage::new(1, Default::default(), CancellationToken::new());
+    storage.dir = directory.to_path_buf();
     port.send_log_format(ENTRY_FORMAT).await;
     let node = Node::builder().start_replicated(storage).await.unwrap();
     let publish = async {

@@ -11,7 +11,7 @@ pub(super) use writer::Writer;
 use super::faults::Faults;
 use super::{Disk, encoding};
 use crate::Error;
-use crate::types::{Entry, LogId, Types, Vote, payload_size};
+use crate::types::{Entry, LogId, Types, Vote};
 use enroute_log::{After, LogFiles, Position, Reader, Settings, Strictness};
 use futures::{Stream, TryStreamExt, stream};
 use index::{Change, Index};
@@ -183,14 +183,18 @@ impl RaftLog {
 
     /// Applies a change in memory and queues its record. The lock keeps the queue in the order of the records.
     fn write(&self, change: Change, entry: Option<Entry>) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        encoding::put(&mut bytes, &change);
+        if let Some(entry) = &entry {
+            encoding::put(&mut bytes, &entry.payload);
+        }
         let mut memory = self.0.memory.lock();
         memory.last_record += 1;
         let record = memory.last_record;
         memory.index.apply(record, &change);
-        let cached =
-            entry.clone().map(|entry| Cached { bytes: payload_size(&entry) + size_of::<Cached>(), entry, record });
+        let cached = entry.map(|entry| Cached { entry, record, bytes: bytes.len() + size_of::<Cached>() });
         memory.update_cache(cached, self.0.progress.durable.load(Ordering::Acquire), self.0.disk.limits.cached_bytes);
-        self.0.requests.send(Request::Write { record, change, entry }).map_err(|_| closed())
+        self.0.requests.send(Request::Write { record, change, bytes }).map_err(|_| closed())
     }
 
     fn confirm(&self, callback: Callback) -> io::Result<()> {

@@ -5,7 +5,6 @@ use super::{Progress, position};
 use crate::error::{Error, is_transient};
 use crate::store::faults::{Faults, Source};
 use crate::store::{Disk, LogKind, encoding};
-use crate::types::Entry;
 use enroute_log::{Log, Position};
 use std::io;
 use std::sync::Arc;
@@ -24,8 +23,7 @@ pub(super) enum Request {
     Write {
         record: u64,
         change: Change,
-        /// It shares its command with the cache.
-        entry: Option<Entry>,
+        bytes: Vec<u8>,
     },
     /// Asks for a call when all earlier records are durable.
     Confirm(Callback),
@@ -71,7 +69,6 @@ impl Writer {
         callbacks: &mut Vec<Callback>,
         closing: &mut Option<oneshot::Sender<()>>,
     ) -> Result<(), enroute_log::Error> {
-        let mut bytes = Vec::new();
         while closing.is_none()
             && let Some(first) = self.requests.recv().await
         {
@@ -81,14 +78,8 @@ impl Writer {
             let (mut next, mut wants_segment) = (Some(first), false);
             while let Some(request) = next.take() {
                 match request {
-                    Request::Write { record, change, entry } => {
-                        encoding::put(&mut bytes, &change);
-                        if let Some(entry) = entry {
-                            encoding::put(&mut bytes, &entry.payload);
-                        }
+                    Request::Write { record, change, bytes } => {
                         self.log.append(position(record), &bytes)?;
-                        bytes.clear();
-                        bytes.shrink_to(MAX_COMMIT_BYTES);
                         self.index.apply(record, &change);
                     }
                     Request::Confirm(callback) => callbacks.push(callback),
