@@ -72,7 +72,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_retained_message_that_waits_for_the_disk_keeps_only_its_own_lease() {
-        let (storage, _stalled_disk) = ReplicatedStorage::new(1, Default::default(), Default::default());
+        let directory = enroute_testkit::TempDir::new("unconfirmed");
+        let (mut storage, _stalled_disk) = ReplicatedStorage::new(1, Default::default(), Default::default());
+        storage.dir = directory.to_path_buf();
         let node = Node::builder().start_replicated(storage).await.unwrap();
         let (client, event) = (node.client().await.unwrap(), Event::builder().build().unwrap());
         let (mut unconfirmed, mut inlet) = (Unconfirmed::default(), Inlet::new(node.memory()));
