@@ -95,42 +95,52 @@ pub(crate) async fn purge_while_growing() {
 /// Disables transparent huge pages until the broker has enough filters to benefit from them.
 #[cfg(target_os = "linux")]
 pub(crate) async fn defer_huge_pages(node: Arc<enroute_node::Node>) {
-    use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
     const MIN_HUGE_PAGE_FILTERS: u64 = 20_000;
-    // If they are already disabled, respect that and never enable them.
-    if transparent_huge_pages_are_disabled() != Ok(false) || disable_transparent_huge_pages(true).is_err() {
-        return;
-    }
+    let _small_pages = SmallPages::begin();
     while node.filter_count().await.is_some_and(|filters| filters < MIN_HUGE_PAGE_FILTERS) {
         tokio::time::sleep(Duration::from_secs(1)).await; // sleep: poll interval
     }
-    let _ = disable_transparent_huge_pages(false);
 }
 
-/// Keeps transparent huge pages disabled until it is dropped.
+/// The number of the [`SmallPages`] that have disabled huge pages, or have found them disabled by another one.
+#[cfg(target_os = "linux")]
+static SMALL_PAGE_HOLDERS: std::sync::Mutex<usize> = std::sync::Mutex::new(0);
+
+/// Keeps transparent huge pages disabled until the last of these is dropped. If they were disabled before, they stay so.
 ///
 /// Clearing a huge page can take longer than a whole filtered replay, and a subscriber has no use for one. Nor has a
 /// follower, whose memory they would enlarge.
 pub(crate) struct SmallPages {
     #[cfg(target_os = "linux")]
-    were_huge_pages_enabled: bool,
+    is_holder: bool,
 }
 
 impl SmallPages {
+    #[cfg(target_os = "linux")]
     pub(crate) fn begin() -> SmallPages {
-        SmallPages {
-            #[cfg(target_os = "linux")]
-            were_huge_pages_enabled: rustix::thread::transparent_huge_pages_are_disabled() == Ok(false)
-                && rustix::thread::disable_transparent_huge_pages(true).is_ok(),
-        }
+        use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
+        let mut holders = SMALL_PAGE_HOLDERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let is_holder = *holders > 0
+            || transparent_huge_pages_are_disabled() == Ok(false) && disable_transparent_huge_pages(true).is_ok();
+        *holders += usize::from(is_holder);
+        SmallPages { is_holder }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(crate) fn begin() -> SmallPages {
+        SmallPages {}
     }
 }
 
 impl Drop for SmallPages {
     fn drop(&mut self) {
         #[cfg(target_os = "linux")]
-        if self.were_huge_pages_enabled {
-            let _ = rustix::thread::disable_transparent_huge_pages(false);
+        if self.is_holder {
+            let mut holders = SMALL_PAGE_HOLDERS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            *holders -= 1;
+            if *holders == 0 {
+                let _ = rustix::thread::disable_transparent_huge_pages(false);
+            }
         }
     }
 }
