@@ -101,6 +101,14 @@ impl Checkpoint {
         mark.into_iter().chain(blocks).chain(self.ledger.iter().map(Piece::to_bytes)).chain(places)
     }
 
+    /// The size of those pieces, without encoding any. Only this project's driver uses it, and it may change.
+    #[doc(hidden)]
+    pub fn stream_size(&self) -> usize {
+        let (blocks, places) = self.blocks_after(&[]);
+        let frame = if self.blocks.is_empty() { 0 } else { size_of_val(&HAS_BLOCKS) + places.len() };
+        frame + size_of_all(&blocks) + self.ledger_size()
+    }
+
     fn ledger_size(&self) -> usize {
         self.ledger.iter().map(Piece::size).sum()
     }

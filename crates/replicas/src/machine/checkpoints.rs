@@ -75,7 +75,7 @@ impl Checkpoints {
     /// Takes a checkpoint from the core.
     pub(super) fn accept(&mut self, checkpoint: Checkpoint, room: &Room) {
         let earlier = self.prefix.take();
-        let whole_bytes = checkpoint.stream().map(|piece| piece.len()).sum();
+        let whole_bytes = checkpoint.stream_size();
         let (event_log_bytes, raft_log_bytes) =
             match earlier.as_ref().map(|prefix| (size_of_all(prefix), checkpoint.complete(prefix))) {
                 None => {
