@@ -41,7 +41,7 @@ pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier};
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;
-pub(crate) use retained::{ChangeCursor, MapSummary, Offer, RetainedMessage};
+pub(crate) use retained::{ChangeCursor, MapSummary, Occasion, Offer, RetainedMessage};
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Inquiry, Missed, Recheck, Reported, Request, Signal};

@@ -29,6 +29,16 @@ pub(crate) struct MapSummary {
     pub(crate) is_on_demand: bool,
 }
 
+/// The reason for which an entry is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// It answers the pull or the lookup with this number.
+    Request(u64),
+    Unasked,
+    /// The same, but the original event is on its way too, so that leaves need no copy.
+    UnaskedWithEvent,
+}
+
 /// A message of the synchronisation protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RetainedMessage {
@@ -45,9 +55,9 @@ pub(crate) enum RetainedMessage {
         max_bytes: u64,
         wanted: Vec<u64>,
     },
-    /// One wanted entry. The event is empty if a driver has withheld it.
+    /// One entry. The event is empty if a driver has withheld it.
     Entry {
-        request: u64,
+        occasion: Occasion,
         version: u64,
         event: Bytes,
     },
@@ -95,6 +105,21 @@ impl ChangeCursor {
     }
 }
 
+impl Occasion {
+    fn number(self) -> u64 {
+        match self {
+            Occasion::Request(request) => request,
+            Occasion::Unasked => 0,
+            Occasion::UnaskedWithEvent => u64::MAX,
+        }
+    }
+
+    fn of(number: u64) -> Occasion {
+        let reserved = [Occasion::Unasked, Occasion::UnaskedWithEvent].into_iter().find(|it| it.number() == number);
+        reserved.unwrap_or(Occasion::Request(number))
+    }
+}
+
 impl MapSummary {
     fn numbers(self) -> Vec<u64> {
         [&self.head.numbers()[..], &[self.digest], self.is_on_demand.then_some(1).as_slice()].concat()
@@ -120,7 +145,7 @@ impl RetainedMessage {
             RetainedMessage::Pull { request, after, max_bytes, wanted } => {
                 (PULL, [&after.numbers()[..], &[*request, *max_bytes], wanted].concat(), &[])
             }
-            RetainedMessage::Entry { request, version, event } => (ENTRY, vec![*request, *version], event),
+            RetainedMessage::Entry { occasion, version, event } => (ENTRY, vec![occasion.number(), *version], event),
             RetainedMessage::Offer(Offer { request, sent, fingerprints, upto, is_end }) => {
                 (OFFER, [&upto.numbers()[..], &[*request, *sent, u64::from(*is_end)], fingerprints].concat(), &[])
             }
@@ -145,7 +170,8 @@ impl RetainedMessage {
         let header = body.get(2..if kind == ENTRY { ENTRY_HEADER_BYTES } else { body.len() })?;
         let numbers: Vec<u64> = header.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number)).collect();
         if let (ENTRY, &[request, version]) = (kind, &numbers[..]) {
-            return Some(RetainedMessage::Entry { request, version, event: body.slice(ENTRY_HEADER_BYTES..) });
+            let event = body.slice(ENTRY_HEADER_BYTES..);
+            return Some(RetainedMessage::Entry { occasion: Occasion::of(request), version, event });
         }
         let (cursor, rest) = numbers.split_first_chunk()?;
         let cursor = ChangeCursor::of(*cursor);
@@ -189,6 +215,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn unasked_entries_have_their_released_numbers() {
+        assert_eq!([0, u64::MAX].map(Occasion::of), [Occasion::Unasked, Occasion::UnaskedWithEvent]);
+    }
+
+    #[test]
     fn messages_round_trip_and_truncated_ones_do_not_panic() {
         let head = ChangeCursor::of([1, 2, 3]);
         let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7, is_on_demand: false };
@@ -206,7 +237,7 @@ mod tests {
             RetainedMessage::Ack { head, own: None },
             RetainedMessage::Ack { head, own: Some(summary) },
             RetainedMessage::Pull { request: 8, after: head, max_bytes: 9, wanted: vec![10, 11] },
-            RetainedMessage::Entry { request: 8, version: 9, event: Bytes::from_static(b"an event") },
+            RetainedMessage::Entry { occasion: Occasion::Request(8), version: 9, event: "an event".into() },
             RetainedMessage::Offer(Offer { request: 8, sent: 9, fingerprints: vec![10], upto: head, is_end: true }),
         ] {
             let body = message.to_bytes();

@@ -8,9 +8,9 @@
 //! 6. A newer value from rules 3 to 5 is **repaired**: it is delivered to the clean sessions, and to the stored ones
 //!    that have subscribed since it was published. The others get the original events from the feed.
 
-use super::sync::{Path, Peer, UNASKED};
+use super::sync::{Path, Peer};
 use crate::context::{Context, Timer, stretch};
-use crate::envelope::{ChangeCursor, RetainedMessage};
+use crate::envelope::{ChangeCursor, Occasion, RetainedMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams};
@@ -153,8 +153,12 @@ impl Demand {
         net: &mut Network,
     ) -> Option<RetainedMessage> {
         match message {
-            RetainedMessage::Entry { request, version, event } if self.parent.is_some() => {
-                let is_awaited = self.in_flight.get_mut(&request).is_some_and(|lookup| {
+            RetainedMessage::Entry { occasion, version, event } if self.parent.is_some() => {
+                let lookup = match occasion {
+                    Occasion::Request(request) => self.in_flight.get_mut(&request),
+                    Occasion::Unasked | Occasion::UnaskedWithEvent => None,
+                };
+                let is_awaited = lookup.is_some_and(|lookup| {
                     lookup.received += 1;
                     self.waiting.contains_key(&lookup.pattern)
                         && !self.patterns.get(&lookup.pattern).is_some_and(|it| it.needs_repair)
@@ -256,7 +260,8 @@ pub(super) fn serve(
         if entry.changed > after && !known.contains(&entry.fingerprint) && peer.may_read(&entry.event) {
             let event = entry.event.as_bytes().clone();
             (sent, bytes) = (sent + 1, bytes + event.len());
-            peer.path.send(peer.id, &RetainedMessage::Entry { request, version: entry.version, event }, net);
+            let occasion = Occasion::Request(request);
+            peer.path.send(peer.id, &RetainedMessage::Entry { occasion, version: entry.version, event }, net);
         }
         bytes < PAGE_BYTES
     });
@@ -275,7 +280,7 @@ pub(super) fn forward_copies(
         for link in local.clients.index.matches(&entry.event).1 {
             let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
             if let Some(peer) = peer.filter(|peer| peer.is_on_demand) {
-                peer.send_unasked(UNASKED, entry.version, &entry.event, net);
+                peer.send_unasked(Occasion::Unasked, entry.version, &entry.event, net);
             }
         }
     }

@@ -8,6 +8,7 @@
 //! it has missed, whereas a replay would send every intermediate value over the uplink. A leaf that copies
 //! messages [on demand](super::demand) has no such subscription.
 
+use super::EMPTY_LOG;
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
 use crate::envelope::reserved::INTAKE_CLIENT;
 use crate::interest::Network;
@@ -129,7 +130,7 @@ impl Intake {
         let is_caught_up = streams.has_replayed_own_log(&key(), cx) == Some(true);
         let caught_up_in = if is_caught_up { Some(cx.identity.incarnation) } else { stored.caught_up_in };
         let after = streams.replay_positions(&key(), cx);
-        let has_log = streams.journal.last_stored() != Position::default();
+        let has_log = streams.journal.last_stored() != EMPTY_LOG;
         let has_moved = after.iter().any(|(source, at)| *source != own && stored.after.get(source) != Some(at));
         if (has_moved || caught_up_in != stored.caught_up_in) && has_log {
             streams.durables.retained.record_retained(

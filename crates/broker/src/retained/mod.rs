@@ -20,11 +20,11 @@ mod withheld;
 
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
-use crate::envelope::RetainedMessage;
+use crate::envelope::{Occasion, RetainedMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency, retained_filter};
-use crate::{BrokerId, ClientId, LinkId, Problem, RejectionKind, Reply, RequestId, Time};
+use crate::{BrokerId, ClientId, LinkId, Position, Problem, RejectionKind, Reply, RequestId, Time};
 use demand::Demand;
 pub(crate) use demand::Find;
 use enroute_filter::Filter;
@@ -32,10 +32,12 @@ use intake::Intake;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use sweep::Sweep;
-use sync::{Path, Peer, UNASKED, UNASKED_WITH_EVENT, upstream_peers};
+use sync::{Path, Peer, upstream_peers};
 use waste::Waste;
 use withheld::Withheld;
 
+/// The end of a log without entries, and of the log of a broker without a data directory.
+const EMPTY_LOG: Position = Position { incarnation: 0, number: 0 };
 /// The delay between an urgent change and its announcement, in which further changes are collected.
 const URGENT_DELAY: Duration = Duration::from_millis(100);
 /// The same for a routine change. It is longer on the links of leaves, which may be metered.
@@ -119,7 +121,7 @@ impl Retained {
             self.intake.receive(results, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
             for event in late {
                 if let Some((version, event)) = withheld::current(event, streams.journal.retained(), &net.cx) {
-                    withheld::pass_up(UNASKED_WITH_EVENT, version, &event, &self.peers, net);
+                    withheld::pass_up(Occasion::UnaskedWithEvent, version, &event, &self.peers, net);
                     withheld::deliver(version, &event, self.last_lookup, streams, local, &mut net.cx);
                 }
             }
@@ -364,11 +366,13 @@ impl Retained {
         net: &mut Network,
     ) {
         let withheld = match &message {
-            RetainedMessage::Entry { request: UNASKED | UNASKED_WITH_EVENT, event, .. } => Some(event.clone()),
+            RetainedMessage::Entry { occasion: Occasion::Unasked | Occasion::UnaskedWithEvent, event, .. } => {
+                Some(event.clone())
+            }
             RetainedMessage::Entry { event, .. } if self.peers[&from].is_on_demand_leaf() => Some(event.clone()),
             _ => None,
         };
-        let has_event = matches!(message, RetainedMessage::Entry { request: UNASKED_WITH_EVENT, .. });
+        let has_event = matches!(message, RetainedMessage::Entry { occasion: Occasion::UnaskedWithEvent, .. });
         let head = streams.journal.retained().head();
         sync::on_message(&mut self.peers, from, message, streams, net);
         let map = streams.journal.retained();
@@ -379,7 +383,7 @@ impl Retained {
         let withheld = withheld.filter(|_| has_event || map.head() != head);
         let Some((version, event)) = withheld.and_then(|event| withheld::current(event, map, &net.cx)) else { return };
         if matches!(path, Path::Leaf(_)) {
-            withheld::pass_up(UNASKED, version, &event, &self.peers, net);
+            withheld::pass_up(Occasion::Unasked, version, &event, &self.peers, net);
         }
         if !has_event {
             withheld::pass_down(version, &event, &self.peers, local, net);

@@ -9,6 +9,7 @@
 //!
 //! Neither is logged or announced. The next checkpoint stores the result, and a crash only makes the sweep repeat it.
 
+use super::EMPTY_LOG;
 use crate::context::Timer;
 use crate::interest::Network;
 use crate::streams::{ExpiryKey, RETIREMENT_TIME, Streams};
@@ -59,7 +60,7 @@ impl Sweep {
         let map = streams.journal.retained();
         if is_alone(streams, net) {
             self.move_horizon(Mark { log: streams.journal.last_appended(), map: map.head() }, streams);
-        } else if map.head() != Position::default() && !map.progress.has_had_peers() {
+        } else if map.has_changed() && !map.progress.has_had_peers() {
             // The other traces may not last. A leaf, for example, has no roster and may become a core broker.
             streams.journal.retained_mut().progress.note_former_peer();
         }
@@ -68,7 +69,7 @@ impl Sweep {
 
     /// Applies rule 3.
     fn move_horizon(&mut self, now: Mark, streams: &Streams) {
-        if self.marks.back().map_or(self.horizon, |last| last.map) < now.map && now.log != Position::default() {
+        if self.marks.back().map_or(self.horizon, |last| last.map) < now.map && now.log != EMPTY_LOG {
             self.marks.push_back(now);
         }
         if self.marks.len() > MAX_MARKS {

@@ -13,7 +13,7 @@
 //! needs no special case: the changes of a new incarnation follow all earlier ones.
 
 use crate::context::{Context, Timer};
-use crate::envelope::{ChangeCursor, MapSummary, Offer, RetainedMessage};
+use crate::envelope::{ChangeCursor, MapSummary, Occasion, Offer, RetainedMessage};
 use crate::interest::Network;
 use crate::streams::{RetainedMap, RetainedRecord, Streams};
 use crate::{BrokerId, LinkId, Position, Time};
@@ -33,10 +33,6 @@ const MIN_PAGE_BYTES: u64 = 16 << 10;
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 /// The most changes that one offer covers.
 const MAX_PAGE_CHANGES: usize = 2_048;
-/// The request number of an entry that answers no request.
-pub(super) const UNASKED: u64 = 0;
-/// The same if the original event is on its way too, so that leaves need no copy.
-pub(super) const UNASKED_WITH_EVENT: u64 = u64::MAX;
 
 /// The way to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,16 +139,16 @@ impl Peer {
     }
 
     /// Sends an entry, if the peer may read it.
-    pub(super) fn send_unasked(&self, request: u64, version: u64, event: &Event, net: &mut Network) {
+    pub(super) fn send_unasked(&self, occasion: Occasion, version: u64, event: &Event, net: &mut Network) {
         if self.may_read(event) {
             let event = event.as_bytes().clone();
-            self.path.send(self.id, &RetainedMessage::Entry { request, version, event }, net);
+            self.path.send(self.id, &RetainedMessage::Entry { occasion, version, event }, net);
         }
     }
 
     /// The position of a cursor that this peer has sent. One beyond the head belongs to a lost history.
     pub(super) fn position_of(&self, cursor: ChangeCursor, map: &RetainedMap) -> Position {
-        if cursor.rights == self.rights && cursor.at <= map.head() { cursor.at } else { Position::default() }
+        if cursor.rights == self.rights && cursor.at <= map.head() { cursor.at } else { RetainedMap::START }
     }
 
     pub(super) fn summary(&self, map: &RetainedMap, cx: &Context) -> MapSummary {
@@ -307,7 +303,8 @@ impl Peer {
             }
             let event = entry.event.as_bytes().clone();
             (sent, bytes) = (sent + 1, bytes + event.len() as u64);
-            self.path.send(self.id, &RetainedMessage::Entry { request, version: entry.version, event }, net);
+            let occasion = Occasion::Request(request);
+            self.path.send(self.id, &RetainedMessage::Entry { occasion, version: entry.version, event }, net);
         }
         self.path.send(self.id, &RetainedMessage::Offer(self.offer(request, sent, after, max_bytes, map)), net);
     }
@@ -332,9 +329,9 @@ impl Peer {
         Offer { request, sent, fingerprints, upto, is_end }
     }
 
-    fn on_entry(&mut self, request: u64, version: u64, event: Bytes, streams: &mut Streams, net: &mut Network) {
+    fn on_entry(&mut self, occasion: Occasion, version: u64, event: Bytes, streams: &mut Streams, net: &mut Network) {
         if let Some(pull) = &mut self.pull {
-            pull.received += u64::from(request == self.last_request);
+            pull.received += u64::from(occasion == Occasion::Request(self.last_request));
             net.cx.timers.set(Timer::RetryRetainedPull(self.id), Some(net.cx.now + pull.timeout));
         }
         // A restricted broker also offers what it has only read, so this is not counted as a violation.
@@ -395,7 +392,7 @@ pub(super) fn on_message(
         RetainedMessage::Pull { request, after, max_bytes, wanted } => {
             peer.on_pull(request, after, max_bytes, &wanted, streams.journal.retained(), net)
         }
-        RetainedMessage::Entry { request, version, event } => peer.on_entry(request, version, event, streams, net),
+        RetainedMessage::Entry { occasion, version, event } => peer.on_entry(occasion, version, event, streams, net),
         RetainedMessage::Lookup { .. } | RetainedMessage::Found { .. } => {}
         RetainedMessage::Offer(offer) => {
             // A new broker would otherwise download the whole map from every peer. It does not wait for a leaf, whose

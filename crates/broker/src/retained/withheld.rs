@@ -5,10 +5,11 @@
 //! 3. Each of these brokers delivers it to the MQTT subscriptions that are newer than the message, and older than the
 //!    last lookup. Earlier subscriptions get the original event, and later ones find the entry themselves.
 
-use super::sync::{Peer, UNASKED};
+use super::sync::Peer;
 use crate::common::is_expired;
 use crate::context::Received;
 use crate::context::{Context, Timer};
+use crate::envelope::Occasion;
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams, hidden_from_maps, retained_topic};
@@ -76,18 +77,24 @@ impl Withheld {
                 return parent.announce(map, net);
             }
             bytes += entry.event.as_bytes().len();
-            parent.send_unasked(UNASKED, entry.version, &entry.event, net);
+            parent.send_unasked(Occasion::Unasked, entry.version, &entry.event, net);
         }
     }
 }
 
 /// Applies rule 2 towards the core, or among core brokers.
-pub(super) fn pass_up(request: u64, version: u64, event: &Event, peers: &BTreeMap<BrokerId, Peer>, net: &mut Network) {
+pub(super) fn pass_up(
+    occasion: Occasion,
+    version: u64,
+    event: &Event,
+    peers: &BTreeMap<BrokerId, Peer>,
+    net: &mut Network,
+) {
     let Some(hidden) = hidden_from_maps(event) else { return };
     let parent = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent());
     let wanting = net.interest.interested(&hidden).iter().map(|owner| parent.unwrap_or(BrokerId(owner.0)));
     for peer in wanting.filter_map(|id| peers.get(&id)).filter(|peer| peer.has_map()).collect::<Vec<_>>() {
-        peer.send_unasked(request, version, event, net);
+        peer.send_unasked(occasion, version, event, net);
     }
 }
 
@@ -103,7 +110,7 @@ pub(super) fn pass_down(
     for link in local.clients.index.matches(&hidden).1 {
         let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
         if let Some(peer) = peer.filter(|peer| peer.has_map() && !peer.is_on_demand) {
-            peer.send_unasked(UNASKED, version, event, net);
+            peer.send_unasked(Occasion::Unasked, version, event, net);
         }
     }
 }

@@ -120,6 +120,9 @@ pub(crate) struct RetainedMap {
 }
 
 impl RetainedMap {
+    /// The place before the first change.
+    pub(crate) const START: Position = Position { incarnation: 0, number: 0 };
+
     pub(crate) fn apply(&mut self, record: &RetainedRecord, event: Option<&Event>) {
         match record {
             RetainedRecord::Put { version, changed } => {
@@ -240,7 +243,7 @@ impl RetainedMap {
 
     /// Removes one page of the tombstones that have changed up to a position. Returns whether there may be more.
     pub(crate) fn drop_tombstones(&mut self, upto: Position) -> bool {
-        let oldest = self.tombstones.changes_after(Position::default()).take_while(|entry| entry.changed <= upto);
+        let oldest = self.tombstones.changes_after(RetainedMap::START).take_while(|entry| entry.changed <= upto);
         let page: Vec<MapEntry> = oldest.take(PAGE_STEPS).collect();
         page.iter().filter_map(|entry| retained_topic(&entry.event)).for_each(|topic| self.remove(topic));
         page.len() == PAGE_STEPS
@@ -248,7 +251,7 @@ impl RetainedMap {
 
     /// The tombstone that arrived first, if the events of all tombstones exceed a size.
     pub(crate) fn tombstone_beyond(&self, bytes: usize) -> Option<MapEntry> {
-        (self.tombstones.event_bytes() > bytes).then(|| self.tombstones.changes_after(Position::default()).next())?
+        (self.tombstones.event_bytes() > bytes).then(|| self.tombstones.changes_after(RetainedMap::START).next())?
     }
 
     pub(crate) fn get(&self, topic: &str) -> Option<Cow<'_, MapEntry>> {
@@ -282,6 +285,11 @@ impl RetainedMap {
         self.head
     }
 
+    /// Whether the map has ever had an entry.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.head != RetainedMap::START
+    }
+
     /// A number that is equal for two maps with the same entries.
     pub(crate) fn digest(&self) -> u64 {
         self.digest
@@ -306,7 +314,7 @@ impl RetainedMap {
 
     /// Whether a checkpoint has nothing to record.
     pub(crate) fn is_unused(&self) -> bool {
-        self.head == Position::default() && self.progress == Progress::default()
+        !self.has_changed() && self.progress == Progress::default()
     }
 
     /// The number of tombstones. An expired message serves as one.
@@ -317,7 +325,7 @@ impl RetainedMap {
     /// The expired messages in the order of their expiry, and then the tombstones in the order of their arrival.
     pub(crate) fn evictable(&self, now: u64) -> impl Iterator<Item = Cow<'_, MapEntry>> {
         let expired = self.expiring.range(..(now, 0)).filter_map(|((_, slot), _)| self.entries.get(slot));
-        expired.map(Cow::Borrowed).chain(self.tombstones.changes_after(Position::default()).map(Cow::Owned))
+        expired.map(Cow::Borrowed).chain(self.tombstones.changes_after(RetainedMap::START).map(Cow::Owned))
     }
 
     /// Visits the entries for a topic filter from a slot on, including tombstones, until `visit` returns false or a page

@@ -5,7 +5,7 @@
 
 use super::super::entry::{encode, encoded_len};
 use super::index::{Step, has_wildcard, is_candidate, terms};
-use super::map::{MapEntry, fingerprint};
+use super::map::{MapEntry, RetainedMap, fingerprint};
 use super::packed::{Packed, pack};
 use crate::Position;
 use crate::common::Deferred;
@@ -294,7 +294,7 @@ impl Tombstones {
 
 impl PartialEq for Tombstones {
     fn eq(&self, other: &Tombstones) -> bool {
-        self.changes_after(Position::default()).eq(other.changes_after(Position::default()))
+        self.changes_after(RetainedMap::START).eq(other.changes_after(RetainedMap::START))
     }
 }
 
