@@ -183,6 +183,7 @@ impl Broker {
             | Timer::SweepRetained
             | Timer::RetryRetainedAnnouncement(_)
             | Timer::RetryRetainedPull(_)
+            | Timer::RetryRetainedCheck
             | Timer::StoreRetainedSources
             | Timer::StoreRetainedSourcesSoon => self.retained.on_timer(timer, streams, net),
             Timer::Sessions => self.sessions.on_timer_due(),

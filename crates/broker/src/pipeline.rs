@@ -374,6 +374,7 @@ impl Broker {
         let Broker { net, local, streams, .. } = self;
         if let Some(uplink) = net.interest.uplink.as_mut().filter(|_| !is_housekeeping(&frame.event)) {
             uplink.count_event_received();
+            streams.durables.retained.set_arriving_from_parent(Some(frame.id.origin));
         }
         match Envelope::read(&frame, &net.cx.config.limits) {
             Envelope::Event => {}

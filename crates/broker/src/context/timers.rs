@@ -125,6 +125,8 @@ pub(crate) enum Timer {
     RetryRetainedAnnouncement(BrokerId),
     /// A pull of retained messages has no response.
     RetryRetainedPull(BrokerId),
+    /// The parent has not said which of this leaf's retained messages were deleted.
+    RetryRetainedCheck,
     /// The positions of the intake of retained messages are stored, as they are regularly.
     StoreRetainedSources,
     /// They are stored because it has received an event.

@@ -41,7 +41,9 @@ pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier};
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;
-pub(crate) use retained::{ChangeCursor, MapSummary, Occasion, Offer, RetainedMessage};
+pub(crate) use retained::{
+    ChangeCursor, Forgotten, HorizonSummary, Lacking, MapSummary, Occasion, Offer, RetainedMessage,
+};
 pub(crate) use roster::{Goodbye, Revision, RosterEntry, RosterMessage, RosterState};
 pub(crate) use run_scope::{MAX_RUN_SCOPE_BYTES, RunScope};
 pub(crate) use signal::{Inquiry, Missed, Recheck, Reported, Request, Signal};
@@ -103,7 +105,7 @@ impl Envelope {
             [CONTROL_MARKER, kind @ (lookup_kind::QUERY | lookup_kind::ANSWER), ref rest @ ..] => {
                 LookupMessage::read(kind, rest).map_or(Envelope::Malformed, Envelope::Lookup)
             }
-            [CONTROL_MARKER, retained_kind::ANNOUNCE..=retained_kind::FOUND, ..] => {
+            [CONTROL_MARKER, retained_kind::ANNOUNCE..=retained_kind::LACKING, ..] => {
                 RetainedMessage::read(body).map_or(Envelope::Malformed, Envelope::Retained)
             }
             _ => StreamMessage::read(body).map_or(Envelope::Unknown, Envelope::Stream),

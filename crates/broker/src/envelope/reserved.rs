@@ -13,7 +13,7 @@
 //! | 0 to 14; also with 16, 32 or 48 added | [streams](stream_kind) |
 //! | 64 to 72 | [groups](group_kind) |
 //! | 80, 81 | [lookups](lookup_kind) |
-//! | 192 to 196 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later |
+//! | 192 to 200 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later; from 197 only where a summary allows it |
 //! | 190, 191 | [stored sessions](session_kind) |
 //! | 88 to 94, 120 to 126 | feeds and relays: the stream kinds 72 to 78, which always have the durable flag |
 //! | 128, 129 | a [packed](super::stream) message of the reliable or the durable stream |
@@ -139,6 +139,8 @@ pub(super) mod retained_kind {
     pub(crate) const OFFER: u8 = 196;
     pub(crate) const LOOKUP: u8 = 197;
     pub(crate) const FOUND: u8 = 198;
+    pub(crate) const CHECK: u8 = 199;
+    pub(crate) const LACKING: u8 = 200;
 }
 
 /// Kinds of packet about stored sessions.

@@ -1,10 +1,10 @@
 //! The messages with which two brokers [synchronise](crate::retained) their retained messages.
 //!
 //! The body is the control marker, the kind, and then numbers of eight bytes each. An entry ends with its event, and a
-//! lookup with its topic filter.
+//! lookup with its topic filter. Earlier releases ignore the numbers that a summary and the end of a lookup have gained.
 
 use super::reserved::CONTROL_MARKER;
-use super::reserved::retained_kind::{ACK, ANNOUNCE, ENTRY, FOUND, LOOKUP, OFFER, PULL};
+use super::reserved::retained_kind::{ACK, ANNOUNCE, CHECK, ENTRY, FOUND, LACKING, LOOKUP, OFFER, PULL};
 use crate::Position;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,32 @@ pub(crate) struct MapSummary {
     pub(crate) digest: u64,
     /// From a leaf: it wants to look topics up instead of pulling. From its parent: agreed. Release 0.1.2 ignores it.
     pub(crate) is_on_demand: bool,
+    /// `None` from releases before 0.1.4, which know no checks.
+    pub(crate) horizon: Option<HorizonSummary>,
+}
+
+/// The deletions of which a map has no tombstones any more. The default means none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Forgotten {
+    /// The highest version among them, or among those of a peer.
+    pub(crate) version: u64,
+    /// The last of them among the map's changes.
+    pub(crate) at: Position,
+}
+
+/// The part of a summary that lets maps forget deletions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HorizonSummary {
+    /// Whether a crash would take back none of the entries.
+    pub(crate) is_stored: bool,
+    /// Whether the sender knows a broker of an earlier release, which needs all tombstones.
+    pub(crate) knows_earlier_release: bool,
+    /// The sender's cursor in the receiver's changes. Not stated to a parent.
+    pub(crate) passed: Position,
+    /// Not stated to a parent.
+    pub(crate) forgotten: Forgotten,
+    /// The time at which the sender began to keep its map. Only stated among core brokers.
+    pub(crate) began: u64,
 }
 
 /// The reason for which an entry is sent.
@@ -77,7 +103,23 @@ pub(crate) enum RetainedMessage {
         sent: u64,
         next: Option<u64>,
         head: ChangeCursor,
+        forgotten: Forgotten,
     },
+    /// Asks the parent which of these entries it lacks.
+    Check {
+        request: u64,
+        fingerprints: Vec<u64>,
+    },
+    Lacking(Lacking),
+}
+
+/// The response to a check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lacking {
+    pub(crate) request: u64,
+    /// The version up to which a message may be lacking because it was deleted. `None` if the sender's map is incomplete.
+    pub(crate) forgotten_upto: Option<u64>,
+    pub(crate) fingerprints: Vec<u64>,
 }
 
 /// The end of the response to a pull.
@@ -120,9 +162,61 @@ impl Occasion {
     }
 }
 
+/// Leaves out the zeros at the end of optional numbers.
+fn trimmed(numbers: &[u64]) -> &[u64] {
+    &numbers[..numbers.iter().rposition(|number| *number != 0).map_or(0, |last| last + 1)]
+}
+
+/// The inverse of [`trimmed`].
+fn padded<const N: usize>(numbers: &[u64]) -> [u64; N] {
+    std::array::from_fn(|index| numbers.get(index).copied().unwrap_or(0))
+}
+
+impl Forgotten {
+    fn numbers(self) -> [u64; 3] {
+        [self.version, self.at.incarnation, self.at.number]
+    }
+
+    fn of([version, incarnation, number]: [u64; 3]) -> Forgotten {
+        Forgotten { version, at: Position { incarnation, number } }
+    }
+
+    /// The deletions that are among these or the others.
+    pub(crate) fn union(self, other: Forgotten) -> Forgotten {
+        Forgotten { version: self.version.max(other.version), at: self.at.max(other.at) }
+    }
+}
+
+impl HorizonSummary {
+    /// The flags in the first number.
+    const IS_PRESENT: u64 = 1;
+    const IS_STORED: u64 = 2;
+    const KNOWS_EARLIER_RELEASE: u64 = 4;
+
+    fn numbers(self) -> [u64; 7] {
+        let flags = Self::IS_PRESENT
+            | (u64::from(self.is_stored) * Self::IS_STORED)
+            | (u64::from(self.knows_earlier_release) * Self::KNOWS_EARLIER_RELEASE);
+        let [version, incarnation, number] = self.forgotten.numbers();
+        [flags, self.passed.incarnation, self.passed.number, version, incarnation, number, self.began]
+    }
+
+    fn of([flags, incarnation, number, forgotten @ .., began]: [u64; 7]) -> Option<HorizonSummary> {
+        (flags & Self::IS_PRESENT != 0).then_some(HorizonSummary {
+            is_stored: flags & Self::IS_STORED != 0,
+            knows_earlier_release: flags & Self::KNOWS_EARLIER_RELEASE != 0,
+            passed: Position { incarnation, number },
+            forgotten: Forgotten::of(forgotten),
+            began,
+        })
+    }
+}
+
 impl MapSummary {
     fn numbers(self) -> Vec<u64> {
-        [&self.head.numbers()[..], &[self.digest], self.is_on_demand.then_some(1).as_slice()].concat()
+        let horizon = self.horizon.map(HorizonSummary::numbers).unwrap_or_default();
+        let optional = [&[u64::from(self.is_on_demand)][..], &horizon].concat();
+        [&self.head.numbers()[..], &[self.digest], trimmed(&optional)].concat()
     }
 
     fn of(numbers: &[u64]) -> Option<MapSummary> {
@@ -131,6 +225,7 @@ impl MapSummary {
             head: ChangeCursor::of(*head),
             digest: *rest.first()?,
             is_on_demand: rest.get(1) == Some(&1),
+            horizon: HorizonSummary::of(padded(rest.get(2..).unwrap_or_default())),
         })
     }
 }
@@ -154,8 +249,14 @@ impl RetainedMessage {
                 [&after.numbers()[..], &[*request, *from, known.len() as u64], known].concat(),
                 pattern.as_bytes(),
             ),
-            RetainedMessage::Found { request, sent, next, head } => {
-                (FOUND, [head.numbers(), [*request, *sent, next.unwrap_or(0)]].concat(), &[])
+            RetainedMessage::Found { request, sent, next, head, forgotten } => {
+                let page = [*request, *sent, next.unwrap_or(0)];
+                (FOUND, [&head.numbers(), &page, trimmed(&forgotten.numbers())].concat(), &[])
+            }
+            RetainedMessage::Check { request, fingerprints } => (CHECK, [&[*request][..], fingerprints].concat(), &[]),
+            RetainedMessage::Lacking(Lacking { request, forgotten_upto, fingerprints }) => {
+                let header = [*request, u64::from(forgotten_upto.is_some()), forgotten_upto.unwrap_or(0)];
+                (LACKING, [&header[..], fingerprints].concat(), &[])
             }
         };
         let mut body = Vec::with_capacity(2 + 8 * numbers.len() + event.len());
@@ -169,9 +270,19 @@ impl RetainedMessage {
         let kind = *body.get(1)?;
         let header = body.get(2..if kind == ENTRY { ENTRY_HEADER_BYTES } else { body.len() })?;
         let numbers: Vec<u64> = header.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number)).collect();
-        if let (ENTRY, &[request, version]) = (kind, &numbers[..]) {
-            let event = body.slice(ENTRY_HEADER_BYTES..);
-            return Some(RetainedMessage::Entry { occasion: Occasion::of(request), version, event });
+        match (kind, &numbers[..]) {
+            (ENTRY, &[request, version]) => {
+                let event = body.slice(ENTRY_HEADER_BYTES..);
+                return Some(RetainedMessage::Entry { occasion: Occasion::of(request), version, event });
+            }
+            (CHECK, &[request, ref fingerprints @ ..]) => {
+                return Some(RetainedMessage::Check { request, fingerprints: fingerprints.to_vec() });
+            }
+            (LACKING, &[request, is_complete, version, ref fingerprints @ ..]) => {
+                let (forgotten_upto, fingerprints) = ((is_complete != 0).then_some(version), fingerprints.to_vec());
+                return Some(RetainedMessage::Lacking(Lacking { request, forgotten_upto, fingerprints }));
+            }
+            _ => {}
         }
         let (cursor, rest) = numbers.split_first_chunk()?;
         let cursor = ChangeCursor::of(*cursor);
@@ -190,8 +301,9 @@ impl RetainedMessage {
                 let pattern = str::from_utf8(&header[8 * (6 + known.len())..]).ok()?.to_owned();
                 Some(RetainedMessage::Lookup { request, from, after: cursor, known, pattern })
             }
-            (FOUND, &[request, sent, next, ..]) => {
-                Some(RetainedMessage::Found { request, sent, next: (next > 0).then_some(next), head: cursor })
+            (FOUND, &[request, sent, next, ref forgotten @ ..]) => {
+                let (next, forgotten) = ((next > 0).then_some(next), Forgotten::of(padded(forgotten)));
+                Some(RetainedMessage::Found { request, sent, next, head: cursor, forgotten })
             }
             _ => None,
         }
@@ -222,7 +334,8 @@ mod tests {
     #[test]
     fn messages_round_trip_and_truncated_ones_do_not_panic() {
         let head = ChangeCursor::of([1, 2, 3]);
-        let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7, is_on_demand: false };
+        let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7, is_on_demand: false, horizon: None };
+        let horizon = HorizonSummary::of([7, 11, 12, 13, 14, 15, 16]);
         for message in [
             RetainedMessage::Announce(summary),
             RetainedMessage::Announce(MapSummary { is_on_demand: true, ..summary }),
@@ -233,7 +346,13 @@ mod tests {
                 known: vec![10],
                 pattern: "plant/+/state".into(),
             },
-            RetainedMessage::Found { request: 8, sent: 9, next: Some(10), head },
+            RetainedMessage::Announce(MapSummary { horizon, ..summary }),
+            RetainedMessage::Announce(MapSummary { horizon: Some(HorizonSummary::default()), ..summary }),
+            RetainedMessage::Found { request: 8, sent: 9, next: Some(10), head, forgotten: Forgotten::default() },
+            RetainedMessage::Found { request: 8, sent: 9, next: None, head, forgotten: Forgotten::of([10, 11, 12]) },
+            RetainedMessage::Check { request: 8, fingerprints: vec![9, 10] },
+            RetainedMessage::Lacking(Lacking { request: 8, forgotten_upto: Some(0), fingerprints: vec![9] }),
+            RetainedMessage::Lacking(Lacking { request: 8, forgotten_upto: None, fingerprints: Vec::new() }),
             RetainedMessage::Ack { head, own: None },
             RetainedMessage::Ack { head, own: Some(summary) },
             RetainedMessage::Pull { request: 8, after: head, max_bytes: 9, wanted: vec![10, 11] },

@@ -7,6 +7,7 @@
 //! 5. The parent forwards the copies that it pulls from other maps, if the leaf subscribes to them.
 //! 6. A newer value from rules 3 to 5 is **repaired**: it is delivered to the clean sessions, and to the stored ones
 //!    that have subscribed since it was published. The others get the original events from the feed.
+//! 7. The end of a response may make a [check](super::check) due. The client's lookup then waits for that too.
 
 use super::sync::{Path, Peer};
 use crate::context::{Context, Timer, stretch};
@@ -86,6 +87,8 @@ pub(super) struct Demand {
     in_flight: BTreeMap<u64, Lookup>,
     last_request: u64,
     waiting: BTreeMap<String, Vec<Find>>,
+    /// The topic filters whose responses are complete, and whose clients have yet to be answered.
+    finished: BTreeSet<String>,
 }
 
 impl Demand {
@@ -133,6 +136,11 @@ impl Demand {
     }
 
     pub(super) fn on_timeout(&mut self, streams: &mut Streams, net: &mut Network) {
+        // A slow check does not mean that the parent is silent.
+        if self.is_idle() && self.parent.is_some() && !self.finished.is_empty() {
+            return self.answer_finished(streams, net);
+        }
+        self.finished.clear();
         for find in std::mem::take(&mut self.waiting).into_values().flatten() {
             find.answer(streams, &mut net.cx);
         }
@@ -166,6 +174,7 @@ impl Demand {
                 if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
                     let head = streams.journal.retained().head();
                     streams.durables.retained.retain_copy(version, &event, &mut streams.journal, &mut net.cx);
+                    streams.durables.retained.share(version, &event, &mut streams.journal, &mut net.cx);
                     if !is_awaited && streams.journal.retained().has_unexpired_change(head, net.cx.unix_micros()) {
                         let id = net.cx.next_event_id();
                         streams.deliver_repaired(id, &event, local, net);
@@ -180,7 +189,7 @@ impl Demand {
                     }
                 }
             }
-            RetainedMessage::Found { request, sent, next, head } => {
+            RetainedMessage::Found { request, sent, next, head, .. } => {
                 let mut lookup = self.in_flight.remove(&request)?;
                 // The link is ordered, so earlier lookups have been lost.
                 while let Some(lost) = self.in_flight.first_entry().filter(|it| *it.key() < request) {
@@ -190,7 +199,7 @@ impl Demand {
                 let head = *lookup.head.get_or_insert(head);
                 match if lookup.received == sent { next } else { Some(lookup.from) } {
                     Some(from) => self.send(Lookup { from, ..lookup }, streams, net),
-                    None => self.finish(&lookup.pattern, head, streams, &mut net.cx),
+                    None => self.finish(&lookup.pattern, head, streams),
                 }
             }
             other => return Some(other),
@@ -199,14 +208,34 @@ impl Demand {
         None
     }
 
-    fn finish(&mut self, pattern: &str, head: ChangeCursor, streams: &mut Streams, cx: &mut Context) {
+    fn finish(&mut self, pattern: &str, head: ChangeCursor, streams: &Streams) {
         if let Some(pattern) = self.patterns.get_mut(pattern) {
             pattern.answered = self.parent.map(|parent| (parent, head, streams.journal.retained().head()));
             pattern.needs_repair = false;
         }
-        for find in self.waiting.remove(pattern).unwrap_or_default() {
-            find.answer(streams, cx);
+        if self.waiting.contains_key(pattern) {
+            self.finished.insert(pattern.to_owned());
         }
+    }
+
+    /// Answers the clients whose responses are complete.
+    pub(super) fn answer_finished(&mut self, streams: &mut Streams, net: &mut Network) {
+        while let Some(pattern) = self.finished.pop_first() {
+            for find in self.waiting.remove(&pattern).unwrap_or_default() {
+                find.answer(streams, &mut net.cx);
+            }
+            self.note_progress(streams, net);
+        }
+    }
+
+    /// Whether the parent has answered all lookups.
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
+    /// Makes the next lookup of each topic filter compare all of its entries.
+    pub(super) fn forget_answers(&mut self) {
+        self.patterns.values_mut().for_each(|pattern| pattern.answered = None);
     }
 
     fn note_progress(&mut self, streams: &Streams, net: &mut Network) {
@@ -222,7 +251,7 @@ impl Demand {
         {
             self.send(Lookup { pattern, ..Lookup::default() }, streams, net);
         }
-        if !self.in_flight.is_empty() {
+        if !self.in_flight.is_empty() || !self.finished.is_empty() {
             let wait = stretch(WAIT, net.uplink_round_trip());
             net.cx.timers.start(Timer::RetainedLookup, net.cx.now + wait);
         }
@@ -255,7 +284,7 @@ pub(super) fn serve(
     net: &mut Network,
 ) {
     let (known, mut sent, mut bytes): (BTreeSet<u64>, _, _) = (known.iter().copied().collect(), 0, 0);
-    let (after, head) = (peer.position_of(after, map), peer.summary(map, &net.cx).head);
+    let (after, head) = (peer.position_of(after, map), peer.head(map));
     let next = map.visit(pattern, from, |entry| {
         if entry.changed > after && !known.contains(&entry.fingerprint) && peer.may_read(&entry.event) {
             let event = entry.event.as_bytes().clone();
@@ -265,7 +294,8 @@ pub(super) fn serve(
         }
         bytes < PAGE_BYTES
     });
-    peer.path.send(peer.id, &RetainedMessage::Found { request, sent, next, head }, net);
+    let forgotten = peer.horizon.map(|_| map.horizon.forgotten).unwrap_or_default();
+    peer.path.send(peer.id, &RetainedMessage::Found { request, sent, next, head, forgotten }, net);
 }
 
 /// Applies rule 5 to the entries that have changed after a position.

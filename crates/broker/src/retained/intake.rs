@@ -7,6 +7,9 @@
 //! A leaf replays only its own log, and has a plain subscription for the rest. Its parent's map has the latest of what
 //! it has missed, whereas a replay would send every intermediate value over the uplink. A leaf that copies
 //! messages [on demand](super::demand) has no such subscription.
+//!
+//! A log may still have a message whose deletion is forgotten. Only an **elder**, a core broker that has kept its map for
+//! longer, can tell whether the network has read it before. The intake therefore leaves old messages to an elder.
 
 use super::EMPTY_LOG;
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
@@ -15,7 +18,8 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::{
-    Key, Namespace, ReplayOptions, ReplayRequest, RetainedRecord, Selection, SourcePositions, Streams, retained_filter,
+    Key, Namespace, ReplayOptions, ReplayRequest, RetainedRecord, Selection, SourcePositions, Streams, is_deletion,
+    retained_filter, retained_topic, stated_time,
 };
 use crate::{BrokerId, EventId, Gap, Position, RequestId, Time};
 use bytes::Bytes;
@@ -80,10 +84,12 @@ impl Intake {
     }
 
     /// Handles the results of the replay and the subscription. `has_map` tells whether a broker is known to keep a map.
+    /// `left_to_elder` is the highest version that a reachable elder has forgotten.
     pub(super) fn receive(
         &mut self,
         results: Vec<Received>,
         has_map: impl Fn(BrokerId) -> bool,
+        left_to_elder: Option<u64>,
         streams: &mut Streams,
         net: &mut Network,
     ) {
@@ -93,7 +99,9 @@ impl Intake {
                 Received::Copy { id, event } => self.retain(id, event, Duration::ZERO, streams, &mut net.cx),
                 Received::Event { at, id, event, age, .. } => {
                     upto = Some(at);
-                    self.retain(id, event, age, streams, &mut net.cx);
+                    if !left_to_elder.is_some_and(|upto| may_be_deleted(&event, age, upto, streams, &net.cx)) {
+                        self.retain(id, event, age, streams, &mut net.cx);
+                    }
                 }
                 Received::Gap(gap, _) if net.interest.uplink.is_none() && !has_map(gap.until.origin) => {
                     warn_of_gap(gap, &mut net.cx)
@@ -148,6 +156,15 @@ impl Intake {
             && streams.journal.retained().progress.sources.caught_up_in != Some(cx.identity.incarnation)
             && streams.has_replayed_own_log(&key(), cx) == Some(false)
     }
+}
+
+/// Whether an event is a message for a topic that the map lacks, and was published up to a version.
+fn may_be_deleted(event: &Bytes, age: Duration, upto: u64, streams: &Streams, cx: &Context) -> bool {
+    let Ok(event) = Event::from_bytes(event.clone(), &cx.config.limits) else { return false };
+    let published = u128::from(cx.unix_micros()).saturating_sub(age.as_micros());
+    stated_time(&event).map_or(published, u128::from) <= u128::from(upto)
+        && !is_deletion(&event)
+        && retained_topic(&event).is_some_and(|topic| streams.journal.retained().get(topic).is_none())
 }
 
 /// An unreachable source still has its events, and history from before the first contact was never promised.

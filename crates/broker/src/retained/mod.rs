@@ -9,8 +9,9 @@
 //!   whatever the events have not brought, regardless of log retention. It sends nothing while nothing changes.
 //!
 //! A leaf can instead copy only what it wants, on [`demand`], and send its [`withheld`] messages when they are wanted.
-//! The [`sweep`] frees what is no longer needed.
+//! The [`sweep`] frees what is no longer needed, and the [`check`] repairs a leaf that has missed a freed tombstone.
 
+mod check;
 mod demand;
 mod intake;
 mod sweep;
@@ -25,6 +26,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency, retained_filter};
 use crate::{BrokerId, ClientId, LinkId, Position, Problem, RejectionKind, Reply, RequestId, Time};
+use check::{Answers, Check};
 use demand::Demand;
 pub(crate) use demand::Find;
 use enroute_filter::Filter;
@@ -32,7 +34,7 @@ use intake::Intake;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use sweep::Sweep;
-use sync::{Path, Peer, upstream_peers};
+use sync::{Path, Peer, knows_checks, upstream_peers};
 use waste::Waste;
 use withheld::Withheld;
 
@@ -51,12 +53,16 @@ const WITHHELD_DELAY: Duration = Duration::from_secs(600);
 pub(crate) struct Retained {
     intake: Intake,
     demand: Demand,
+    check: Check,
+    answers: Answers,
     sweep: Sweep,
     waste: Waste,
     withheld: Withheld,
     /// The time of a client's last lookup.
     last_lookup: Time,
     peers: BTreeMap<BrokerId, Peer>,
+    /// Whether the peers have been stored as dependents, which happens once the map has had an entry.
+    has_noted_peers: bool,
     /// The read rights of the restricted leaves.
     leaf_rights: BTreeMap<LinkId, Vec<Filter>>,
     /// The requests that are answered when the map has caught up.
@@ -100,7 +106,7 @@ impl Retained {
     /// Sends the withheld messages that other brokers now want.
     pub(crate) fn send_wanted(&mut self, streams: &Streams, net: &mut Network) {
         if let Some(parent) = withheld_from(&mut self.peers, net) {
-            self.withheld.send_wanted(parent, streams.journal.retained(), net);
+            self.withheld.send_wanted(parent, streams, net);
         }
     }
 
@@ -118,7 +124,8 @@ impl Retained {
             self.waste.count(&results, streams, local, &net.cx);
             let mut late: Vec<_> = results.iter().filter_map(|it| withheld::late_event(it, &self.peers, net)).collect();
             late.retain(|event| withheld::current(event.clone(), streams.journal.retained(), &net.cx).is_none());
-            self.intake.receive(results, |broker| self.peers.get(&broker).is_some_and(Peer::has_map), streams, net);
+            let has_map = |broker| self.peers.get(&broker).is_some_and(Peer::has_map);
+            self.intake.receive(results, has_map, self.forgotten_by_elder(streams, net), streams, net);
             for event in late {
                 if let Some((version, event)) = withheld::current(event, streams.journal.retained(), &net.cx) {
                     withheld::pass_up(Occasion::UnaskedWithEvent, version, &event, &self.peers, net);
@@ -126,13 +133,18 @@ impl Retained {
                 }
             }
         }
+        streams.durables.retained.set_arriving_from_parent(None);
+        self.answers.send_stored(&streams.journal, net);
         if let Some(urgency) = streams.durables.retained.take_retained_change() {
+            if !std::mem::replace(&mut self.has_noted_peers, true) {
+                self.peers.values().for_each(|peer| peer.note_dependence(streams, &mut net.cx));
+            }
             schedule_announcements(urgency, &mut net.cx);
             if let Some(parent) = withheld_from(&mut self.peers, net) {
                 self.withheld.note_changes(parent, streams.journal.retained(), net);
             }
         }
-        if !self.waiting.is_empty() && self.is_caught_up(net) {
+        if !self.waiting.is_empty() && self.is_caught_up(net) && !self.check.is_deciding() {
             for (client, request) in std::mem::take(&mut self.waiting) {
                 net.cx.reply(client, request, Reply::Stored);
             }
@@ -142,6 +154,27 @@ impl Retained {
 
     fn is_caught_up(&self, net: &Network) -> bool {
         !net.router.is_starting() && self.intake.is_caught_up() && upstream_peers(&self.peers, net).all(Peer::is_synced)
+    }
+
+    /// The highest version that is forgotten by a reachable, unrestricted core broker with an older map than this one.
+    fn forgotten_by_elder(&self, streams: &Streams, net: &Network) -> Option<u64> {
+        let own = &streams.journal.retained().horizon;
+        if own.forgotten.version == 0 {
+            return None;
+        }
+        let is_unrestricted = |peer: &&Peer| peer.path == Path::Core && net.interest.bounds().of(peer.id).is_none();
+        let horizons = upstream_peers(&self.peers, net).filter(is_unrestricted).filter_map(|peer| peer.horizon);
+        horizons.filter(|it| it.began < own.began).map(|it| it.forgotten.version).max()
+    }
+
+    /// Continues the check and the lookups, which wait for each other.
+    fn continue_check(&mut self, streams: &mut Streams, net: &mut Network) {
+        if let Some(parent) = parent_of(&mut self.peers, net).filter(|_| self.demand.is_idle()) {
+            self.check.begin(parent, streams, net);
+        }
+        if !self.check.is_deciding() {
+            self.demand.answer_finished(streams, net);
+        }
     }
 
     /// Whether retention has to wait, because the log may have retained messages that the map lacks.
@@ -164,17 +197,23 @@ impl Retained {
         match timer {
             Timer::StoreRetainedSources | Timer::StoreRetainedSourcesSoon => {
                 self.intake.store_positions(streams, &mut net.cx);
-                self.sweep.start_if_due(streams, net);
+                self.sweep.start_if_due(&mut self.peers, streams, net);
             }
-            Timer::SweepRetained => self.sweep.step(streams, net),
+            Timer::SweepRetained => self.sweep.step(&mut self.peers, streams, net),
             Timer::RetryRetainedAnnouncement(broker) => {
                 if let Some(peer) = self.peers.get_mut(&broker) {
-                    peer.retry_announcement(streams.journal.retained(), net);
+                    peer.retry_announcement(streams, net);
                 }
             }
             Timer::RetryRetainedPull(broker) => {
                 if let Some(peer) = self.peers.get_mut(&broker) {
                     peer.retry_pull(streams, net);
+                }
+            }
+            Timer::RetryRetainedCheck => {
+                if let Some(parent) = parent_of(&mut self.peers, net) {
+                    self.check.on_timeout(parent, streams, net);
+                    self.continue_check(streams, net);
                 }
             }
             Timer::SendWithheld => self.send_wanted(streams, net),
@@ -189,16 +228,20 @@ impl Retained {
                     _ => !withholds || peer.path != Path::Parent,
                 };
                 for peer in self.peers.values_mut().filter(is_due) {
-                    peer.announce(streams.journal.retained(), net);
+                    peer.announce(streams, net);
                 }
             }
         }
     }
 }
 
+fn parent_of<'a>(peers: &'a mut BTreeMap<BrokerId, Peer>, net: &Network) -> Option<&'a mut Peer> {
+    peers.get_mut(&net.interest.uplink.as_ref()?.parent()?).filter(|parent| parent.path == Path::Parent)
+}
+
 /// The parent, if this leaf holds messages back from it.
 fn withheld_from<'a>(peers: &'a mut BTreeMap<BrokerId, Peer>, net: &Network) -> Option<&'a mut Peer> {
-    peers.get_mut(&net.interest.uplink.as_ref()?.parent()?).filter(|parent| parent.shown.is_some())
+    parent_of(peers, net).filter(|parent| parent.shown.is_some())
 }
 
 fn schedule_announcements(urgency: Urgency, cx: &mut Context) {
@@ -230,7 +273,7 @@ impl Retained {
         if self.peers.get(&broker).is_none_or(|peer| (peer.path, peer.incarnation) != (Path::Core, incarnation)) {
             let mut peer = Peer::new(broker, Path::Core, incarnation, &net.cx);
             peer.set_readable(net.interest.bounds().of(broker).map(|it| it.subscribe.clone()).into_iter().collect());
-            peer.announce(streams.journal.retained(), net);
+            peer.announce(streams, net);
             self.peers.insert(broker, peer);
         }
     }
@@ -272,13 +315,14 @@ impl Retained {
             && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent)
         {
             let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
-            peer.announce(streams.journal.retained(), net);
+            peer.announce(streams, net);
             self.peers.insert(parent, peer);
         }
     }
 
     pub(crate) fn on_parent_gone(&mut self) {
         self.demand.on_parent_gone();
+        self.check.on_parent_gone();
         self.peers.retain(|_, peer| peer.path != Path::Parent);
     }
 
@@ -306,6 +350,9 @@ impl Retained {
     ) {
         let Some(parent) = net.interest.uplink.as_ref().and_then(|uplink| uplink.parent()) else { return };
         let head = streams.journal.retained().head();
+        let Some(message) = self.check_parent_message(message, streams, net) else {
+            return self.continue_check(streams, net);
+        };
         if let Some(message) = self.demand.on_message(message, streams, local, net) {
             self.on_message(parent, Path::Parent, message, streams, local, net);
             if self.peers.get(&parent).is_some_and(|peer| peer.is_on_demand) {
@@ -319,6 +366,44 @@ impl Retained {
             }
         }
         self.withheld.skip_changes(head, streams.journal.retained());
+        self.continue_check(streams, net);
+    }
+
+    /// Lets the check see a message of the parent first. Returns what remains to be handled.
+    fn check_parent_message(
+        &mut self,
+        message: RetainedMessage,
+        streams: &mut Streams,
+        net: &mut Network,
+    ) -> Option<RetainedMessage> {
+        let Some(parent) = parent_of(&mut self.peers, net).filter(|_| knows_checks(&net.cx)) else {
+            return Some(message);
+        };
+        match message {
+            RetainedMessage::Announce(summary) | RetainedMessage::Ack { own: Some(summary), .. } => {
+                self.check.on_summary(parent, summary, streams, net)
+            }
+            RetainedMessage::Found { head, forgotten, .. } if parent.horizon.is_some() => {
+                self.check.on_statement(parent, head.at, forgotten, streams, net)
+            }
+            RetainedMessage::Lacking(answer) => {
+                if self.check.on_answer(parent, answer, streams, net) {
+                    self.demand.forget_answers();
+                }
+                return None;
+            }
+            // The summary that would make a check due has been lost. The parent repeats its pull.
+            RetainedMessage::Pull { .. } if !parent.has_map() => return None,
+            RetainedMessage::Pull { request, after, max_bytes, mut wanted } => {
+                let map = streams.journal.retained();
+                wanted.retain(|fingerprint| self.check.may_send(*fingerprint, map));
+                let offered = parent.on_pull(request, after, max_bytes, &wanted, map, net);
+                self.check.ask_to_confirm(parent, [wanted, offered].concat(), map, net);
+                return None;
+            }
+            _ => {}
+        }
+        Some(message)
     }
 
     /// A leaf that keeps the map makes this broker keep it too, because the leaf has no other peer. That does not apply
@@ -374,7 +459,12 @@ impl Retained {
         };
         let has_event = matches!(message, RetainedMessage::Entry { occasion: Occasion::UnaskedWithEvent, .. });
         let head = streams.journal.retained().head();
+        let has_summary = matches!(message, RetainedMessage::Announce(_) | RetainedMessage::Ack { .. });
         sync::on_message(&mut self.peers, from, message, streams, net);
+        if has_summary && !matches!(path, Path::Leaf(_)) {
+            let passed = sweep::passed_by_all(&self.peers, streams.journal.retained(), net);
+            streams.durables.retained.note_passed(passed);
+        }
         let map = streams.journal.retained();
         if !has_event {
             demand::forward_copies(head, &self.peers, map, local, net);
@@ -401,6 +491,10 @@ impl Retained {
         net: &mut Network,
     ) {
         let Some(peer) = self.peers.get(&from).filter(|peer| peer.path == path) else { return };
+        if let (RetainedMessage::Check { request, fingerprints }, Path::Leaf(link)) = (&message, path) {
+            let is_caught_up = self.is_caught_up(net) && self.demand.is_idle();
+            return self.answers.add(link, *request, fingerprints.clone(), is_caught_up, streams);
+        }
         let RetainedMessage::Lookup { request, from: slot, after, known, pattern } = message else {
             return self.on_sync_message(from, path, message, streams, local, net);
         };

@@ -13,9 +13,9 @@
 //! needs no special case: the changes of a new incarnation follow all earlier ones.
 
 use crate::context::{Context, Timer};
-use crate::envelope::{ChangeCursor, MapSummary, Occasion, Offer, RetainedMessage};
+use crate::envelope::{ChangeCursor, Forgotten, HorizonSummary, MapSummary, Occasion, Offer, RetainedMessage};
 use crate::interest::Network;
-use crate::streams::{RetainedMap, RetainedRecord, Streams};
+use crate::streams::{Dependent, Note, RetainedMap, RetainedRecord, Streams};
 use crate::{BrokerId, LinkId, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
@@ -26,13 +26,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The delay before the first retry of an announcement or a pull. It doubles with each retry.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(2);
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// The size of a page adapts to the link, so that one takes about this long beyond the round trips.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 const MIN_PAGE_BYTES: u64 = 16 << 10;
 const MAX_PAGE_BYTES: u64 = 1 << 20;
 /// The most changes that one offer covers.
-const MAX_PAGE_CHANGES: usize = 2_048;
+pub(super) const MAX_PAGE_CHANGES: usize = 2_048;
+/// For at most this long, a broker pulls no entries from its leaves because a new peer has yet to say what it has forgotten.
+const INTRODUCTION_TIME: Duration = Duration::from_secs(10);
 
 /// The way to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,11 @@ pub(super) struct Peer {
     rights: u64,
     /// Whether it keeps a map. `None` until it has said so.
     has_map: Option<bool>,
+    met_at: Time,
+    /// That part of its last summary.
+    pub(super) horizon: Option<HorizonSummary>,
+    /// What it has last been told to be forgotten.
+    told: Forgotten,
     /// The head that it has acknowledged.
     acked: Option<ChangeCursor>,
     /// The head of the unacknowledged announcement, and the delay before its next retry.
@@ -104,6 +111,9 @@ impl Peer {
             readable: Vec::new(),
             rights: 0,
             has_map: None,
+            met_at: cx.now,
+            horizon: None,
+            told: Forgotten::default(),
             acked: None,
             announced: None,
             is_announcement_due: false,
@@ -151,48 +161,105 @@ impl Peer {
         if cursor.rights == self.rights && cursor.at <= map.head() { cursor.at } else { RetainedMap::START }
     }
 
-    pub(super) fn summary(&self, map: &RetainedMap, cx: &Context) -> MapSummary {
-        let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
-        MapSummary { head: ChangeCursor { rights: self.rights, at: map.head() }, digest: map.digest(), is_on_demand }
+    pub(super) fn head(&self, map: &RetainedMap) -> ChangeCursor {
+        ChangeCursor { rights: self.rights, at: map.head() }
     }
 
-    fn first_retry_delay(&self, net: &Network) -> Duration {
+    /// The last change of this map that the peer, and every broker that relies on it, is known to have.
+    pub(super) fn passed(&self, map: &RetainedMap) -> Position {
+        let horizon = self.horizon.filter(|it| !it.knows_earlier_release && it.passed <= map.head());
+        horizon.map_or(RetainedMap::START, |it| it.passed)
+    }
+
+    /// Stores whether the peer depends on this map's tombstones, once it may have copied anything.
+    pub(super) fn note_dependence(&self, streams: &mut Streams, cx: &mut Context) {
+        let dependent = match (self.path, self.horizon) {
+            (Path::Parent, _) => None,
+            (Path::Core, Some(_)) => Some(Dependent::Core),
+            (Path::Leaf(_), Some(horizon)) if !horizon.knows_earlier_release => None,
+            (Path::Core | Path::Leaf(_), _) => Some(Dependent::EarlierRelease),
+        };
+        let map = streams.journal.retained();
+        let is_noted =
+            map.progress.cursors.contains_key(&self.id) && map.horizon.dependents.get(&self.id) == dependent.as_ref();
+        if !is_noted && self.has_map() && map.has_changed() && knows_checks(cx) {
+            streams.durables.retained.note(&Note::Peer(self.id, dependent), &mut streams.journal, cx);
+        }
+    }
+
+    /// The summary for the next message to this peer, which states `passed` as the cursor.
+    fn summary(&mut self, passed: ChangeCursor, streams: &Streams, cx: &Context) -> MapSummary {
+        let (journal, map) = (&streams.journal, streams.journal.retained());
+        // A leaf cannot tell a lower leaf from a former parent, which it may never meet again.
+        let is_earlier =
+            |it: &Dependent| *it == Dependent::EarlierRelease || *it == Dependent::Unknown && !cx.config.leaf;
+        let knows_earlier_release = map.horizon.dependents.values().any(is_earlier);
+        let mut horizon = HorizonSummary { knows_earlier_release, ..HorizonSummary::default() };
+        self.told = map.horizon.forgotten;
+        if self.path != Path::Parent {
+            horizon.is_stored =
+                streams.durables.retained.last_entry(journal).is_some_and(|at| at <= journal.last_stored());
+            (horizon.passed, horizon.forgotten) = (passed.at, self.told);
+        }
+        if self.path == Path::Core {
+            horizon.began = map.horizon.began;
+        }
+        let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
+        MapSummary {
+            head: self.head(map),
+            digest: map.digest(),
+            is_on_demand,
+            horizon: knows_checks(cx).then_some(horizon),
+        }
+    }
+
+    pub(super) fn first_retry_delay(&self, net: &Network) -> Duration {
         net.retry_delay(self.id, INITIAL_RETRY_DELAY)
     }
 
     /// Announces the map, unless the peer has no use for that or an announcement is under way.
-    pub(super) fn announce(&mut self, map: &RetainedMap, net: &mut Network) {
+    pub(super) fn announce(&mut self, streams: &Streams, net: &mut Network) {
         self.is_announcement_due = self.announced.is_some();
         if self.has_map == Some(false) || self.is_on_demand_leaf() || self.is_announcement_due {
             return;
         }
-        if let Some(acked) = self.acked.filter(|acked| acked.rights == self.rights) {
+        let map = streams.journal.retained();
+        if let Some(acked) =
+            self.acked.filter(|acked| acked.rights == self.rights && map.horizon.forgotten.at <= acked.at)
+        {
             let mut changes = map.changes_after(acked.at);
             if !changes.by_ref().take(MAX_PAGE_CHANGES).any(|it| self.may_read(&it.event)) && changes.next().is_none() {
-                self.acked = Some(self.summary(map, &net.cx).head);
+                self.acked = Some(self.head(map));
                 return;
             }
         }
-        self.send_announcement(self.first_retry_delay(net), map, net);
+        self.announce_now(streams, net);
     }
 
-    pub(super) fn retry_announcement(&mut self, map: &RetainedMap, net: &mut Network) {
+    /// Announces the map in any case. The acknowledgement has the peer's summary.
+    pub(super) fn announce_now(&mut self, streams: &Streams, net: &mut Network) {
+        self.send_announcement(self.first_retry_delay(net), streams, net);
+    }
+
+    pub(super) fn retry_announcement(&mut self, streams: &Streams, net: &mut Network) {
         if let Some((_, delay)) = self.announced {
-            self.send_announcement((2 * delay).min(MAX_RETRY_DELAY), map, net);
+            self.send_announcement((2 * delay).min(MAX_RETRY_DELAY), streams, net);
         }
     }
 
-    fn send_announcement(&mut self, retry_delay: Duration, map: &RetainedMap, net: &mut Network) {
-        let summary = self.summary(map, &net.cx);
-        self.shown = (self.path == Path::Parent && net.cx.withholds_retained()).then_some(map.head());
+    fn send_announcement(&mut self, retry_delay: Duration, streams: &Streams, net: &mut Network) {
+        let summary = self.summary(self.cursor(streams), streams, &net.cx);
+        self.shown = (self.path == Path::Parent && net.cx.withholds_retained()).then_some(summary.head.at);
         self.announced = Some((summary.head, retry_delay));
         net.cx.timers.set(Timer::RetryRetainedAnnouncement(self.id), Some(net.cx.now + retry_delay));
         self.path.send(self.id, &RetainedMessage::Announce(summary), net);
     }
 
     fn on_announcement(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
-        self.note_mode(summary, &net.cx);
-        let own = Some(self.summary(streams.journal.retained(), &net.cx));
+        self.note_summary(summary, streams, net);
+        let passed =
+            if summary.digest == streams.journal.retained().digest() { summary.head } else { self.cursor(streams) };
+        let own = Some(self.summary(passed, streams, &net.cx));
         self.path.send(self.id, &RetainedMessage::Ack { head: summary.head, own }, net);
         self.on_summary(summary, streams, net);
     }
@@ -203,16 +270,28 @@ impl Peer {
             self.acked = Some(head);
         }
         match own {
-            Some(summary) => self.on_summary(summary, streams, net),
+            Some(summary) => {
+                self.note_summary(summary, streams, net);
+                self.on_summary(summary, streams, net);
+            }
             // The peer announces its map when it starts to keep one, and that may have overtaken this message.
             None => _ = self.has_map.get_or_insert(false),
         }
         if std::mem::take(&mut self.is_announcement_due) {
-            self.announce(streams.journal.retained(), net);
+            self.announce(streams, net);
         }
     }
 
-    fn note_mode(&mut self, summary: MapSummary, cx: &Context) {
+    fn note_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
+        let cx = &mut net.cx;
+        (self.has_map, self.horizon) = (Some(true), summary.horizon.filter(|_| knows_checks(cx)));
+        self.note_dependence(streams, cx);
+        // A restricted broker may not decide what the leaves of other brokers remove.
+        if let Some(horizon) =
+            self.horizon.filter(|_| self.path == Path::Core && net.interest.bounds().of(self.id).is_none())
+        {
+            streams.durables.retained.inherit_forgotten(horizon.forgotten, &mut streams.journal, cx);
+        }
         self.is_on_demand = summary.is_on_demand
             && match self.path {
                 Path::Core => false,
@@ -222,8 +301,6 @@ impl Peer {
     }
 
     fn on_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
-        self.has_map = Some(true);
-        self.note_mode(summary, &net.cx);
         if self.is_on_demand && self.path == Path::Parent {
             self.pull = None;
             return;
@@ -237,7 +314,7 @@ impl Peer {
         }
     }
 
-    fn cursor(&self, streams: &Streams) -> ChangeCursor {
+    pub(super) fn cursor(&self, streams: &Streams) -> ChangeCursor {
         streams.journal.retained().progress.cursors.get(&self.id).copied().unwrap_or_default()
     }
 
@@ -249,7 +326,19 @@ impl Peer {
                 &mut streams.journal,
                 cx,
             );
+            self.note_dependence(streams, cx);
         }
+    }
+
+    /// Makes the next pull begin with the peer's first change.
+    pub(super) fn void_cursor(&self, streams: &mut Streams, cx: &mut Context) {
+        self.move_cursor(ChangeCursor::default(), streams, cx);
+    }
+
+    /// Starts such a pull, in place of any other.
+    pub(super) fn pull_everything(&mut self, streams: &mut Streams, net: &mut Network) {
+        self.void_cursor(streams, &mut net.cx);
+        self.send_pull(None, BTreeSet::new(), self.first_retry_delay(net), streams, net);
     }
 
     /// Asks for the wanted entries of the page that ends at `upto`, and for the next page.
@@ -261,6 +350,11 @@ impl Peer {
         streams: &Streams,
         net: &mut Network,
     ) {
+        // An entry may be wanted only because its deletion has just been forgotten, which the leaf has to know.
+        let checks = matches!(self.path, Path::Leaf(_)) && self.horizon.is_some();
+        if checks && !wanted.is_empty() && self.told != streams.journal.retained().horizon.forgotten {
+            self.announce_now(streams, net);
+        }
         self.last_request = self.last_request.wrapping_add(1);
         let message = RetainedMessage::Pull {
             request: self.last_request,
@@ -285,7 +379,8 @@ impl Peer {
         }
     }
 
-    fn on_pull(
+    /// Returns the fingerprints that it has offered.
+    pub(super) fn on_pull(
         &self,
         request: u64,
         after: ChangeCursor,
@@ -293,7 +388,7 @@ impl Peer {
         wanted: &[u64],
         map: &RetainedMap,
         net: &mut Network,
-    ) {
+    ) -> Vec<u64> {
         let (mut sent, mut bytes) = (0, 0);
         let entries = wanted.iter().take(MAX_PAGE_CHANGES).filter_map(|wanted| map.with_fingerprint(*wanted));
         for entry in entries.filter(|entry| self.may_read(&entry.event)) {
@@ -306,7 +401,10 @@ impl Peer {
             let occasion = Occasion::Request(request);
             self.path.send(self.id, &RetainedMessage::Entry { occasion, version: entry.version, event }, net);
         }
-        self.path.send(self.id, &RetainedMessage::Offer(self.offer(request, sent, after, max_bytes, map)), net);
+        let offer = self.offer(request, sent, after, max_bytes, map);
+        let offered = offer.fingerprints.clone();
+        self.path.send(self.id, &RetainedMessage::Offer(offer), net);
+        offered
     }
 
     fn offer(&self, request: u64, sent: u64, after: ChangeCursor, max_bytes: u64, map: &RetainedMap) -> Offer {
@@ -340,11 +438,14 @@ impl Peer {
             && bound.is_none_or(|bound| bound.may_publish(&event))
         {
             streams.durables.retained.retain_copy(version, &event, &mut streams.journal, &mut net.cx);
+            if self.path == Path::Parent {
+                streams.durables.retained.share(version, &event, &mut streams.journal, &mut net.cx);
+            }
         }
     }
 
-    /// `is_under_way` tells whether another peer is about to send the entry with a fingerprint.
-    fn on_offer(&mut self, offer: Offer, is_under_way: impl Fn(u64) -> bool, streams: &mut Streams, net: &mut Network) {
+    /// `must_wait` tells whether it is too early to ask for the entry with a fingerprint.
+    fn on_offer(&mut self, offer: Offer, must_wait: impl Fn(u64) -> bool, streams: &mut Streams, net: &mut Network) {
         let Some(pull) = self.pull.take_if(|_| offer.request == self.last_request) else { return };
         if pull.received != offer.sent {
             return self.wait(None, BTreeSet::new(), pull.timeout, &mut net.cx);
@@ -360,7 +461,7 @@ impl Peer {
         if let Some(cursor) = if wanted.is_empty() { Some(offer.upto) } else { pull.upto } {
             self.move_cursor(cursor, streams, &mut net.cx);
         }
-        if wanted.iter().any(|wanted| is_under_way(*wanted)) {
+        if wanted.iter().any(|wanted| must_wait(*wanted)) {
             self.wait(None, BTreeSet::new(), PAGE_TIME, &mut net.cx);
         } else if wanted.is_empty() && offer.is_end && !pull.is_outdated {
             net.cx.timers.set(Timer::RetryRetainedPull(self.id), None);
@@ -368,6 +469,11 @@ impl Peer {
             self.send_pull(Some(offer.upto), wanted, self.first_retry_delay(net).max(2 * took), streams, net);
         }
     }
+}
+
+/// Whether this broker takes part in [checks](super::check). A driver of an earlier release does not configure it so.
+pub(super) fn knows_checks(cx: &Context) -> bool {
+    cx.config_ext.run.is_some()
 }
 
 /// The peers that are not leaves of this broker. The cost does not depend on the number of those.
@@ -390,15 +496,21 @@ pub(super) fn on_message(
         RetainedMessage::Announce(summary) => peer.on_announcement(summary, streams, net),
         RetainedMessage::Ack { head, own } => peer.on_ack(head, own, streams, net),
         RetainedMessage::Pull { request, after, max_bytes, wanted } => {
-            peer.on_pull(request, after, max_bytes, &wanted, streams.journal.retained(), net)
+            peer.on_pull(request, after, max_bytes, &wanted, streams.journal.retained(), net);
         }
         RetainedMessage::Entry { occasion, version, event } => peer.on_entry(occasion, version, event, streams, net),
-        RetainedMessage::Lookup { .. } | RetainedMessage::Found { .. } => {}
+        RetainedMessage::Lookup { .. }
+        | RetainedMessage::Found { .. }
+        | RetainedMessage::Check { .. }
+        | RetainedMessage::Lacking(_) => {}
         RetainedMessage::Offer(offer) => {
             // A new broker would otherwise download the whole map from every peer. It does not wait for a leaf, whose
             // link may be slow.
             let pulls: Vec<&Pull> = upstream_peers(peers, net).filter_map(|other| other.pull.as_ref()).collect();
-            peer.on_offer(offer, |wanted| pulls.iter().any(|pull| pull.wanted.contains(&wanted)), streams, net);
+            let is_new = |other: &Peer| other.has_map.is_none() && net.cx.now.since(other.met_at) < INTRODUCTION_TIME;
+            let is_early = matches!(peer.path, Path::Leaf(_)) && upstream_peers(peers, net).any(is_new);
+            let must_wait = |wanted| is_early || pulls.iter().any(|pull| pull.wanted.contains(&wanted));
+            peer.on_offer(offer, must_wait, streams, net);
         }
     }
     peers.insert(from, peer);

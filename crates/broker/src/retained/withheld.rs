@@ -64,7 +64,8 @@ impl Withheld {
     }
 
     /// Applies rule 1.
-    pub(super) fn send_wanted(&mut self, parent: &mut Peer, map: &RetainedMap, net: &mut Network) {
+    pub(super) fn send_wanted(&mut self, parent: &mut Peer, streams: &Streams, net: &mut Network) {
+        let map = streams.journal.retained();
         self.note_changes(parent, map, net);
         if net.cx.now < self.next_check {
             return net.cx.timers.set(Timer::SendWithheld, Some(self.next_check));
@@ -74,7 +75,7 @@ impl Withheld {
         let mut bytes = 0;
         for entry in entries.filter_map(|topic| map.get(&topic)).collect::<Vec<_>>() {
             if bytes >= MAX_UNASKED_BYTES {
-                return parent.announce(map, net);
+                return parent.announce(streams, net);
             }
             bytes += entry.event.as_bytes().len();
             parent.send_unasked(Occasion::Unasked, entry.version, &entry.event, net);

@@ -82,8 +82,8 @@ pub(crate) use dispatch::Streams;
 pub(crate) use durable::{Urgency, check_memory};
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{
-    ExpiryKey, Journal, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session, SourcePositions, Step, hidden_from_maps,
-    retained_filter, retained_topic,
+    Checked, Dependent, ExpiryKey, Journal, Note, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session,
+    SourcePositions, Step, hidden_from_maps, is_deletion, retained_filter, retained_topic, stated_time,
 };
 pub(crate) use replay::{Key, Namespace, ReplayOptions, ReplayRequest, Selection};
 pub(crate) use roster::check_key;

@@ -1,6 +1,7 @@
 //! The map of retained messages: storage, limits, rights and replication. netsim tests it under random faults.
 
 mod demand;
+mod forgotten;
 mod memory;
 mod sweep;
 

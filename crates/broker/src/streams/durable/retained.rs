@@ -10,7 +10,7 @@
 //! 3. A copy from another broker's map keeps its version. Brokers that gave one event different versions thus agree on
 //!    the highest.
 //!
-//! A deletion leaves a tombstone, which stays while any other broker may have an older message. At a limit, tombstones
+//! A deletion leaves a tombstone, until the map [forgets](Forgotten) it at the horizon or at a limit. There, tombstones
 //! are evicted first. After that a local publication is refused, and a message of another broker is dropped. All three
 //! are counted and logged. A driver can also limit the tombstones alone. Without a log the map works in the same way, in
 //! memory.
@@ -18,11 +18,11 @@
 use super::memory::check_retained_memory;
 use crate::common::is_expired;
 use crate::context::Context;
-use crate::envelope::max_event_bytes;
+use crate::envelope::{Forgotten, max_event_bytes};
 use crate::output::Output;
 use crate::streams::journal::{
-    Journal, LogRecord, OnCommit, RetainedRecord, expiry, fingerprint, is_deletion, retained_topic, stated_time,
-    without_payload,
+    Journal, LogRecord, Note, OnCommit, RetainedMap, RetainedRecord, expiry, fingerprint, is_deletion, retained_topic,
+    stated_time, without_payload,
 };
 use crate::{BrokerId, EventId, Position, Problem, Refusal, RetainedStatus, StatusExt, Time};
 use enroute_filter::Event;
@@ -75,6 +75,10 @@ pub(crate) struct RetainedStore {
     last_evicted: Option<u64>,
     /// Copied tombstones up to this version are not stored for unknown topics, because they would only replace others.
     outdated_upto: u64,
+    /// The origin of the frame from the parent that the current input has brought.
+    arriving_from_parent: Option<BrokerId>,
+    /// The last change that the parent and all dependents are known to have.
+    passed: Position,
     counts: RetainedStatus,
     /// The time of the last warning for each [`Overflow`].
     warned_at: [Option<Time>; 4],
@@ -94,6 +98,9 @@ impl RetainedStore {
     /// Starts to record local publications. Messages that an earlier run had to drop are requested again.
     pub(crate) fn activate_retained(&mut self, journal: &mut Journal, cx: &mut Context) {
         self.is_active = true;
+        if !journal.retained().has_changed() {
+            self.note(&Note::Began(cx.unix_micros()), journal, cx);
+        }
         if journal.retained().progress.is_incomplete {
             self.record_retained(RetainedRecord::Restarted, None, journal, cx);
         }
@@ -102,6 +109,21 @@ impl RetainedStore {
     #[inline]
     pub(crate) fn take_retained_change(&mut self) -> Option<Urgency> {
         self.change.take()
+    }
+
+    #[inline]
+    pub(crate) fn set_arriving_from_parent(&mut self, origin: Option<BrokerId>) {
+        self.arriving_from_parent = origin;
+    }
+
+    pub(crate) fn note_passed(&mut self, passed: Position) {
+        self.passed = self.passed.max(passed);
+    }
+
+    /// The position up to which the log has to be stored so that a crash takes back no entry. `None` if it has failed.
+    pub(crate) fn last_entry(&self, journal: &Journal) -> Option<Position> {
+        let has_failed = matches!(journal.check_log(), Err(Refusal::StorageFailed { .. }));
+        (!has_failed).then(|| self.unstored.back().map_or(journal.last_stored(), |(at, _)| *at))
     }
 
     /// Refuses a retained message for which the map or the memory has no room. Returns whether the map would record the
@@ -186,6 +208,52 @@ impl RetainedStore {
         }
         let urgency = if age.is_zero() && stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };
         self.merge_retained(topic, version, event, urgency, journal, cx);
+        if self.arriving_from_parent == Some(source) {
+            self.share(version, event, journal, cx);
+        }
+    }
+
+    /// Notes that the parent has had a message, if this map has it too.
+    pub(crate) fn share(&mut self, version: u64, event: &Event, journal: &mut Journal, cx: &mut Context) {
+        let (map, fingerprint) = (journal.retained(), fingerprint(version, event));
+        if map.has_message(fingerprint) && !map.is_shared(fingerprint) {
+            self.note(&Note::Shared(vec![fingerprint]), journal, cx);
+        }
+    }
+
+    /// Takes over the highest version that a peer has forgotten, because this map may never have had that tombstone.
+    pub(crate) fn inherit_forgotten(&mut self, of_peer: Forgotten, journal: &mut Journal, cx: &mut Context) {
+        let (own, version) = (journal.retained().horizon.forgotten, of_peer.version.min(cx.unix_micros()));
+        if version > own.version {
+            self.note(&Note::Forgotten(Forgotten { version, ..own }), journal, cx);
+        }
+    }
+
+    /// Removes a message whose deletion the parent has forgotten.
+    pub(crate) fn remove_deleted(&mut self, fingerprint: u64, journal: &mut Journal, cx: &mut Context) {
+        let Some(entry) = journal.retained().with_fingerprint(fingerprint) else { return };
+        let Some(topic) = retained_topic(&entry.event).map(str::to_owned) else { return };
+        self.delete_without_tombstone(topic, entry.version, journal, cx);
+    }
+
+    fn delete_without_tombstone(&mut self, topic: String, version: u64, journal: &mut Journal, cx: &mut Context) {
+        let forgotten = Forgotten { version: version.min(cx.unix_micros()), at: next_change(journal, cx) };
+        self.forget(topic, forgotten, journal, cx);
+        self.change = Some(Urgency::Urgent);
+    }
+
+    fn forget(&mut self, topic: String, forgotten: Forgotten, journal: &mut Journal, cx: &mut Context) {
+        let note = Note::Forgotten(forgotten).to_event();
+        self.record_retained(RetainedRecord::Removed { topic }, Some(&note), journal, cx);
+    }
+
+    /// Applies a note. A map that has never had an entry does not log it, so that its broker still stores no data.
+    pub(crate) fn note(&mut self, note: &Note, journal: &mut Journal, cx: &mut Context) {
+        let (record, event) = (RetainedRecord::Put { version: 0, changed: RetainedMap::START }, note.to_event());
+        match journal.retained().has_changed() {
+            true => self.record_retained(record, Some(&event), journal, cx),
+            false => journal.retained_mut().apply(&record, Some(&event)),
+        }
     }
 
     /// Records an entry of another broker's map, if it is the latest of its topic.
@@ -236,11 +304,15 @@ impl RetainedStore {
     ) {
         let Ok(evicted) = plan_room(topic, event, journal, cx) else {
             // The previous message is outdated, and serving none is better than serving that one.
-            if journal.retained().get(topic).is_some() {
-                self.record_retained(RetainedRecord::Removed { topic: topic.to_owned() }, None, journal, cx);
-            }
+            let is_known = journal.retained().get(topic).is_some();
             if is_deletion(event) {
+                if is_known {
+                    self.delete_without_tombstone(topic.to_owned(), version, journal, cx);
+                }
                 return self.note_overflow(Overflow::EvictedTombstone, topic, cx);
+            }
+            if is_known {
+                self.record_retained(RetainedRecord::Removed { topic: topic.to_owned() }, None, journal, cx);
             }
             self.mark_incomplete(journal, cx);
             return self.note_overflow(Overflow::Dropped, topic, cx);
@@ -248,9 +320,11 @@ impl RetainedStore {
         for topic in evicted {
             self.evict(topic, Overflow::EvictedTombstone, journal, cx);
         }
-        let head = journal.retained().head();
-        let changed = cx.own_position(1).max(Position { number: head.number + 1, ..head });
+        let (is_first, changed) = (!journal.retained().has_changed(), next_change(journal, cx));
         self.record_retained(RetainedRecord::Put { version, changed }, Some(event), journal, cx);
+        if is_first {
+            self.note(&Note::Horizon(journal.retained().horizon.clone()), journal, cx);
+        }
         journal.retained_mut().note_arrival(topic, cx.now);
         self.change = self.change.max(Some(urgency));
         self.evict_excess_tombstones(journal, cx);
@@ -268,9 +342,15 @@ impl RetainedStore {
     }
 
     fn evict(&mut self, topic: String, cause: Overflow, journal: &mut Journal, cx: &mut Context) {
-        self.last_evicted = journal.retained().get(&topic).map(|entry| entry.version);
-        self.note_overflow(cause, &topic, cx);
-        self.record_retained(RetainedRecord::Removed { topic }, None, journal, cx);
+        let map = journal.retained();
+        let Some(entry) = map.get(&topic) else { return };
+        self.last_evicted = Some(entry.version);
+        let may_be_missed = entry.changed > self.passed && (cx.config.leaf || !map.horizon.dependents.is_empty());
+        match cause {
+            Overflow::ExcessTombstone if !may_be_missed => self.counts.evicted_tombstones += 1,
+            _ => self.note_overflow(cause, &topic, cx),
+        }
+        self.forget(topic, entry.as_forgotten(cx.unix_micros()), journal, cx);
     }
 
     /// Applies a record, and appends it if there is a log.
@@ -352,6 +432,12 @@ impl RetainedStore {
             ));
         }
     }
+}
+
+/// The place of the map's next change.
+fn next_change(journal: &Journal, cx: &Context) -> Position {
+    let head = journal.retained().head();
+    cx.own_position(1).max(Position { number: head.number + 1, ..head })
 }
 
 /// The lowest version that replaces a topic's entry.

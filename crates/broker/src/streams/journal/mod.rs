@@ -56,8 +56,8 @@ pub(crate) use lineage::{Branch, Loss};
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use retained::{
-    ExpiryKey, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint, hidden_from_maps, is_deletion,
-    old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
+    Checked, Dependent, ExpiryKey, Note, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint,
+    hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
 };
 pub(crate) use running_time::{IDLE_RECORD_INTERVAL, certain_absence};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};

@@ -143,7 +143,7 @@ impl Journal {
         self.ledger.roster.remove(&broker);
         self.ledger.offsets.remove(&(broker, Stream::Reliable));
         let map = &mut self.ledger.retained;
-        map.progress.cursors.remove(&broker);
+        map.forget_peer(broker);
         // It may still be running somewhere, with copies of messages that have been deleted since.
         if map.head() != Position::default() {
             map.progress.note_former_peer();

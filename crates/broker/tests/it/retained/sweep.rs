@@ -95,6 +95,51 @@ fn a_site_of_any_release_with_or_without_a_log_revives_nothing_after_weeks() {
 }
 
 #[test]
+fn a_network_drops_a_tombstone_after_a_week_once_every_core_broker_has_it() {
+    let mut world = World::of(Release::Current);
+    let (a, b, site) = (world.start_gateway("a"), world.start_gateway("b"), world.start_leaf_with_log("site"));
+    world.keep(site);
+    world.link(a, b);
+    world.attach(site, a);
+    for topic in ["early", "late"] {
+        world.retain(a, topic, "1");
+    }
+    world.retain(a, "early", "");
+    world.advance(CONVERGENCE_TIME);
+    let tombstones_after = |world: &mut World, span| {
+        [a, b, site].into_iter().for_each(|broker| world.pass_horizon(broker));
+        world.advance(span);
+        [a, b, site].map(|broker| world.map_status(broker).tombstones)
+    };
+    assert_eq!(tombstones_after(&mut world, WEEK - 4 * HOUR), [1; 3]);
+    assert_eq!(tombstones_after(&mut world, 6 * HOUR), [0; 3]);
+
+    world.cut(a, b);
+    world.retain(a, "late", "");
+    assert_eq!(tombstones_after(&mut world, WEEK + HOUR), [1, 0, 0]);
+    world.link(a, b);
+    assert_eq!(tombstones_after(&mut world, 2 * HOUR), [0; 3]);
+    assert_eq!([a, b, site].map(|broker| world.retained(broker).len()), [0; 3]);
+    assert_eq!(world.frames_in(2 * HOUR), 0);
+}
+
+#[test]
+fn a_site_keeps_its_own_deletion_until_its_parent_has_it() {
+    let mut world = World::of(Release::Current);
+    let (hub, site) = (world.start_gateway("hub"), world.start_leaf("site"));
+    world.keep(site);
+    world.attach(site, hub);
+    world.retain(hub, "t", "1");
+    world.advance(CONVERGENCE_TIME);
+    world.cut(site, hub);
+    world.retain(site, "t", "");
+    world.advance(WEEK + HOUR);
+    world.attach(site, hub);
+    world.advance(2 * HOUR);
+    assert_eq!((world.retained(hub).len(), world.map_status(site).tombstones), (0, 0));
+}
+
+#[test]
 fn an_expired_message_loses_its_payload_and_still_replaces_an_older_one() {
     let mut world = World::new();
     let (a, absent) = (world.start_gateway("a"), world.start_gateway("absent"));

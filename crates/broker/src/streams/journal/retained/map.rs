@@ -3,16 +3,17 @@
 use super::super::pieces::Pieces;
 use super::index::{LevelIndex, Step, terms};
 use super::message::{expiry, is_deletion, retained_topic, without_payload};
+use super::notes::{Dependent, Horizon, Note};
 use super::tombstones::Tombstones;
 use crate::common::time_to_live;
-use crate::envelope::ChangeCursor;
+use crate::envelope::{ChangeCursor, Forgotten};
 use crate::{BrokerId, Position, RetainedPage, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::{fmt, iter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -27,13 +28,15 @@ const FORMER_PEERS: BrokerId = BrokerId(0);
 /// The approximate memory of a message beyond its event, its topic and its terms, and that of a term or an expiry.
 const MESSAGE_OVERHEAD: usize = 300;
 const TERM_BYTES: usize = 34;
+/// The same for the mark of a shared message.
+const SHARED_BYTES: usize = 16;
 
 /// A change of the map. Released variants never change, and new ones are added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RetainedRecord {
-    /// The entry's event is now the message or the tombstone of its topic.
+    /// The entry's event is now the message or the tombstone of its topic, unless it is a [`Note`].
     Put { version: u64, changed: Position },
-    /// A topic was removed without a tombstone.
+    /// A topic was removed without a tombstone. The entry's event, if it has one, is a [`Note`].
     Removed { topic: String },
     /// This map has another broker's changes up to a cursor.
     Synced { peer: BrokerId, cursor: ChangeCursor },
@@ -67,6 +70,12 @@ impl Progress {
         !self.cursors.is_empty()
     }
 
+    /// The horizon of a checkpoint that has no note of it.
+    fn default_horizon(&self) -> Horizon {
+        let peers = self.cursors.keys().filter(|peer| **peer != FORMER_PEERS);
+        Horizon { dependents: peers.map(|peer| (*peer, Dependent::Unknown)).collect(), ..Horizon::default() }
+    }
+
     pub(crate) fn note_former_peer(&mut self) {
         self.cursors.insert(FORMER_PEERS, ChangeCursor::default());
     }
@@ -87,6 +96,11 @@ pub(crate) struct MapEntry {
 }
 
 impl MapEntry {
+    /// What a map forgets with this tombstone. A version in the future would cover messages that are yet to be published.
+    pub(crate) fn as_forgotten(&self, now: u64) -> Forgotten {
+        Forgotten { version: self.version.min(now), at: self.changed }
+    }
+
     /// The fields that a checkpoint has.
     pub(super) fn stored(&self) -> (u64, Position, &Bytes) {
         (self.version, self.changed, self.event.as_bytes())
@@ -101,6 +115,7 @@ pub(crate) fn fingerprint(version: u64, event: &Event) -> u64 {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RetainedMap {
     pub(crate) progress: Progress,
+    pub(crate) horizon: Horizon,
     head: Position,
     /// The messages by slot. A topic keeps its slot, also as a tombstone, so a lookup that is read in pages finds it exactly once.
     entries: BTreeMap<u64, MapEntry>,
@@ -108,6 +123,8 @@ pub(crate) struct RetainedMap {
     by_topic: BTreeMap<Box<str>, u64>,
     by_change: BTreeMap<Position, u64>,
     by_fingerprint: BTreeMap<u64, u64>,
+    /// At a leaf, the fingerprints of the messages that a parent has had.
+    shared: BTreeSet<u64>,
     levels: LevelIndex,
     /// The messages that expire, each with the time since which this run has had it.
     expiring: BTreeMap<ExpiryKey, Time>,
@@ -130,27 +147,68 @@ impl RetainedMap {
                     self.put(*version, *changed, event);
                 }
             }
-            RetainedRecord::Removed { topic } => self.remove(topic),
-            RetainedRecord::Synced { peer, cursor } => {
-                self.progress.cursors.insert(*peer, *cursor);
-                if self.progress.cursors.len() > MAX_CURSORS {
-                    let oldest = self.progress.cursors.iter().filter(|(other, _)| *other != peer);
-                    let oldest = oldest.min_by_key(|(_, cursor)| cursor.at).map(|(other, _)| *other);
-                    self.progress.cursors.retain(|other, _| Some(*other) != oldest);
-                }
+            RetainedRecord::Removed { topic } => {
+                self.remove(topic);
+                event.into_iter().for_each(|note| self.apply_note(note));
             }
+            RetainedRecord::Synced { peer, cursor } => *self.cursor_mut(*peer) = *cursor,
             RetainedRecord::Read(sources) => self.progress.sources = sources.clone(),
             RetainedRecord::Incomplete => self.progress.is_incomplete = true,
             RetainedRecord::Restarted => {
-                if std::mem::take(&mut self.progress).has_had_peers() {
-                    self.progress.note_former_peer();
-                }
+                // The peers stay known, because they may still have copies.
+                let cursors = self.progress.cursors.keys().map(|peer| (*peer, ChangeCursor::default())).collect();
+                self.progress = Progress { cursors, ..Progress::default() };
+                self.horizon.checked = None;
             }
         }
     }
 
+    fn apply_note(&mut self, event: &Event) {
+        match Note::of(event) {
+            Some(Note::Horizon(horizon)) => self.horizon = horizon,
+            Some(Note::AllShared) => self.shared = self.by_fingerprint.keys().copied().collect(),
+            Some(Note::Shared(shared)) => {
+                self.shared.extend(shared.into_iter().filter(|it| self.by_fingerprint.contains_key(it)))
+            }
+            Some(Note::Forgotten(forgotten)) => self.forget(forgotten),
+            Some(Note::Checked(checked)) => self.horizon.checked = Some(checked),
+            Some(Note::Began(time)) => self.horizon.began = time,
+            Some(Note::Peer(peer, dependent)) => {
+                self.cursor_mut(peer);
+                match dependent {
+                    Some(dependent) => self.horizon.dependents.insert(peer, dependent),
+                    None => self.horizon.dependents.remove(&peer),
+                };
+            }
+            None => {}
+        }
+    }
+
+    fn forget(&mut self, forgotten: Forgotten) {
+        self.horizon.forgotten = self.horizon.forgotten.union(forgotten);
+        self.head = self.head.max(forgotten.at);
+    }
+
+    /// The cursor in a peer's changes. A new peer is a dependent until a note says otherwise.
+    fn cursor_mut(&mut self, peer: BrokerId) -> &mut ChangeCursor {
+        if !self.progress.cursors.contains_key(&peer) {
+            if self.progress.cursors.len() >= MAX_CURSORS
+                && let Some((&oldest, _)) = self.progress.cursors.iter().min_by_key(|(_, cursor)| cursor.at)
+            {
+                self.forget_peer(oldest);
+            }
+            self.horizon.dependents.insert(peer, Dependent::Unknown);
+        }
+        self.progress.cursors.entry(peer).or_default()
+    }
+
+    pub(crate) fn forget_peer(&mut self, peer: BrokerId) {
+        self.progress.cursors.remove(&peer);
+        self.horizon.dependents.remove(&peer);
+    }
+
     fn put(&mut self, version: u64, changed: Position, event: &Event) {
-        let Some(topic) = retained_topic(event) else { return };
+        let Some(topic) = retained_topic(event) else { return self.apply_note(event) };
         let was_indexed = self.by_topic.contains_key(topic);
         let slot = self.clear_slot(topic).unwrap_or_else(|| {
             self.last_slot += 1;
@@ -197,6 +255,7 @@ impl RetainedMap {
         let entry = self.entries.remove(&slot)?;
         self.by_change.remove(&entry.changed);
         self.by_fingerprint.remove(&entry.fingerprint);
+        self.shared.remove(&entry.fingerprint);
         if let Some(expiry) = expiry(&entry.event, entry.version) {
             self.expiring.remove(&(expiry, slot));
         }
@@ -241,17 +300,24 @@ impl RetainedMap {
         next.map(|(key, _)| key)
     }
 
-    /// Removes one page of the tombstones that have changed up to a position. Returns whether there may be more.
-    pub(crate) fn drop_tombstones(&mut self, upto: Position) -> bool {
-        let oldest = self.tombstones.changes_after(RetainedMap::START).take_while(|entry| entry.changed <= upto);
+    /// Forgets one page of tombstones in their order of arrival, while they are due. Returns whether there may be more.
+    pub(crate) fn drop_tombstones(&mut self, now: u64, is_due: impl Fn(&MapEntry) -> bool) -> bool {
+        let oldest = self.tombstones.changes_after(RetainedMap::START).take_while(is_due);
         let page: Vec<MapEntry> = oldest.take(PAGE_STEPS).collect();
-        page.iter().filter_map(|entry| retained_topic(&entry.event)).for_each(|topic| self.remove(topic));
+        for entry in &page {
+            retained_topic(&entry.event).into_iter().for_each(|topic| self.remove(topic));
+            self.forget(entry.as_forgotten(now));
+        }
         page.len() == PAGE_STEPS
+    }
+
+    pub(crate) fn first_tombstone(&self) -> Option<MapEntry> {
+        self.tombstones.changes_after(RetainedMap::START).next()
     }
 
     /// The tombstone that arrived first, if the events of all tombstones exceed a size.
     pub(crate) fn tombstone_beyond(&self, bytes: usize) -> Option<MapEntry> {
-        (self.tombstones.event_bytes() > bytes).then(|| self.tombstones.changes_after(RetainedMap::START).next())?
+        (self.tombstones.event_bytes() > bytes).then(|| self.first_tombstone())?
     }
 
     pub(crate) fn get(&self, topic: &str) -> Option<Cow<'_, MapEntry>> {
@@ -264,10 +330,29 @@ impl RetainedMap {
         message.map(Cow::Borrowed).or_else(|| self.tombstones.with_fingerprint(fingerprint).map(Cow::Owned))
     }
 
+    pub(crate) fn has_message(&self, fingerprint: u64) -> bool {
+        self.by_fingerprint.contains_key(&fingerprint)
+    }
+
+    /// Whether this is the fingerprint of a message that a parent has had.
+    pub(crate) fn is_shared(&self, fingerprint: u64) -> bool {
+        self.shared.contains(&fingerprint)
+    }
+
+    /// The same for a message with at most this version.
+    pub(crate) fn is_shared_upto(&self, fingerprint: u64, version: u64) -> bool {
+        self.is_shared(fingerprint) && self.with_fingerprint(fingerprint).is_some_and(|it| it.version <= version)
+    }
+
+    /// As [`RetainedMap::changes_after`], without the tombstones.
+    pub(crate) fn messages_after(&self, after: Position) -> impl Iterator<Item = &MapEntry> {
+        let slots = self.by_change.range((Bound::Excluded(after), Bound::Unbounded));
+        slots.filter_map(|(_, slot)| self.entries.get(slot))
+    }
+
     /// The entries that have changed after a position, in the order of their last changes.
     pub(crate) fn changes_after(&self, after: Position) -> impl Iterator<Item = Cow<'_, MapEntry>> {
-        let slots = self.by_change.range((Bound::Excluded(after), Bound::Unbounded));
-        let mut messages = slots.filter_map(|(_, slot)| self.entries.get(slot)).peekable();
+        let mut messages = self.messages_after(after).peekable();
         let mut tombstones = self.tombstones.changes_after(after).peekable();
         iter::from_fn(move || {
             let tombstone = tombstones.next_if(|it| messages.peek().is_none_or(|message| it.changed < message.changed));
@@ -309,7 +394,7 @@ impl RetainedMap {
     pub(crate) fn memory(&self) -> usize {
         let indexes =
             MESSAGE_OVERHEAD * self.entries.len() + TERM_BYTES * (self.levels.len() + 2 * self.expiring.len());
-        self.message_bytes + indexes + self.tombstones.memory()
+        self.message_bytes + indexes + SHARED_BYTES * self.shared.len() + self.tombstones.memory()
     }
 
     /// Whether a checkpoint has nothing to record.
@@ -378,12 +463,20 @@ impl RetainedMap {
     }
 }
 
-/// A checkpoint has the progress, the head and a list of the entries. The indexes are rebuilt.
+/// A checkpoint has the progress, the head and a list of the entries and the notes. The indexes are rebuilt.
 impl RetainedMap {
     pub(in super::super) fn encode<'a>(&'a self, pieces: &mut Pieces<'a>) {
-        pieces.encode(&(&self.progress, self.head, self.len()));
-        for entry in self.entries.values() {
-            pieces.encode_sharing(&entry.stored(), iter::once(entry.event.as_bytes()));
+        let has_horizon = self.horizon != self.progress.default_horizon();
+        let all_shared = (!self.shared.is_empty()).then_some(Note::AllShared);
+        let notes = [all_shared, has_horizon.then(|| Note::Horizon(self.horizon.clone()))];
+        pieces.encode(&(&self.progress, self.head, self.len() + notes.iter().flatten().count()));
+        for (are_shared, note) in [true, false].into_iter().zip(notes) {
+            for entry in self.entries.values().filter(|entry| self.is_shared(entry.fingerprint) == are_shared) {
+                pieces.encode_sharing(&entry.stored(), iter::once(entry.event.as_bytes()));
+            }
+            if let Some(note) = note {
+                pieces.encode(&(0_u64, RetainedMap::START, note.to_event().as_bytes()));
+            }
         }
         self.tombstones.blocks().for_each(|block| pieces.defer(block));
     }
@@ -391,17 +484,24 @@ impl RetainedMap {
 
 impl<'de> Deserialize<'de> for RetainedMap {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<RetainedMap, D::Error> {
-        let (progress, head, Entries(map)) = Deserialize::deserialize(from)?;
+        let (progress, head, Entries { mut map, has_horizon }): (Progress, _, _) = Deserialize::deserialize(from)?;
+        if !has_horizon {
+            map.horizon = progress.default_horizon();
+        }
         Ok(RetainedMap { progress, head, ..map })
     }
 }
 
 /// Puts the entries of a checkpoint into a map one by one, so that the tombstones are never all unpacked.
-struct Entries(RetainedMap);
+#[derive(Default)]
+struct Entries {
+    map: RetainedMap,
+    has_horizon: bool,
+}
 
 impl<'de> Deserialize<'de> for Entries {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Entries, D::Error> {
-        from.deserialize_seq(Entries(RetainedMap::default()))
+        from.deserialize_seq(Entries::default())
     }
 }
 
@@ -414,7 +514,9 @@ impl<'de> Visitor<'de> for Entries {
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<Entries, A::Error> {
         while let Some((version, changed, event)) = entries.next_element()? {
-            self.0.put(version, changed, &Event::from_bytes(event, &Limits::default()).map_err(A::Error::custom)?);
+            let event = Event::from_bytes(event, &Limits::default()).map_err(A::Error::custom)?;
+            self.has_horizon |= changed == RetainedMap::START && matches!(Note::of(&event), Some(Note::Horizon(_)));
+            self.map.put(version, changed, &event);
         }
         Ok(self)
     }

@@ -105,6 +105,32 @@ fn packing_changes_no_entry_and_release_0_1_3_can_read_and_write_the_checkpoint(
 }
 
 #[test]
+fn notes_survive_a_checkpoint_and_are_no_messages_for_release_0_1_3() {
+    let (mut map, at) = (RetainedMap::default(), |number| Position { incarnation: 1, number });
+    let events = ["own", "copied"].map(|topic| message(topic).payload("1").build().unwrap());
+    for (event, number) in events.iter().zip(1..) {
+        map.apply(&RetainedRecord::Put { version: 7, changed: at(number) }, Some(event));
+    }
+    let forgotten = Note::Forgotten(crate::envelope::Forgotten { version: 5, at: at(3) });
+    for note in [forgotten, Note::Shared(vec![fingerprint(7, &events[1])]), Note::Peer(crate::BrokerId(9), None)] {
+        map.apply(&RetainedRecord::Put { version: 0, changed: RetainedMap::START }, Some(&note.to_event()));
+    }
+    let shared = |map: &RetainedMap| events.each_ref().map(|event| map.is_shared(fingerprint(7, event)));
+    let bytes = checkpoint_of(&map).to_bytes();
+    let opened = decode::<RetainedMap>(&bytes).unwrap().0;
+    assert_eq!((&opened.horizon, opened.head(), shared(&opened)), (&map.horizon, at(3), [false, true]));
+
+    // That release skips the events without a topic, and writes the others back.
+    let (mut released, _) = decode::<(Progress, Position, Vec<(u64, Position, Bytes)>)>(&bytes).unwrap();
+    released.2.retain(|it| retained_topic(&Event::from_bytes(it.2.clone(), &Default::default()).unwrap()).is_some());
+    let mut written = Vec::new();
+    encode(&released, &mut written);
+    let opened = decode::<RetainedMap>(&written).unwrap().0;
+    assert_eq!((opened.digest(), shared(&opened)), (map.digest(), [false; 2]));
+    assert_eq!(opened.horizon.dependents, [(crate::BrokerId(9), Dependent::Unknown)].into());
+}
+
+#[test]
 fn a_cleared_topic_takes_about_a_hundred_bytes_and_a_lookup_skips_it() {
     const TOPICS: u64 = 20_000;
     let mut map = RetainedMap::default();
@@ -123,6 +149,6 @@ fn a_cleared_topic_takes_about_a_hundred_bytes_and_a_lookup_skips_it() {
         });
         assert_eq!((found, next), (1, None), "{pattern}");
     }
-    while map.drop_tombstones(map.head()) {}
+    while map.drop_tombstones(u64::MAX, |_| true) {}
     assert_eq!((map.len(), map.memory(), map.digest()), (0, 0, 0));
 }

@@ -1,0 +1,307 @@
+//! The check, with which a leaf removes the messages whose deletions its parent has [forgotten](Forgotten).
+//!
+//! The guarantee: a leaf neither keeps nor returns such a message, and never removes one that no parent has had.
+//!
+//! 1. A leaf's message is **shared** if it came from a parent, or if a parent has confirmed that it has stored it. The
+//!    leaf asks for that whenever the parent pulls. A parent's cursor is no proof, because it also passes refused messages.
+//! 2. A check is **due** if the parent has forgotten a change that the leaf may have missed. For a new parent, that is any.
+//! 3. While a check is due, the leaf sends its parent no shared message whose version is in the forgotten range.
+//! 4. The leaf first copies the parent's changes, which replace its outdated messages. It then asks which of its
+//!    fingerprints the parent lacks, and removes the shared ones in the forgotten range.
+//! 5. A parent states that range only in an answer that it gives while it has caught up with its own peers.
+//! 6. A removal counts as a forgotten change of the leaf's map, so a check becomes due at its own leaves.
+//! 7. After a removal, the leaf compares all changes of each parent again. A message that is still live thus returns.
+
+use super::sync::{MAX_PAGE_CHANGES, MAX_RETRY_DELAY, Path, Peer};
+use crate::context::Timer;
+use crate::envelope::{Forgotten, Lacking, MapSummary, RetainedMessage};
+use crate::interest::Network;
+use crate::streams::{Checked, Journal, Note, RetainedMap, Streams};
+use crate::{LinkId, Position};
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// The most questions that a leaf remembers, and the most answers that wait for a parent's disk.
+const MAX_QUESTIONS: usize = 64;
+const MAX_ANSWERS: usize = 4_096;
+
+/// A question that has no answer yet.
+#[derive(Debug)]
+struct Question {
+    request: u64,
+    fingerprints: Vec<u64>,
+    /// The last change that it covers, if it is a page of the current round.
+    page_end: Option<Position>,
+}
+
+/// A check that is due.
+#[derive(Debug)]
+struct Round {
+    /// What holds at its end.
+    result: Checked,
+    /// The versions of the messages that it concerns.
+    versions: RangeInclusive<u64>,
+    /// It has yet to ask about the changes after `after`, up to `upto`. Later ones have come from this parent, or are new.
+    after: Position,
+    upto: Position,
+    stage: Stage,
+    has_removed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// It waits for the parent's changes.
+    Copying,
+    Asking,
+    /// The parent has not decided a page in time. This is the delay before the next attempt.
+    Retrying(Duration),
+}
+
+/// The leaf's side, for one connection to a parent. See the [module documentation](self).
+#[derive(Debug, Default)]
+pub(super) struct Check {
+    /// The parent's last statement: its head, and what it had forgotten then.
+    stated: Option<(Position, Forgotten)>,
+    round: Option<Round>,
+    questions: VecDeque<Question>,
+    last_request: u64,
+    /// The head of this map when it last equalled a parent's. All messages up to there are shared.
+    equal_at: Position,
+}
+
+impl Check {
+    pub(super) fn on_parent_gone(&mut self) {
+        *self = Check { last_request: self.last_request, equal_at: self.equal_at, ..Check::default() };
+    }
+
+    /// Whether a lookup should wait, because messages may be removed shortly.
+    pub(super) fn is_deciding(&self) -> bool {
+        self.round.as_ref().is_some_and(|round| !matches!(round.stage, Stage::Retrying(_)))
+    }
+
+    /// Handles a summary of the parent, before the comparison does.
+    pub(super) fn on_summary(&mut self, parent: &Peer, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
+        let Some(horizon) = summary.horizon else { return };
+        self.stated = Some((summary.head.at, horizon.forgotten));
+        let map = streams.journal.retained();
+        if map.horizon.checked.is_some_and(|it| it.parent != parent.id || it.at > summary.head.at) {
+            if map.horizon.forgotten.at != RetainedMap::START {
+                parent.void_cursor(streams, &mut net.cx);
+            }
+            note_checked(Checked { parent: parent.id, at: RetainedMap::START, upto: 0 }, streams, net);
+        }
+        if summary.digest == streams.journal.retained().digest() {
+            self.round = None;
+            note_checked(Checked { parent: parent.id, at: summary.head.at, upto: u64::MAX }, streams, net);
+            self.share_all(parent, horizon.is_stored, streams, net);
+        }
+        self.on_statement(parent, summary.head.at, horizon.forgotten, streams, net);
+        let checked = streams.journal.retained().horizon.checked;
+        if let Some(checked) = checked.filter(|_| self.round.is_none() && !net.cx.retains_on_demand()) {
+            // The parent has forgotten none of the changes that this leaf has pulled meanwhile.
+            let at = checked.at.max(parent.cursor(streams).at.min(summary.head.at));
+            note_checked(Checked { at, ..checked }, streams, net);
+        }
+    }
+
+    /// Applies rule 1 to a map that equals the parent's.
+    fn share_all(&mut self, parent: &Peer, is_stored: bool, streams: &mut Streams, net: &mut Network) {
+        let map = streams.journal.retained();
+        let unshared = map.messages_after(self.equal_at).filter(|message| !map.is_shared(message.fingerprint));
+        let unshared: Vec<u64> = unshared.map(|message| message.fingerprint).collect();
+        if is_stored {
+            self.equal_at = map.head();
+            note_shared(&unshared, streams, net);
+        } else {
+            self.ask_to_confirm(parent, unshared, map, net);
+        }
+    }
+
+    /// Applies rule 2 to the parent's head and to what it has forgotten.
+    pub(super) fn on_statement(
+        &mut self,
+        parent: &Peer,
+        head: Position,
+        forgotten: Forgotten,
+        streams: &mut Streams,
+        net: &mut Network,
+    ) {
+        // No check could cover a change beyond the head.
+        let forgotten = Forgotten { at: forgotten.at.min(head), ..forgotten };
+        self.stated = Some((head, forgotten));
+        streams.durables.retained.inherit_forgotten(forgotten, &mut streams.journal, &mut net.cx);
+        if self.round.is_some() {
+            return;
+        }
+        // A cache does not copy the deletions that its parent still has, so it asks again when those are forgotten.
+        let is_cache = net.cx.retains_on_demand();
+        let result = Checked { parent: parent.id, at: head, upto: if is_cache { forgotten.version } else { u64::MAX } };
+        let map = streams.journal.retained();
+        let (result, versions) = match map.horizon.checked {
+            Some(checked) if forgotten.at <= checked.at && forgotten.version <= checked.upto => return,
+            Some(checked) if forgotten.at <= checked.at && is_cache && checked.upto > 0 => {
+                (Checked { at: checked.at, ..result }, checked.upto + 1..=forgotten.version)
+            }
+            // A first check also finds out which messages of an earlier release are shared.
+            Some(_) | None => (result, 0..=u64::MAX),
+        };
+        let (after, upto) = (RetainedMap::START, map.head());
+        self.round = Some(Round { result, versions, after, upto, stage: Stage::Copying, has_removed: false });
+        self.questions.retain(|question| question.page_end.is_none());
+    }
+
+    /// Applies rule 3.
+    pub(super) fn may_send(&self, fingerprint: u64, map: &RetainedMap) -> bool {
+        let due = self.stated.filter(|_| self.round.is_some());
+        due.is_none_or(|(_, forgotten)| !map.is_shared_upto(fingerprint, forgotten.version))
+    }
+
+    /// Asks the parent about those of the fingerprints that belong to messages which are not shared.
+    pub(super) fn ask_to_confirm(&mut self, parent: &Peer, mut asked: Vec<u64>, map: &RetainedMap, net: &mut Network) {
+        asked.retain(|fingerprint| map.has_message(*fingerprint) && !map.is_shared(*fingerprint));
+        if self.stated.is_some() {
+            for page in asked.chunks(MAX_PAGE_CHANGES).take(MAX_QUESTIONS / 2) {
+                self.ask(parent, page.to_vec(), None, net);
+            }
+        }
+    }
+
+    fn ask(&mut self, parent: &Peer, fingerprints: Vec<u64>, page_end: Option<Position>, net: &mut Network) {
+        self.last_request += 1;
+        let request = self.last_request;
+        parent.path.send(parent.id, &RetainedMessage::Check { request, fingerprints: fingerprints.clone() }, net);
+        if self.questions.len() == MAX_QUESTIONS {
+            self.questions.pop_front();
+        }
+        self.questions.push_back(Question { request, fingerprints, page_end });
+    }
+
+    /// Begins to ask, if the parent's changes have been copied.
+    pub(super) fn begin(&mut self, parent: &mut Peer, streams: &mut Streams, net: &mut Network) {
+        while parent.is_synced() && self.round.as_ref().is_some_and(|round| round.stage == Stage::Copying) {
+            self.ask_next_page(parent, Stage::Asking, streams, net);
+        }
+    }
+
+    pub(super) fn on_timeout(&mut self, parent: &mut Peer, streams: &mut Streams, net: &mut Network) {
+        let delay = match self.round.as_ref().map(|round| round.stage) {
+            Some(Stage::Asking) => parent.first_retry_delay(net),
+            Some(Stage::Retrying(delay)) => delay,
+            Some(Stage::Copying) | None => return,
+        };
+        self.ask_next_page(parent, Stage::Retrying((2 * delay).min(MAX_RETRY_DELAY)), streams, net);
+    }
+
+    fn ask_next_page(&mut self, parent: &mut Peer, stage: Stage, streams: &mut Streams, net: &mut Network) {
+        let Some(round) = &mut self.round else { return };
+        let messages = streams.journal.retained().messages_after(round.after).take_while(|it| it.changed <= round.upto);
+        let page: Vec<_> = messages.filter(|it| round.versions.contains(&it.version)).take(MAX_PAGE_CHANGES).collect();
+        let Some(last) = page.last() else { return self.finish(parent, streams, net) };
+        round.stage = stage;
+        let delay = if let Stage::Retrying(delay) = stage { delay } else { parent.first_retry_delay(net) };
+        net.cx.timers.set(Timer::RetryRetainedCheck, Some(net.cx.now + delay));
+        self.ask(parent, page.iter().map(|message| message.fingerprint).collect(), Some(last.changed), net);
+    }
+
+    fn finish(&mut self, parent: &mut Peer, streams: &mut Streams, net: &mut Network) {
+        let Some(round) = self.round.take() else { return };
+        net.cx.timers.set(Timer::RetryRetainedCheck, None);
+        if round.has_removed && !parent.is_on_demand {
+            parent.pull_everything(streams, net);
+        }
+        note_checked(round.result, streams, net);
+        // The parent may have forgotten more meanwhile.
+        if let Some((head, forgotten)) = self.stated {
+            self.on_statement(parent, head, forgotten, streams, net);
+        }
+    }
+
+    /// Applies rules 1 and 4. Returns whether it has removed a message.
+    pub(super) fn on_answer(
+        &mut self,
+        parent: &mut Peer,
+        answer: Lacking,
+        streams: &mut Streams,
+        net: &mut Network,
+    ) -> bool {
+        let index = self.questions.iter().position(|question| question.request == answer.request);
+        let Some(question) = index.and_then(|index| self.questions.remove(index)) else { return false };
+        let lacking: BTreeSet<u64> = answer.fingerprints.into_iter().collect();
+        let map = streams.journal.retained();
+        let (mut lacked, mut held): (Vec<u64>, Vec<u64>) =
+            question.fingerprints.into_iter().partition(|fingerprint| lacking.contains(fingerprint));
+        held.retain(|fingerprint| map.has_message(*fingerprint) && !map.is_shared(*fingerprint));
+        lacked.retain(|fingerprint| map.is_shared_upto(*fingerprint, answer.forgotten_upto.unwrap_or(u64::MAX)));
+        note_shared(&held, streams, net);
+        let is_decided = answer.forgotten_upto.is_some() || lacked.is_empty();
+        let page = self.round.as_mut().zip(question.page_end);
+        let Some((round, page_end)) = page.filter(|(round, end)| is_decided && round.after < *end) else {
+            return false;
+        };
+        round.after = page_end;
+        if !lacked.is_empty() {
+            round.has_removed = true;
+            parent.void_cursor(streams, &mut net.cx);
+        }
+        for fingerprint in &lacked {
+            streams.durables.retained.remove_deleted(*fingerprint, &mut streams.journal, &mut net.cx);
+        }
+        self.ask_next_page(parent, Stage::Asking, streams, net);
+        !lacked.is_empty()
+    }
+}
+
+fn note_checked(checked: Checked, streams: &mut Streams, net: &mut Network) {
+    if streams.journal.retained().horizon.checked != Some(checked) {
+        streams.durables.retained.note(&Note::Checked(checked), &mut streams.journal, &mut net.cx);
+    }
+}
+
+fn note_shared(fingerprints: &[u64], streams: &mut Streams, net: &mut Network) {
+    for page in fingerprints.chunks(MAX_PAGE_CHANGES) {
+        streams.durables.retained.note(&Note::Shared(page.to_vec()), &mut streams.journal, &mut net.cx);
+    }
+}
+
+/// An answer that waits until the log has stored an entry.
+#[derive(Debug)]
+struct Answer {
+    after: Position,
+    link: LinkId,
+    lacking: Lacking,
+}
+
+/// The parent's side. An answer confirms messages, so it waits until a crash can no longer take them back.
+#[derive(Debug, Default)]
+pub(super) struct Answers(VecDeque<Answer>);
+
+impl Answers {
+    /// `is_caught_up` is the condition of rule 5.
+    pub(super) fn add(
+        &mut self,
+        link: LinkId,
+        request: u64,
+        mut asked: Vec<u64>,
+        is_caught_up: bool,
+        streams: &Streams,
+    ) {
+        let map = streams.journal.retained();
+        let Some(after) = streams.durables.retained.last_entry(&streams.journal) else { return };
+        if self.0.len() < MAX_ANSWERS && asked.len() <= MAX_PAGE_CHANGES {
+            asked.retain(|fingerprint| map.with_fingerprint(*fingerprint).is_none());
+            asked.shrink_to_fit();
+            let forgotten_upto = (is_caught_up && !map.progress.is_incomplete).then_some(map.horizon.forgotten.version);
+            self.0.push_back(Answer { after, link, lacking: Lacking { request, forgotten_upto, fingerprints: asked } });
+        }
+    }
+
+    #[inline]
+    pub(super) fn send_stored(&mut self, journal: &Journal, net: &mut Network) {
+        while let Some(Answer { link, lacking, .. }) = self.0.pop_front_if(|it| it.after <= journal.last_stored()) {
+            if let Some(leaf) = net.interest.leaves.control_capable_leaf(link) {
+                Path::Leaf(link).send(leaf, &RetainedMessage::Lacking(lacking), net);
+            }
+        }
+    }
+}

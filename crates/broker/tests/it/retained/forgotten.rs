@@ -1,0 +1,161 @@
+//! A leaf removes the messages whose deletions its parent has forgotten, and no others.
+
+use super::*;
+
+/// A hub that evicts every tombstone at once, and a site that has copied the topics `deleted` and `kept`.
+fn hub_and_site(is_cache: bool) -> (World, BrokerId, BrokerId) {
+    let mut world = World::of(Release::Current);
+    world.config_ext.tombstone_bytes = Some(0);
+    let hub = world.start_gateway("hub");
+    (world.config_ext.tombstone_bytes, world.config_ext.retained.is_wanted_only) = (None, is_cache);
+    let site = world.start_leaf_with_log("site");
+    world.keep(site);
+    world.attach(site, hub);
+    world.retain(hub, "deleted", "1");
+    world.retain(hub, "kept", "2");
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.retained(site).len(), 2);
+    (world, hub, site)
+}
+
+impl World {
+    /// Publishes a retained message that no log keeps as an event, so that only the maps can pass it on later.
+    fn retain_briefly(&mut self, broker: BrokerId, topic: &str, payload: &str) {
+        self.advance(Duration::from_micros(1));
+        let event = undated(topic, payload).attribute("mqtt.at", self.now.0 as i64);
+        self.publish(broker, 1, event.build().expect("an event"));
+        self.advance(SECOND / 10);
+    }
+
+    fn topics(&mut self, broker: BrokerId) -> Vec<String> {
+        self.retained(broker).into_keys().collect()
+    }
+}
+
+#[test]
+fn a_checkpoint_keeps_what_is_forgotten_and_what_is_shared() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.cut(site, hub);
+    world.retain_briefly(site, "offline", "3");
+    world.retain(hub, "deleted", "");
+    for broker in [hub, site] {
+        world.turn_log_over(broker);
+        world.kill(broker);
+    }
+    world.start_gateway("hub");
+    world.start_leaf_with_log("site");
+    world.keep(site);
+    world.attach(site, hub);
+    world.advance(SECOND);
+    assert_eq!([hub, site].map(|broker| world.topics(broker)), [["kept", "offline"]; 2]);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.frames_in(HOUR), 0);
+}
+
+#[test]
+fn the_first_lookup_of_a_connected_cache_omits_a_deleted_message() {
+    let (mut world, hub, site) = hub_and_site(true);
+    world.retain(hub, "deleted", "");
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.topics(site), ["kept"]);
+}
+
+#[test]
+fn a_message_that_the_parent_has_refused_stays() {
+    let mut world = World::of(Release::Current);
+    (world.config_ext.tombstone_bytes, world.config_ext.retained.max_bytes) = (Some(0), 1_000);
+    let hub = world.start_gateway("hub");
+    world.config_ext = ConfigExt::default();
+    let site = world.start_leaf_with_log("site");
+    world.keep(site);
+    world.attach(site, hub);
+    world.retain(site, "large", &"x".repeat(2_000));
+    world.advance(CONVERGENCE_TIME);
+    world.cut(site, hub);
+    world.retain(hub, "other", "");
+    let other = world.start_gateway("other");
+    world.link(hub, other);
+    world.advance(SECOND);
+    world.attach(site, other);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([other, site].map(|broker| world.topics(broker)), [["large"]; 2]);
+}
+
+#[test]
+fn a_message_that_a_crash_takes_from_the_parent_is_sent_again() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.cut(site, hub);
+    world.retain_briefly(site, "offline", "3");
+    world.retain(hub, "deleted", "");
+    world.advance(SECOND);
+    world.disks.get_mut(&hub).expect("a disk").is_full = true;
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.broker(hub).status_ext().retained.messages, 2);
+    world.kill(hub);
+    world.disks.get_mut(&hub).expect("a disk").is_full = false;
+    world.config_ext.tombstone_bytes = Some(0);
+    world.start_gateway("hub");
+    world.retain(hub, "later", "");
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([hub, site].map(|broker| world.topics(broker)), [["kept", "offline"]; 2]);
+}
+
+#[test]
+fn a_live_message_that_a_cut_off_hub_lacks_returns() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.config_ext.tombstone_bytes = Some(0);
+    let island = world.start_gateway("island");
+    world.retain(island, "other", "");
+    world.cut(site, hub);
+    world.attach(site, island);
+    world.advance(CONVERGENCE_TIME);
+    assert!(world.topics(site).is_empty());
+    world.cut(site, island);
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!(world.topics(site), ["deleted", "kept"]);
+}
+
+#[test]
+fn a_check_has_pages_and_a_leaf_that_keeps_up_needs_none() {
+    let (mut world, hub, site) = hub_and_site(false);
+    let publish = |world: &mut World, step, payload| {
+        for number in (0..5_000).step_by(step) {
+            world.publish(hub, 1, undated(&format!("t/{number}"), payload).build().expect("an event"));
+        }
+        world.advance(CONVERGENCE_TIME);
+    };
+    publish(&mut world, 1, "1");
+    world.cut(site, hub);
+    publish(&mut world, 100, "");
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([hub, site].map(|broker| world.retained(broker).len()), [4_952; 2]);
+
+    let before = world.frame_bytes[&site];
+    world.cut(site, hub);
+    world.retain(hub, "kept", "3");
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert!(world.frame_bytes[&site] - before < 4_000, "{}", world.frame_bytes[&site] - before);
+}
+
+#[test]
+fn an_eviction_at_the_share_warns_only_if_a_broker_may_keep_the_message() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.cut(site, hub);
+    let warns = |world: &mut World| {
+        world.start_recording();
+        world.retain(hub, "deleted", "");
+        world.take_recording().contains("share of memory_limit")
+    };
+    assert!(!warns(&mut world));
+    assert_eq!(world.broker(hub).status_ext().retained.evicted_tombstones, 1);
+    let other = world.start_gateway("other");
+    world.link(hub, other);
+    world.advance(CONVERGENCE_TIME);
+    world.cut(hub, other);
+    assert!(warns(&mut world));
+}
