@@ -51,7 +51,7 @@ pub(crate) struct HorizonSummary {
     pub(crate) passed: Position,
     /// Not stated to a parent.
     pub(crate) forgotten: Forgotten,
-    /// The time at which the sender began to keep its map. Only stated among core brokers.
+    /// The time at which the sender began to keep its map. Not stated to a parent.
     pub(crate) began: u64,
 }
 
@@ -198,10 +198,10 @@ impl HorizonSummary {
             | (u64::from(self.is_stored) * Self::IS_STORED)
             | (u64::from(self.knows_earlier_release) * Self::KNOWS_EARLIER_RELEASE);
         let [version, incarnation, number] = self.forgotten.numbers();
-        [flags, self.passed.incarnation, self.passed.number, version, incarnation, number, self.began]
+        [flags, self.began, self.passed.incarnation, self.passed.number, version, incarnation, number]
     }
 
-    fn of([flags, incarnation, number, forgotten @ .., began]: [u64; 7]) -> Option<HorizonSummary> {
+    fn of([flags, began, incarnation, number, forgotten @ ..]: [u64; 7]) -> Option<HorizonSummary> {
         (flags & Self::IS_PRESENT != 0).then_some(HorizonSummary {
             is_stored: flags & Self::IS_STORED != 0,
             knows_earlier_release: flags & Self::KNOWS_EARLIER_RELEASE != 0,

@@ -16,15 +16,16 @@ use super::sync::{MAX_PAGE_CHANGES, MAX_RETRY_DELAY, Path, Peer};
 use crate::context::Timer;
 use crate::envelope::{Forgotten, Lacking, MapSummary, RetainedMessage};
 use crate::interest::Network;
-use crate::streams::{Checked, Journal, Note, RetainedMap, Streams};
+use crate::streams::{Checked, Journal, Note, ParentMap, RetainedMap, Streams};
 use crate::{LinkId, Position};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// The most questions that a leaf remembers, and the most answers that wait for a parent's disk.
+/// The most questions that a leaf remembers.
 const MAX_QUESTIONS: usize = 64;
-const MAX_ANSWERS: usize = 4_096;
+/// The most memory of the answers that wait for a parent's disk.
+const MAX_ANSWER_BYTES: usize = 4 << 20;
 
 /// A question that has no answer yet.
 #[derive(Debug)]
@@ -33,6 +34,14 @@ struct Question {
     fingerprints: Vec<u64>,
     /// The last change that it covers, if it is a page of the current round.
     page_end: Option<Position>,
+}
+
+/// The parent's head, and what it had forgotten then.
+#[derive(Clone, Copy, Debug)]
+struct Statement {
+    map: ParentMap,
+    head: Position,
+    forgotten: Forgotten,
 }
 
 /// A check that is due.
@@ -61,8 +70,7 @@ enum Stage {
 /// The leaf's side, for one connection to a parent. See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(super) struct Check {
-    /// The parent's last statement: its head, and what it had forgotten then.
-    stated: Option<(Position, Forgotten)>,
+    stated: Option<Statement>,
     round: Option<Round>,
     questions: VecDeque<Question>,
     last_request: u64,
@@ -83,24 +91,32 @@ impl Check {
     /// Handles a summary of the parent, before the comparison does.
     pub(super) fn on_summary(&mut self, parent: &Peer, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         let Some(horizon) = summary.horizon else { return };
-        self.stated = Some((summary.head.at, horizon.forgotten));
+        let (head, parent_map) = (summary.head.at, ParentMap { broker: parent.id, began: horizon.began });
+        self.stated = Some(Statement { map: parent_map, head, forgotten: horizon.forgotten });
         let map = streams.journal.retained();
-        if map.horizon.checked.is_some_and(|it| it.parent != parent.id || it.at > summary.head.at) {
-            if map.horizon.forgotten.at != RetainedMap::START {
-                parent.void_cursor(streams, &mut net.cx);
+        match map.horizon.checked {
+            // A restored parent has gone back. It may need this leaf's messages, so that alone makes no check due.
+            Some(checked) if checked.parent == parent_map => {
+                note_checked(Checked { at: checked.at.min(head), ..checked }, streams, net)
             }
-            note_checked(Checked { parent: parent.id, at: RetainedMap::START, upto: 0 }, streams, net);
+            Some(_) => {
+                if map.horizon.forgotten.at != RetainedMap::START {
+                    parent.void_cursor(streams, &mut net.cx);
+                }
+                note_checked(Checked { parent: parent_map, at: RetainedMap::START, upto: 0 }, streams, net);
+            }
+            None => {}
         }
         if summary.digest == streams.journal.retained().digest() {
             self.round = None;
-            note_checked(Checked { parent: parent.id, at: summary.head.at, upto: u64::MAX }, streams, net);
+            note_checked(Checked { parent: parent_map, at: head, upto: u64::MAX }, streams, net);
             self.share_all(parent, horizon.is_stored, streams, net);
         }
-        self.on_statement(parent, summary.head.at, horizon.forgotten, streams, net);
+        self.start_if_due(streams, net);
         let checked = streams.journal.retained().horizon.checked;
         if let Some(checked) = checked.filter(|_| self.round.is_none() && !net.cx.retains_on_demand()) {
             // The parent has forgotten none of the changes that this leaf has pulled meanwhile.
-            let at = checked.at.max(parent.cursor(streams).at.min(summary.head.at));
+            let at = checked.at.max(parent.cursor(streams).at.min(head));
             note_checked(Checked { at, ..checked }, streams, net);
         }
     }
@@ -118,25 +134,24 @@ impl Check {
         }
     }
 
-    /// Applies rule 2 to the parent's head and to what it has forgotten.
-    pub(super) fn on_statement(
-        &mut self,
-        parent: &Peer,
-        head: Position,
-        forgotten: Forgotten,
-        streams: &mut Streams,
-        net: &mut Network,
-    ) {
+    /// Handles the end of the parent's response to a lookup.
+    pub(super) fn on_found(&mut self, head: Position, forgotten: Forgotten, streams: &mut Streams, net: &mut Network) {
+        self.stated = self.stated.map(|earlier| Statement { head, forgotten, ..earlier });
+        self.start_if_due(streams, net);
+    }
+
+    /// Applies rule 2 to the parent's last statement.
+    fn start_if_due(&mut self, streams: &mut Streams, net: &mut Network) {
+        let Some(Statement { map: parent, head, forgotten }) = self.stated else { return };
         // No check could cover a change beyond the head.
         let forgotten = Forgotten { at: forgotten.at.min(head), ..forgotten };
-        self.stated = Some((head, forgotten));
         streams.durables.retained.inherit_forgotten(forgotten, &mut streams.journal, &mut net.cx);
         if self.round.is_some() {
             return;
         }
         // A cache does not copy the deletions that its parent still has, so it asks again when those are forgotten.
         let is_cache = net.cx.retains_on_demand();
-        let result = Checked { parent: parent.id, at: head, upto: if is_cache { forgotten.version } else { u64::MAX } };
+        let result = Checked { parent, at: head, upto: if is_cache { forgotten.version } else { u64::MAX } };
         let map = streams.journal.retained();
         let (result, versions) = match map.horizon.checked {
             Some(checked) if forgotten.at <= checked.at && forgotten.version <= checked.upto => return,
@@ -154,7 +169,7 @@ impl Check {
     /// Applies rule 3.
     pub(super) fn may_send(&self, fingerprint: u64, map: &RetainedMap) -> bool {
         let due = self.stated.filter(|_| self.round.is_some());
-        due.is_none_or(|(_, forgotten)| !map.is_shared_upto(fingerprint, forgotten.version))
+        due.is_none_or(|stated| !map.is_shared_upto(fingerprint, stated.forgotten.version))
     }
 
     /// Asks the parent about those of the fingerprints that belong to messages which are not shared.
@@ -212,9 +227,7 @@ impl Check {
         }
         note_checked(round.result, streams, net);
         // The parent may have forgotten more meanwhile.
-        if let Some((head, forgotten)) = self.stated {
-            self.on_statement(parent, head, forgotten, streams, net);
-        }
+        self.start_if_due(streams, net);
     }
 
     /// Applies rules 1 and 4. Returns whether it has removed a message.
@@ -272,9 +285,18 @@ struct Answer {
     lacking: Lacking,
 }
 
+impl Answer {
+    fn bytes(&self) -> usize {
+        size_of::<Answer>() + size_of_val(&self.lacking.fingerprints[..])
+    }
+}
+
 /// The parent's side. An answer confirms messages, so it waits until a crash can no longer take them back.
 #[derive(Debug, Default)]
-pub(super) struct Answers(VecDeque<Answer>);
+pub(super) struct Answers {
+    queue: VecDeque<Answer>,
+    bytes: usize,
+}
 
 impl Answers {
     /// `is_caught_up` is the condition of rule 5.
@@ -288,17 +310,21 @@ impl Answers {
     ) {
         let map = streams.journal.retained();
         let Some(after) = streams.durables.retained.last_entry(&streams.journal) else { return };
-        if self.0.len() < MAX_ANSWERS && asked.len() <= MAX_PAGE_CHANGES {
+        if self.bytes < MAX_ANSWER_BYTES && asked.len() <= MAX_PAGE_CHANGES {
             asked.retain(|fingerprint| map.with_fingerprint(*fingerprint).is_none());
             asked.shrink_to_fit();
             let forgotten_upto = (is_caught_up && !map.progress.is_incomplete).then_some(map.horizon.forgotten.version);
-            self.0.push_back(Answer { after, link, lacking: Lacking { request, forgotten_upto, fingerprints: asked } });
+            let answer = Answer { after, link, lacking: Lacking { request, forgotten_upto, fingerprints: asked } };
+            self.bytes += answer.bytes();
+            self.queue.push_back(answer);
         }
     }
 
     #[inline]
     pub(super) fn send_stored(&mut self, journal: &Journal, net: &mut Network) {
-        while let Some(Answer { link, lacking, .. }) = self.0.pop_front_if(|it| it.after <= journal.last_stored()) {
+        while let Some(answer) = self.queue.pop_front_if(|it| it.after <= journal.last_stored()) {
+            self.bytes -= answer.bytes();
+            let Answer { link, lacking, .. } = answer;
             if let Some(leaf) = net.interest.leaves.control_capable_leaf(link) {
                 Path::Leaf(link).send(leaf, &RetainedMessage::Lacking(lacking), net);
             }

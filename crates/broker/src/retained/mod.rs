@@ -383,9 +383,7 @@ impl Retained {
             RetainedMessage::Announce(summary) | RetainedMessage::Ack { own: Some(summary), .. } => {
                 self.check.on_summary(parent, summary, streams, net)
             }
-            RetainedMessage::Found { head, forgotten, .. } if parent.horizon.is_some() => {
-                self.check.on_statement(parent, head.at, forgotten, streams, net)
-            }
+            RetainedMessage::Found { head, forgotten, .. } => self.check.on_found(head.at, forgotten, streams, net),
             RetainedMessage::Lacking(answer) => {
                 if self.check.on_answer(parent, answer, streams, net) {
                     self.demand.forget_answers();

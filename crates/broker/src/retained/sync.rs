@@ -199,10 +199,7 @@ impl Peer {
         if self.path != Path::Parent {
             horizon.is_stored =
                 streams.durables.retained.last_entry(journal).is_some_and(|at| at <= journal.last_stored());
-            (horizon.passed, horizon.forgotten) = (passed.at, self.told);
-        }
-        if self.path == Path::Core {
-            horizon.began = map.horizon.began;
+            (horizon.began, horizon.passed, horizon.forgotten) = (map.horizon.began, passed.at, self.told);
         }
         let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
         MapSummary {

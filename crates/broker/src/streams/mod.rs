@@ -82,7 +82,7 @@ pub(crate) use dispatch::Streams;
 pub(crate) use durable::{Urgency, check_memory};
 pub use journal::{BlockFilter, LOG_FORMAT, SummaryBuilder};
 pub(crate) use journal::{
-    Checked, Dependent, ExpiryKey, Journal, Note, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session,
+    Checked, Dependent, ExpiryKey, Journal, Note, ParentMap, RETIREMENT_TIME, RetainedMap, RetainedRecord, Session,
     SourcePositions, Step, hidden_from_maps, is_deletion, retained_filter, retained_topic, stated_time,
 };
 pub(crate) use replay::{Key, Namespace, ReplayOptions, ReplayRequest, Selection};

@@ -56,7 +56,7 @@ pub(crate) use lineage::{Branch, Loss};
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use retained::{
-    Checked, Dependent, ExpiryKey, Note, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint,
+    Checked, Dependent, ExpiryKey, Note, ParentMap, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint,
     hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
 };
 pub(crate) use running_time::{IDLE_RECORD_INTERVAL, certain_absence};

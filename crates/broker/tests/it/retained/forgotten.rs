@@ -103,6 +103,45 @@ fn a_message_that_a_crash_takes_from_the_parent_is_sent_again() {
 }
 
 #[test]
+fn a_parent_that_has_lost_its_map_counts_as_a_new_one() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.cut(site, hub);
+    let start_parent = |world: &mut World| {
+        let parent = world.start("parent");
+        world.keep(parent);
+        world.link(parent, hub);
+        world.advance(CONVERGENCE_TIME);
+        world.attach(site, parent);
+        world.advance(CONVERGENCE_TIME);
+        parent
+    };
+    let parent = start_parent(&mut world);
+    world.kill(parent);
+    world.retain(hub, "deleted", "");
+    world.turn_log_over(hub);
+    start_parent(&mut world);
+    assert_eq!([hub, parent, site].map(|broker| world.topics(broker)), [["kept"]; 3]);
+}
+
+#[test]
+fn a_site_repairs_a_restored_parent_with_messages_in_the_forgotten_range() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.cut(site, hub);
+    world.retain_briefly(site, "offline", "3");
+    world.retain(hub, "deleted", "");
+    world.advance(SECOND);
+    let backup = world.disks[&hub].clone();
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    world.kill(hub);
+    world.disks.insert(hub, backup);
+    world.start_gateway("hub");
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([hub, site].map(|broker| world.topics(broker)), [["kept", "offline"]; 2]);
+}
+
+#[test]
 fn a_live_message_that_a_cut_off_hub_lacks_returns() {
     let (mut world, hub, site) = hub_and_site(false);
     world.config_ext.tombstone_bytes = Some(0);

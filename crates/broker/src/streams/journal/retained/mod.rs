@@ -14,4 +14,4 @@ pub(crate) use message::{
     expiry, hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time,
     without_payload,
 };
-pub(crate) use notes::{Checked, Dependent, Note};
+pub(crate) use notes::{Checked, Dependent, Note, ParentMap};

@@ -27,11 +27,18 @@ pub(crate) enum Note {
     Peer(BrokerId, Option<Dependent>),
 }
 
+/// A parent, and the time at which it began its map. It begins another one if it restarts without its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ParentMap {
+    pub(crate) broker: BrokerId,
+    pub(crate) began: u64,
+}
+
 /// How far a leaf has compared its messages with its parent's. The leaf has no shared message up to the version `upto`
 /// that the parent had replaced by the change `at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checked {
-    pub(crate) parent: BrokerId,
+    pub(crate) parent: ParentMap,
     pub(crate) at: Position,
     pub(crate) upto: u64,
 }
