@@ -9,7 +9,8 @@
 //! messages [on demand](super::demand) has no such subscription.
 //!
 //! A log may still have a message whose deletion is forgotten. Only an **elder**, a core broker that has kept its map for
-//! longer, can tell whether the network has read it before. The intake therefore leaves old messages to an elder.
+//! longer, can tell whether the network has read it before. The intake therefore leaves old messages to an elder. It also
+//! keeps its position in a source that is no longer expected, because a replay reads that log from its start if it returns.
 
 use super::EMPTY_LOG;
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
@@ -24,6 +25,7 @@ use crate::streams::{
 use crate::{BrokerId, EventId, Gap, Position, RequestId, Time};
 use bytes::Bytes;
 use enroute_filter::Event;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const NAME: &str = "retained messages";
@@ -39,6 +41,8 @@ pub(super) struct Intake {
     /// The time and the last own position when the map became active. It records later local events itself.
     activated: Option<(Time, Position)>,
     is_caught_up: bool,
+    /// The positions in the sources that the replay has left out, until it has passed them again.
+    read_before: BTreeMap<BrokerId, Position>,
 }
 
 fn key() -> Key {
@@ -59,8 +63,10 @@ impl Intake {
         if caught_up_in == Some(recovered.incarnation) {
             after.insert(net.cx.identity.id, recovered);
         }
-        let known = after.into_iter().filter(|(source, _)| streams.is_durable_source(*source, &net.cx));
-        let after = known.map(|(origin, at)| EventId { origin, incarnation: at.incarnation, sequence: at.number });
+        let is_left_out = |source: &BrokerId, _: &mut Position| !streams.is_durable_source(*source, &net.cx);
+        self.read_before = after.extract_if(.., is_left_out).collect();
+        let after =
+            after.into_iter().map(|(origin, at)| EventId { origin, incarnation: at.incarnation, sequence: at.number });
         let selection = Selection::after_events(retained_filter().clone(), Duration::MAX, after.collect());
         let options = ReplayOptions {
             // A map that copies on demand replays only this log, and never ends that replay.
@@ -97,9 +103,15 @@ impl Intake {
         for received in results {
             match received {
                 Received::Copy { id, event } => self.retain(id, event, Duration::ZERO, streams, &mut net.cx),
-                Received::Event { at, id, event, age, .. } => {
+                Received::Event { at, id, event, age, is_durable } => {
                     upto = Some(at);
-                    if !left_to_elder.is_some_and(|upto| may_be_deleted(&event, age, upto, streams, &net.cx)) {
+                    let was_read =
+                        is_durable && self.read_before.get(&id.origin).is_some_and(|at| Position::from(id) <= *at);
+                    let forgotten = was_read.then(|| streams.journal.retained().horizon.forgotten.version);
+                    if !forgotten
+                        .max(left_to_elder)
+                        .is_some_and(|upto| may_be_deleted(&event, age, upto, streams, &net.cx))
+                    {
                         self.retain(id, event, age, streams, &mut net.cx);
                     }
                 }
@@ -132,12 +144,17 @@ impl Intake {
 
     /// Stores the replay's positions if they have changed. Its own position does not count, because every entry of the
     /// log changes it.
-    pub(super) fn store_positions(&self, streams: &mut Streams, cx: &mut Context) {
+    pub(super) fn store_positions(&mut self, streams: &mut Streams, cx: &mut Context) {
         cx.timers.set(Timer::StoreRetainedSources, Some(cx.now + STORE_INTERVAL));
         let (stored, own) = (&streams.journal.retained().progress.sources, cx.identity.id);
         let is_caught_up = streams.has_replayed_own_log(&key(), cx) == Some(true);
         let caught_up_in = if is_caught_up { Some(cx.identity.incarnation) } else { stored.caught_up_in };
-        let after = streams.replay_positions(&key(), cx);
+        let mut after = streams.replay_positions(&key(), cx);
+        self.read_before.extend(stored.after.iter().filter(|(source, _)| !after.contains_key(source)));
+        self.read_before.retain(|source, at| {
+            *source != own && streams.journal.roster_record(*source).is_some() && after.get(source) < Some(at)
+        });
+        after.extend(&self.read_before);
         let has_log = streams.journal.last_stored() != EMPTY_LOG;
         let has_moved = after.iter().any(|(source, at)| *source != own && stored.after.get(source) != Some(at));
         if (has_moved || caught_up_in != stored.caught_up_in) && has_log {
