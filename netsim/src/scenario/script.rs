@@ -289,8 +289,12 @@ impl Script {
                 let filter = filter.map(|text| self.filter(Some(text))).transpose()?;
                 simulator_only(move |world| world.edit_set(broker, &name, filter))
             }
-            StepExt::Configure { keep_unwanted_local, metered, legacy, .. } => {
-                simulator_only(move |world| world.set_profile(broker, Profile { keep_unwanted_local, metered, legacy }))
+            StepExt::Configure { keep_unwanted_local, metered, legacy, tombstone_bytes, .. } => {
+                let profile = Profile { keep_unwanted_local, metered, legacy, tombstone_bytes };
+                simulator_only(move |world| world.set_profile(broker, profile))
+            }
+            StepExt::ExpectTombstones { count, .. } => {
+                simulator_only(move |world| world.expect_tombstones(broker, count))
             }
             StepExt::KeepPublishing { topic, mode, count, interval_ms, padding, ttl_s, .. } => {
                 let mut content = Event::builder().attribute("padding", "x".repeat(padding.into()).as_str());

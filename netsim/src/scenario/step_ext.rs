@@ -352,6 +352,17 @@ pub enum StepExt {
         /// Whether it has only the capabilities of release 0.1.2.
         #[serde(default, skip_serializing_if = "crate::is_default")]
         legacy: bool,
+        /// The share of `memory_limit` for the events of tombstones. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        tombstone_bytes: Option<usize>,
+    },
+    /// Checks the number of tombstones in a broker's map of retained messages.
+    #[non_exhaustive]
+    ExpectTombstones {
+        /// The broker.
+        broker: String,
+        /// The number.
+        count: u64,
     },
     /// Publishes messages while the following steps run. It skips those that are due while the client is disconnected.
     #[non_exhaustive]
@@ -474,6 +485,7 @@ impl StepExt {
             | StepExt::Backup { broker, .. }
             | StepExt::Stop { broker }
             | StepExt::Configure { broker, .. }
+            | StepExt::ExpectTombstones { broker, .. }
             | StepExt::StartReader { broker, .. }
             | StepExt::ReconnectReader { broker: Some(broker), .. }
             | StepExt::EditSet { broker, .. }

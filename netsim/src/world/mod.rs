@@ -20,6 +20,7 @@ pub(crate) mod restrictions;
 mod scheduler;
 mod shared_filters;
 pub(crate) mod storage;
+mod tombstones;
 mod warm_start;
 
 use crate::experiment::compare::workload::Workload;

@@ -13,6 +13,7 @@ pub(crate) struct Profile {
     pub(crate) keep_unwanted_local: bool,
     pub(crate) metered: bool,
     pub(crate) legacy: bool,
+    pub(crate) tombstone_bytes: Option<usize>,
 }
 
 impl World {
@@ -21,6 +22,7 @@ impl World {
         let broker = &self.hosts[host];
         let mut config = self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive));
         config.keep_unwanted_local = broker.profile.keep_unwanted_local;
+        config.tombstone_bytes = broker.profile.tombstone_bytes;
         config.run.take_if(|_| broker.profile.legacy);
         if broker.profile.metered {
             config.keep_alive = METERED_KEEP_ALIVE;

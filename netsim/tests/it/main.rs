@@ -3,6 +3,7 @@
 mod compatibility;
 mod confirmations;
 mod crashes;
+mod deletions;
 mod documents;
 mod durable;
 mod explore;

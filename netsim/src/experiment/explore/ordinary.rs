@@ -194,7 +194,13 @@ impl Draft {
             [0.3, 0.4, 0.5, 0.5, 0.2].map(|share| is_leaf && self.random.random_bool(share));
         let legacy = self.sometimes(Feature::LegacyBrokers, 0.4);
         if keep_unwanted_local || metered || legacy {
-            self.push(StepExt::Configure { broker: broker.clone(), keep_unwanted_local, metered, legacy });
+            self.push(StepExt::Configure {
+                broker: broker.clone(),
+                keep_unwanted_local,
+                metered,
+                legacy,
+                tombstone_bytes: None,
+            });
         }
         if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {
             self.push(StepExt::SetArchive { broker: broker.clone(), enabled: true });
