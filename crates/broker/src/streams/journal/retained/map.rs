@@ -149,7 +149,9 @@ impl RetainedMap {
             }
             RetainedRecord::Removed { topic } => {
                 self.remove(topic);
-                event.into_iter().for_each(|note| self.apply_note(note));
+                if let Some(note) = event {
+                    self.apply_note(note);
+                }
             }
             RetainedRecord::Synced { peer, cursor } => *self.cursor_mut(*peer) = *cursor,
             RetainedRecord::Read(sources) => self.progress.sources = sources.clone(),
@@ -305,7 +307,9 @@ impl RetainedMap {
         let oldest = self.tombstones.changes_after(RetainedMap::START).take_while(is_due);
         let page: Vec<MapEntry> = oldest.take(PAGE_STEPS).collect();
         for entry in &page {
-            retained_topic(&entry.event).into_iter().for_each(|topic| self.remove(topic));
+            if let Some(topic) = retained_topic(&entry.event) {
+                self.remove(topic);
+            }
             self.forget(entry.as_forgotten(now));
         }
         page.len() == PAGE_STEPS
