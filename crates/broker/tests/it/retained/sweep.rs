@@ -107,7 +107,9 @@ fn a_network_drops_a_tombstone_after_a_week_once_every_core_broker_has_it() {
     world.retain(a, "early", "");
     world.advance(CONVERGENCE_TIME);
     let tombstones_after = |world: &mut World, span| {
-        [a, b, site].into_iter().for_each(|broker| world.pass_horizon(broker));
+        for broker in [a, b, site] {
+            world.pass_horizon(broker);
+        }
         world.advance(span);
         [a, b, site].map(|broker| world.map_status(broker).tombstones)
     };
