@@ -119,6 +119,8 @@ pub(crate) struct Lacking {
     pub(crate) request: u64,
     /// The version up to which a message may be lacking because it was deleted. `None` if the sender's map is incomplete.
     pub(crate) forgotten_upto: Option<u64>,
+    /// Whether the entries that are not listed would outlast the sender's process.
+    pub(crate) is_confirmation: bool,
     pub(crate) fingerprints: Vec<u64>,
 }
 
@@ -254,8 +256,9 @@ impl RetainedMessage {
                 (FOUND, [&head.numbers(), &page, trimmed(&forgotten.numbers())].concat(), &[])
             }
             RetainedMessage::Check { request, fingerprints } => (CHECK, [&[*request][..], fingerprints].concat(), &[]),
-            RetainedMessage::Lacking(Lacking { request, forgotten_upto, fingerprints }) => {
-                let header = [*request, u64::from(forgotten_upto.is_some()), forgotten_upto.unwrap_or(0)];
+            RetainedMessage::Lacking(Lacking { request, forgotten_upto, is_confirmation, fingerprints }) => {
+                let is_complete = u64::from(forgotten_upto.is_some());
+                let header = [*request, is_complete, forgotten_upto.unwrap_or(0), u64::from(*is_confirmation)];
                 (LACKING, [&header[..], fingerprints].concat(), &[])
             }
         };
@@ -278,9 +281,10 @@ impl RetainedMessage {
             (CHECK, &[request, ref fingerprints @ ..]) => {
                 return Some(RetainedMessage::Check { request, fingerprints: fingerprints.to_vec() });
             }
-            (LACKING, &[request, is_complete, version, ref fingerprints @ ..]) => {
+            (LACKING, &[request, is_complete, version, confirms, ref fingerprints @ ..]) => {
                 let (forgotten_upto, fingerprints) = ((is_complete != 0).then_some(version), fingerprints.to_vec());
-                return Some(RetainedMessage::Lacking(Lacking { request, forgotten_upto, fingerprints }));
+                let lacking = Lacking { request, forgotten_upto, is_confirmation: confirms != 0, fingerprints };
+                return Some(RetainedMessage::Lacking(lacking));
             }
             _ => {}
         }
@@ -351,8 +355,18 @@ mod tests {
             RetainedMessage::Found { request: 8, sent: 9, next: Some(10), head, forgotten: Forgotten::default() },
             RetainedMessage::Found { request: 8, sent: 9, next: None, head, forgotten: Forgotten::of([10, 11, 12]) },
             RetainedMessage::Check { request: 8, fingerprints: vec![9, 10] },
-            RetainedMessage::Lacking(Lacking { request: 8, forgotten_upto: Some(0), fingerprints: vec![9] }),
-            RetainedMessage::Lacking(Lacking { request: 8, forgotten_upto: None, fingerprints: Vec::new() }),
+            RetainedMessage::Lacking(Lacking {
+                request: 8,
+                forgotten_upto: Some(0),
+                is_confirmation: true,
+                fingerprints: vec![9],
+            }),
+            RetainedMessage::Lacking(Lacking {
+                request: 8,
+                forgotten_upto: None,
+                is_confirmation: false,
+                fingerprints: Vec::new(),
+            }),
             RetainedMessage::Ack { head, own: None },
             RetainedMessage::Ack { head, own: Some(summary) },
             RetainedMessage::Pull { request: 8, after: head, max_bytes: 9, wanted: vec![10, 11] },

@@ -4,6 +4,7 @@
 //!
 //! 1. A leaf's message is **shared** if it came from a parent, or if a parent has confirmed that it has stored it. The
 //!    leaf asks for that whenever the parent pulls. A parent's cursor is no proof, because it also passes refused messages.
+//!    A parent that is a leaf without a log confirms only the messages that are shared in its own map.
 //! 2. A check is **due** if the parent has forgotten a change that the leaf may have missed. For a new parent, that is any.
 //! 3. While a check is due, the leaf sends its parent no shared message whose version is in the forgotten range.
 //! 4. The leaf first copies the parent's changes, which replace its outdated messages. It then asks which of its
@@ -12,8 +13,8 @@
 //! 6. A removal counts as a forgotten change of the leaf's map, so a check becomes due at its own leaves.
 //! 7. After a removal, the leaf compares all changes of each parent again. A message that is still live thus returns.
 
-use super::sync::{MAX_PAGE_CHANGES, MAX_RETRY_DELAY, Path, Peer};
-use crate::context::Timer;
+use super::sync::{MAX_PAGE_CHANGES, Path, Peer, is_volatile};
+use crate::context::{Context, Timer};
 use crate::envelope::{Forgotten, Lacking, MapSummary, RetainedMessage};
 use crate::interest::Network;
 use crate::streams::{Checked, Journal, Note, ParentMap, RetainedMap, Streams};
@@ -24,6 +25,8 @@ use std::time::Duration;
 
 /// The most questions that a leaf remembers.
 const MAX_QUESTIONS: usize = 64;
+/// The longest delay before a page is asked about again. An incomplete parent decides nothing until it restarts.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(6 * 3_600);
 /// The most memory of the answers that wait for a parent's disk.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
@@ -100,7 +103,7 @@ impl Check {
                 note_checked(Checked { at: checked.at.min(head), ..checked }, streams, net)
             }
             Some(_) => {
-                if map.horizon.forgotten.at != RetainedMap::START {
+                if map.horizon.has_removed {
                     parent.void_cursor(streams, &mut net.cx);
                 }
                 note_checked(Checked { parent: parent_map, at: RetainedMap::START, upto: 0 }, streams, net);
@@ -244,7 +247,9 @@ impl Check {
         let map = streams.journal.retained();
         let (mut lacked, mut held): (Vec<u64>, Vec<u64>) =
             question.fingerprints.into_iter().partition(|fingerprint| lacking.contains(fingerprint));
-        held.retain(|fingerprint| map.has_message(*fingerprint) && !map.is_shared(*fingerprint));
+        held.retain(|fingerprint| {
+            answer.is_confirmation && map.has_message(*fingerprint) && !map.is_shared(*fingerprint)
+        });
         lacked.retain(|fingerprint| map.is_shared_upto(*fingerprint, answer.forgotten_upto.unwrap_or(u64::MAX)));
         note_shared(&held, streams, net);
         let is_decided = answer.forgotten_upto.is_some() || lacked.is_empty();
@@ -255,6 +260,7 @@ impl Check {
         round.after = page_end;
         if !lacked.is_empty() {
             round.has_removed = true;
+            streams.durables.retained.note(&Note::Removal, &mut streams.journal, &mut net.cx);
             parent.void_cursor(streams, &mut net.cx);
         }
         for fingerprint in &lacked {
@@ -307,14 +313,21 @@ impl Answers {
         mut asked: Vec<u64>,
         is_caught_up: bool,
         streams: &Streams,
+        cx: &Context,
     ) {
         let map = streams.journal.retained();
         let Some(after) = streams.durables.retained.last_entry(&streams.journal) else { return };
         if self.bytes < MAX_ANSWER_BYTES && asked.len() <= MAX_PAGE_CHANGES {
+            let is_confirmation =
+                !is_volatile(streams, cx) || asked.iter().all(|it| !map.has_message(*it) || map.is_shared(*it));
             asked.retain(|fingerprint| map.with_fingerprint(*fingerprint).is_none());
             asked.shrink_to_fit();
             let forgotten_upto = (is_caught_up && !map.progress.is_incomplete).then_some(map.horizon.forgotten.version);
-            let answer = Answer { after, link, lacking: Lacking { request, forgotten_upto, fingerprints: asked } };
+            let answer = Answer {
+                after,
+                link,
+                lacking: Lacking { request, forgotten_upto, is_confirmation, fingerprints: asked },
+            };
             self.bytes += answer.bytes();
             self.queue.push_back(answer);
         }

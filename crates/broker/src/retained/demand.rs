@@ -16,7 +16,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedMap, Streams};
 use crate::subscribers::ANY_TIME;
-use crate::{BrokerId, ClientId, Position, ReplyExt, RequestId, RetainedQuery};
+use crate::{BrokerId, ClientId, Position, ReplyExt, RequestId, RetainedQuery, Time};
 use enroute_filter::{Event, Filter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -89,6 +89,8 @@ pub(super) struct Demand {
     waiting: BTreeMap<String, Vec<Find>>,
     /// The topic filters whose responses are complete, and whose clients have yet to be answered.
     finished: BTreeSet<String>,
+    /// The time at which the first of them became complete.
+    finished_at: Time,
 }
 
 impl Demand {
@@ -199,7 +201,7 @@ impl Demand {
                 let head = *lookup.head.get_or_insert(head);
                 match if lookup.received == sent { next } else { Some(lookup.from) } {
                     Some(from) => self.send(Lookup { from, ..lookup }, streams, net),
-                    None => self.finish(&lookup.pattern, head, streams),
+                    None => self.finish(&lookup.pattern, head, streams, net.cx.now),
                 }
             }
             other => return Some(other),
@@ -208,14 +210,22 @@ impl Demand {
         None
     }
 
-    fn finish(&mut self, pattern: &str, head: ChangeCursor, streams: &Streams) {
+    fn finish(&mut self, pattern: &str, head: ChangeCursor, streams: &Streams, now: Time) {
         if let Some(pattern) = self.patterns.get_mut(pattern) {
             pattern.answered = self.parent.map(|parent| (parent, head, streams.journal.retained().head()));
             pattern.needs_repair = false;
         }
         if self.waiting.contains_key(pattern) {
+            if self.finished.is_empty() {
+                self.finished_at = now;
+            }
             self.finished.insert(pattern.to_owned());
         }
+    }
+
+    /// Whether a client has waited too long for a check. Other lookups can keep the timer from firing.
+    pub(super) fn is_overdue(&self, net: &Network) -> bool {
+        net.cx.now.since(self.finished_at) >= stretch(WAIT, net.uplink_round_trip())
     }
 
     /// Answers the clients whose responses are complete.

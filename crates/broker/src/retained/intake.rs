@@ -12,8 +12,8 @@
 //! longer, can tell whether the network has read it before. The intake therefore leaves old messages to an elder. It also
 //! keeps its position in a source that is no longer expected, because a replay reads that log from its start if it returns.
 
-use super::EMPTY_LOG;
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
+use crate::envelope::PositionKind;
 use crate::envelope::reserved::INTAKE_CLIENT;
 use crate::interest::Network;
 use crate::output::Output;
@@ -155,7 +155,7 @@ impl Intake {
             *source != own && streams.journal.roster_record(*source).is_some() && after.get(source) < Some(at)
         });
         after.extend(&self.read_before);
-        let has_log = streams.journal.last_stored() != EMPTY_LOG;
+        let has_log = streams.journal.last_stored().is_set();
         let has_moved = after.iter().any(|(source, at)| *source != own && stored.after.get(source) != Some(at));
         if (has_moved || caught_up_in != stored.caught_up_in) && has_log {
             streams.durables.retained.record_retained(

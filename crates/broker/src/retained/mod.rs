@@ -25,7 +25,7 @@ use crate::envelope::{Occasion, RetainedMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::{RetainedRecord, Streams, Urgency, retained_filter};
-use crate::{BrokerId, ClientId, LinkId, Position, Problem, RejectionKind, Reply, RequestId, Time};
+use crate::{BrokerId, ClientId, LinkId, Problem, RejectionKind, Reply, RequestId, Time};
 use check::{Answers, Check};
 use demand::Demand;
 pub(crate) use demand::Find;
@@ -38,8 +38,6 @@ use sync::{Path, Peer, knows_checks, upstream_peers};
 use waste::Waste;
 use withheld::Withheld;
 
-/// The end of a log without entries, and of the log of a broker without a data directory.
-const EMPTY_LOG: Position = Position { incarnation: 0, number: 0 };
 /// The delay between an urgent change and its announcement, in which further changes are collected.
 const URGENT_DELAY: Duration = Duration::from_millis(100);
 /// The same for a routine change. It is longer on the links of leaves, which may be metered.
@@ -172,7 +170,7 @@ impl Retained {
         if let Some(parent) = parent_of(&mut self.peers, net).filter(|_| self.demand.is_idle()) {
             self.check.begin(parent, streams, net);
         }
-        if !self.check.is_deciding() {
+        if !self.check.is_deciding() || self.demand.is_overdue(net) {
             self.demand.answer_finished(streams, net);
         }
     }
@@ -491,7 +489,7 @@ impl Retained {
         let Some(peer) = self.peers.get(&from).filter(|peer| peer.path == path) else { return };
         if let (RetainedMessage::Check { request, fingerprints }, Path::Leaf(link)) = (&message, path) {
             let is_caught_up = self.is_caught_up(net) && self.demand.is_idle();
-            return self.answers.add(link, *request, fingerprints.clone(), is_caught_up, streams);
+            return self.answers.add(link, *request, fingerprints.clone(), is_caught_up, streams, &net.cx);
         }
         let RetainedMessage::Lookup { request, from: slot, after, known, pattern } = message else {
             return self.on_sync_message(from, path, message, streams, local, net);

@@ -10,9 +10,9 @@
 //!
 //! Rules 2 to 4 are the **horizon**. Nothing here is logged or announced. The next checkpoint stores the result, and a crash only makes the sweep repeat it.
 
-use super::EMPTY_LOG;
 use super::sync::{Path, Peer, knows_checks};
 use crate::context::Timer;
+use crate::envelope::PositionKind;
 use crate::interest::Network;
 use crate::streams::{Dependent, ExpiryKey, Note, RETIREMENT_TIME, RetainedMap, Streams};
 use crate::{BrokerId, Position, Time};
@@ -102,7 +102,7 @@ impl Sweep {
 
     /// Applies rule 2.
     fn move_horizon(&mut self, now: Mark, streams: &Streams) {
-        if self.marks.back().map_or(self.horizon, |last| last.map) < now.map && now.log != EMPTY_LOG {
+        if self.marks.back().map_or(self.horizon, |last| last.map) < now.map && now.log.is_set() {
             self.marks.push_back(now);
         }
         if self.marks.len() > MAX_MARKS {
@@ -147,7 +147,7 @@ impl Sweep {
         streams: &mut Streams,
         net: &mut Network,
     ) -> bool {
-        let (now, has_log) = (net.cx.unix_micros(), streams.journal.last_appended() != EMPTY_LOG);
+        let (now, has_log) = (net.cx.unix_micros(), streams.journal.last_appended().is_set());
         // A version that is far in the future must not hold up the tombstones behind it.
         let is_old = |version: u64, changed| {
             Duration::from_micros(now.abs_diff(version)) >= RETIREMENT_TIME && (changed <= self.horizon || !has_log)

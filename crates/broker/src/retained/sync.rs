@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The delay before the first retry of an announcement or a pull. It doubles with each retry.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(2);
-pub(super) const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// The size of a page adapts to the link, so that one takes about this long beyond the round trips.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 const MIN_PAGE_BYTES: u64 = 16 << 10;
@@ -197,8 +197,8 @@ impl Peer {
         let mut horizon = HorizonSummary { knows_earlier_release, ..HorizonSummary::default() };
         self.told = map.horizon.forgotten;
         if self.path != Path::Parent {
-            horizon.is_stored =
-                streams.durables.retained.last_entry(journal).is_some_and(|at| at <= journal.last_stored());
+            horizon.is_stored = !is_volatile(streams, cx)
+                && streams.durables.retained.last_entry(journal).is_some_and(|at| at <= journal.last_stored());
             (horizon.began, horizon.passed, horizon.forgotten) = (map.horizon.began, passed.at, self.told);
         }
         let is_on_demand = if self.path == Path::Parent { cx.retains_on_demand() } else { self.is_on_demand };
@@ -471,6 +471,11 @@ impl Peer {
 /// Whether this broker takes part in [checks](super::check). A driver of an earlier release does not configure it so.
 pub(super) fn knows_checks(cx: &Context) -> bool {
     cx.config_ext.run.is_some()
+}
+
+/// Whether this broker may lose a message of its leaves before any core broker has it.
+pub(super) fn is_volatile(streams: &Streams, cx: &Context) -> bool {
+    cx.config.leaf && !streams.journal.has_log()
 }
 
 /// The peers that are not leaves of this broker. The cost does not depend on the number of those.

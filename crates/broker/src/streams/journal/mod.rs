@@ -271,7 +271,7 @@ impl Journal {
         self.log_format >= LOG_FORMAT
     }
 
-    pub(super) fn has_log(&self) -> bool {
+    pub(crate) fn has_log(&self) -> bool {
         self.has_log
     }
 

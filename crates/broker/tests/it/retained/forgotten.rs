@@ -103,6 +103,28 @@ fn a_message_that_a_crash_takes_from_the_parent_is_sent_again() {
 }
 
 #[test]
+fn a_message_that_only_a_leaf_without_a_log_has_had_stays() {
+    let (mut world, hub, site) = hub_and_site(false);
+    world.cut(site, hub);
+    let relay = world.start_leaf("relay");
+    world.keep(relay);
+    world.attach(relay, hub);
+    world.attach(site, relay);
+    world.advance(CONVERGENCE_TIME);
+    world.cut(site, relay);
+    world.retain_briefly(site, "offline", "3");
+    world.cut(relay, hub);
+    world.attach(site, relay);
+    world.advance(SECOND);
+    assert_eq!(world.broker(relay).status_ext().retained.messages, 3);
+    world.kill(relay);
+    world.retain(hub, "deleted", "");
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!([hub, site].map(|broker| world.topics(broker)), [["kept", "offline"]; 2]);
+}
+
+#[test]
 fn a_parent_that_has_lost_its_map_counts_as_a_new_one() {
     let (mut world, hub, site) = hub_and_site(false);
     world.cut(site, hub);

@@ -6,7 +6,7 @@ use super::message::{expiry, is_deletion, retained_topic, without_payload};
 use super::notes::{Dependent, Horizon, Note};
 use super::tombstones::Tombstones;
 use crate::common::time_to_live;
-use crate::envelope::{ChangeCursor, Forgotten};
+use crate::envelope::{ChangeCursor, Forgotten, PositionKind};
 use crate::{BrokerId, Position, RetainedPage, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Limits};
@@ -174,6 +174,7 @@ impl RetainedMap {
             }
             Some(Note::Forgotten(forgotten)) => self.forget(forgotten),
             Some(Note::Checked(checked)) => self.horizon.checked = Some(checked),
+            Some(Note::Removal) => self.horizon.has_removed = true,
             Some(Note::Began(time)) => self.horizon.began = time,
             Some(Note::Peer(peer, dependent)) => {
                 self.cursor_mut(peer);
@@ -376,7 +377,7 @@ impl RetainedMap {
 
     /// Whether the map has ever had an entry.
     pub(crate) fn has_changed(&self) -> bool {
-        self.head != RetainedMap::START
+        self.head.is_set()
     }
 
     /// A number that is equal for two maps with the same entries.
@@ -519,7 +520,7 @@ impl<'de> Visitor<'de> for Entries {
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<Entries, A::Error> {
         while let Some((version, changed, event)) = entries.next_element()? {
             let event = Event::from_bytes(event, &Limits::default()).map_err(A::Error::custom)?;
-            self.has_horizon |= changed == RetainedMap::START && matches!(Note::of(&event), Some(Note::Horizon(_)));
+            self.has_horizon |= Position::is_unset(&changed) && matches!(Note::of(&event), Some(Note::Horizon(_)));
             self.map.put(version, changed, &event);
         }
         Ok(self)

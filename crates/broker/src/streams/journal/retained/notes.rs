@@ -25,6 +25,8 @@ pub(crate) enum Note {
     Began(u64),
     /// A broker may have copied from this map. Without a kind, it can do without the tombstones.
     Peer(BrokerId, Option<Dependent>),
+    /// A check has removed a message.
+    Removal,
 }
 
 /// A parent, and the time at which it began its map. It begins another one if it restarts without its data.
@@ -60,6 +62,8 @@ pub(crate) struct Horizon {
     pub(crate) checked: Option<Checked>,
     /// The time at which this broker began to keep the map, in microseconds since 1970. It is 0 after an earlier release.
     pub(crate) began: u64,
+    /// Whether a check has ever removed a message, which the cursor in an earlier parent's changes may have passed.
+    pub(crate) has_removed: bool,
     /// Each of these also has a cursor.
     pub(crate) dependents: BTreeMap<BrokerId, Dependent>,
 }
