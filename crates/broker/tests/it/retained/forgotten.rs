@@ -111,11 +111,9 @@ fn a_message_that_only_a_leaf_without_a_log_has_had_stays() {
     world.attach(relay, hub);
     world.attach(site, relay);
     world.advance(CONVERGENCE_TIME);
-    world.cut(site, relay);
+    world.lose(hub, relay);
     world.retain_briefly(site, "offline", "3");
-    world.cut(relay, hub);
-    world.attach(site, relay);
-    world.advance(SECOND);
+    world.advance(CONVERGENCE_TIME);
     assert_eq!(world.broker(relay).status_ext().retained.messages, 3);
     world.kill(relay);
     world.retain(hub, "deleted", "");
