@@ -109,6 +109,7 @@ fn a_message_that_only_a_leaf_without_a_log_has_had_stays() {
     let relay = world.start_leaf("relay");
     world.keep(relay);
     world.attach(relay, hub);
+    world.advance(SECOND);
     world.attach(site, relay);
     world.advance(CONVERGENCE_TIME);
     world.lose(hub, relay);
