@@ -34,8 +34,8 @@ use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::common::PeerFilter;
 use crate::context::{Context, Timer};
+use crate::envelope::RunScope;
 use crate::envelope::{FeedRequest, Missed, Origin, Recheck, Signal, Stream, StreamMessage, has_reserved_constraint};
-use crate::envelope::{PositionKind, RunScope};
 use crate::interest::Network;
 use crate::{BrokerId, Gap, Position, Time};
 use fetch::AuditFetch;
@@ -161,7 +161,7 @@ impl Auditor {
         let audit = Arc::new(Audit {
             leaf,
             filter: Arc::new(PeerFilter::new(Arc::new(request.filter.clone()))),
-            positions: request.after.iter().copied().filter(|(_, at)| at.is_set()).collect(),
+            positions: request.after.iter().copied().collect(),
             asked_early: origins
                 .iter()
                 .copied()
@@ -222,8 +222,10 @@ impl Auditor {
         let Finding::Suspect(source) = finding else { return self.count_down(leaf, Stream::Durable, base.pacer, net) };
         let origin = (source, Stream::Durable);
         self.suspected.insert(source);
+        // The first fetch from a source brings its events to all leaves, except those below that source.
+        let may_be_above = net.interest.leaves.link_to_source(source) == net.interest.leaves.link_to_source(leaf);
         // Any other source is asked when this broker has caught up with it.
-        let may_have_passed = |it: &Cursor| it.is_active_since(audit.start()) || it.has_caught_up();
+        let may_have_passed = |it: &Cursor| may_be_above || it.is_active_since(audit.start()) || it.has_caught_up();
         if source != leaf
             && archive.covers(source)
             && suspects.insert(source)

@@ -90,18 +90,6 @@ impl Audits {
     }
 }
 
-/// Names the leaves on the path, so that the core broker asks them even if its archive lacks their last events. It does
-/// not send those down again when it has fetched them.
-fn name_upper_leaves(after: &mut Vec<(BrokerId, Position)>, net: &Network) {
-    let path = net.interest.uplink.as_ref().and_then(|uplink| uplink.path().split_last());
-    let Some((_, leaves)) = path.filter(|(core, _)| net.supports(**core, Capability::Inquiries)) else { return };
-    for leaf in leaves {
-        if after.iter().all(|(named, _)| named != leaf) {
-            after.push((*leaf, Position::default()));
-        }
-    }
-}
-
 impl LeafStreams {
     /// The time from which durable events may have been missed, until the audit has ended.
     pub(crate) fn unaudited_since(&self, net: &Network) -> Option<Time> {
@@ -249,11 +237,7 @@ impl LeafStreams {
             outage.phase = Phase::Requested(self.audits.last_request);
             let start = outage.audited_from(stream, net);
             let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
-            let mut after: Vec<_> =
-                arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
-            if stream == Stream::Durable {
-                name_upper_leaves(&mut after, net);
-            }
+            let after = arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
             // The source measures from the arrival of its fetch.
             let (feed, since) = (net.cx.own_position(self.audits.last_request), net.cx.now.since(start.max(oldest)));
             // The start of a later outage includes a margin of its own.
