@@ -50,7 +50,7 @@ struct Statement {
 /// A check that is due.
 #[derive(Debug)]
 struct Round {
-    /// What holds at its end.
+    /// The state that the map records when the check ends.
     result: Checked,
     /// The versions of the messages that it concerns.
     versions: RangeInclusive<u64>,

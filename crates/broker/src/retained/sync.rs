@@ -72,7 +72,7 @@ pub(super) struct Peer {
     met_at: Time,
     /// That part of its last summary.
     pub(super) horizon: Option<HorizonSummary>,
-    /// What it has last been told to be forgotten.
+    /// The forgotten deletions that were last announced to it.
     told: Forgotten,
     /// The head that it has acknowledged.
     acked: Option<ChangeCursor>,

@@ -96,7 +96,8 @@ pub(crate) struct MapEntry {
 }
 
 impl MapEntry {
-    /// What a map forgets with this tombstone. A version in the future would cover messages that are yet to be published.
+    /// Returns the record that remains when a map drops this tombstone. The version is capped at `now`, because a later
+    /// one would cover messages that are yet to be published.
     pub(crate) fn as_forgotten(&self, now: u64) -> Forgotten {
         Forgotten { version: self.version.min(now), at: self.changed }
     }

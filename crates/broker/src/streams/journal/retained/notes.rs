@@ -1,6 +1,6 @@
-//! What a map knows about forgotten deletions and about its peers, and the notes that store it.
+//! A map's records of forgotten deletions and of its peers, and the notes that store them.
 //!
-//! A **note** is the payload of an event without attributes, which stands in the place of a retained message in a record
+//! A **note** is the payload of an event without attributes, which is stored like a retained message in a record
 //! or a checkpoint. Earlier releases skip an event without a topic. A missing note only makes a map keep more.
 
 use super::super::entry::{decode, encode};
