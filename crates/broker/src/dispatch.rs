@@ -263,6 +263,8 @@ impl Broker {
                 retained.on_leaf_rights(link, &readable, net);
                 local.groups.on_leaf_rights(link, readable, &mut local.requests, net)
             }
+            InputExt::LeafBound { link, bound } => net.interest.leaves.set_bound(link, bound),
+            InputExt::KeepForbiddenLocal(bound) => net.interest.keep_forbidden_local(bound),
             InputExt::RetentionDue { .. } if retained.holds_back_retention(streams, &net.cx) => {}
             InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, net),
             InputExt::LogGap { after, until } => {

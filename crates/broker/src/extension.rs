@@ -2,9 +2,10 @@
 //! therefore frozen. A driver passes them to [`process_ext`](crate::Broker::process_ext) and
 //! [`configure`](crate::Broker::configure).
 
-use crate::{ClientId, CommandExt, LinkId, Position, RequestId};
+use crate::{Bound, ClientId, CommandExt, LinkId, Position, RequestId};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The extension of [`Config`](crate::Config).
@@ -182,6 +183,19 @@ pub enum InputExt {
         /// Whether there is any event that the leaf may not read or may not publish.
         is_restricted: bool,
     },
+    /// The filters of a leaf broker's invitation. The leaf may subscribe to more, and is sent nothing for those events.
+    /// Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    LeafBound {
+        /// The link to the leaf broker.
+        link: LinkId,
+        /// The filters, which hold for as long as the link.
+        bound: Arc<Bound>,
+    },
+    /// Makes a leaf broker keep the events that this bound does not let it publish at its site. The driver sends this
+    /// before the uplink is up. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    KeepForbiddenLocal(Option<Arc<Bound>>),
     /// The oldest part of the log exceeds a retention limit. The driver deletes it when
     /// [`Release`](crate::output::Output::Release) allows that, and repeats this input about once a second until then.
     RetentionDue {

@@ -133,7 +133,8 @@ impl Requests {
             return true;
         }
         if net.interest.uplink.is_some() {
-            return net.interest.send_to_parent(id, reply.body, hop_limit, &mut net.cx);
+            let is_local = reply.kind == ReplyKind::Answer && net.interest.has_local_event(&reply.body, &net.cx);
+            return !is_local && net.interest.send_to_parent(id, reply.body, hop_limit, &mut net.cx);
         }
         let has_route =
             request_id.origin != net.cx.identity.id && net.router.topology().route(request_id.origin).is_some();

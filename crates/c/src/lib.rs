@@ -94,8 +94,9 @@ pub extern "C" fn enroute_error_kind() -> *const c_char {
     last_error(|error| &error.kind)
 }
 
-/// Describes the values that filters cannot see in the last event, request or reply that this thread has sent. The
-/// string is empty if there are none, and is valid until the thread tries to send another.
+/// Describes the values that filters cannot see in the last event, request or reply that this thread has sent, and says
+/// if the invitation of an embedded node keeps it from ever leaving. The string is empty if there is nothing to report,
+/// and is valid until the thread tries to send another.
 #[unsafe(no_mangle)]
 pub extern "C" fn enroute_warning() -> *const c_char {
     failure::last_warning()
@@ -283,7 +284,7 @@ pub unsafe extern "C" fn enroute_publish(
         let (client, json, payload) = unsafe { (handle(client)?, text(json)?, bytes(payload, payload_length)?) };
         let (event, dropped) = JsonReader::default().read(json).map_err(Failure::invalid)?;
         let warning = "an array was dropped because an attribute cannot hold it; use enroute_publish_document()";
-        failure::set_warning((dropped > 0).then_some(warning));
+        publish::warn((dropped > 0).then(|| warning.into()), &client.client, &event);
         let event = event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)?;
         runtime.block_on(publish_best_effort(&client.client, event))
     })
@@ -298,7 +299,9 @@ pub unsafe extern "C" fn enroute_publish(
 pub unsafe extern "C" fn enroute_publish_document(client: *const enroute_client, json: *const c_char) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, event) = unsafe { (handle(client)?, publish::read_event(json, std::ptr::null(), 0)?) };
+        let client = unsafe { handle(client) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { publish::read_event(&client.client, json, std::ptr::null(), 0) }?;
         runtime.block_on(publish_best_effort(&client.client, event))
     })
 }

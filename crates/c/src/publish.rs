@@ -3,7 +3,7 @@
 use crate::failure::{Failure, ffi_call, set_warning};
 use crate::pointers::{bytes, handle, into_handle, required, take_handle, text};
 use crate::{enroute_client, enroute_code};
-use ::enroute_client::{Event, Limits, Mode, Publisher};
+use ::enroute_client::{Client, Event, Limits, Mode, Publisher};
 use std::ffi::c_char;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +13,7 @@ use tokio::sync::Mutex;
 #[derive(Debug)]
 pub struct enroute_publisher {
     publisher: Mutex<Publisher>,
+    client: Client,
     last: u64,
     _slot: PublisherSlot,
 }
@@ -27,15 +28,20 @@ impl Drop for PublisherSlot {
     }
 }
 
-/// Builds an event from a JSON document and a payload.
+/// Builds an event that a client is about to send, from a JSON document and a payload, and records its warning.
 ///
 /// # Safety
 /// As for [`text`] and [`bytes`].
-pub(crate) unsafe fn read_event(json: *const c_char, payload: *const u8, length: usize) -> Result<Event, Failure> {
+pub(crate) unsafe fn read_event(
+    client: &Client,
+    json: *const c_char,
+    payload: *const u8,
+    length: usize,
+) -> Result<Event, Failure> {
     // SAFETY: as the caller promises.
     let (json, payload) = unsafe { (text(json)?, bytes(payload, length)?) };
     let event = Event::from_document(json).map_err(Failure::invalid)?;
-    set_warning(event.hidden_warning().as_deref());
+    warn(event.hidden_warning(), client, &event);
     if payload.is_empty() {
         return Ok(event);
     }
@@ -44,6 +50,12 @@ pub(crate) unsafe fn read_event(json: *const c_char, payload: *const u8, length:
         return Err(failure.hint("shorten the document, or publish it without a payload"));
     }
     event.with_payload(payload, &Limits::default()).map_err(Failure::invalid)
+}
+
+/// Records the warning about the values of an event, and the one for an event that can never leave an embedded node.
+pub(crate) fn warn(about_values: Option<String>, client: &Client, event: &Event) {
+    let warnings = about_values.into_iter().chain(client.confinement_warning(event));
+    set_warning(warnings.reduce(|first, second| format!("{first}; {second}")).as_deref());
 }
 
 /// Publishes a durable event, and waits until the broker has stored it. `json` is a document, as for
@@ -63,7 +75,9 @@ pub unsafe extern "C" fn enroute_publish_durable(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, event) = unsafe { (handle(client)?, read_event(json, payload, payload_length)?) };
+        let client = unsafe { handle(client) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_event(&client.client, json, payload, payload_length) }?;
         runtime.wait(timeout_ms, client.client.publish_as(Mode::Durable, event))??;
         Ok(())
     })
@@ -84,7 +98,9 @@ pub unsafe extern "C" fn enroute_publish_reliable(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, event) = unsafe { (handle(client)?, read_event(json, payload, payload_length)?) };
+        let client = unsafe { handle(client) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_event(&client.client, json, payload, payload_length) }?;
         runtime.wait(timeout_ms, client.client.publish_as(Mode::Reliable, event))??;
         Ok(())
     })
@@ -110,7 +126,12 @@ pub unsafe extern "C" fn enroute_publisher_open(
         }
         let _slot = PublisherSlot(Arc::clone(&client.has_publisher));
         let opened = runtime.block_on(client.client.publisher(name))?;
-        let opened = enroute_publisher { last: opened.last(), publisher: Mutex::new(opened), _slot };
+        let opened = enroute_publisher {
+            last: opened.last(),
+            publisher: Mutex::new(opened),
+            client: client.client.clone(),
+            _slot,
+        };
         // SAFETY: as the caller promises.
         unsafe { into_handle(publisher, opened) }
     })
@@ -144,7 +165,9 @@ pub unsafe extern "C" fn enroute_publisher_publish(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (publisher, event) = unsafe { (handle(publisher)?, read_event(json, payload, payload_length)?) };
+        let publisher = unsafe { handle(publisher) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_event(&publisher.client, json, payload, payload_length) }?;
         let mut is_queued = false;
         let stored = runtime.wait(timeout_ms, async {
             let publication = publisher.publisher.lock().await.publish_nowait(event).await?;

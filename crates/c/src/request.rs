@@ -27,7 +27,9 @@ pub unsafe extern "C" fn enroute_request(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, event) = unsafe { (handle(client)?, read_event(json, payload, payload_length)?) };
+        let client = unsafe { handle(client) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_event(&client.client, json, payload, payload_length) }?;
         required(reply)?;
         let limit = u64::try_from(timeout_ms).map_or(Duration::MAX, Duration::from_millis);
         let first = runtime.block_on(client.client.request(event, limit))?;
@@ -52,7 +54,9 @@ pub unsafe extern "C" fn enroute_request_all(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, event) = unsafe { (handle(client)?, read_event(json, payload, payload_length)?) };
+        let client = unsafe { handle(client) }?;
+        // SAFETY: as the caller promises.
+        let event = unsafe { read_event(&client.client, json, payload, payload_length) }?;
         required(replies)?;
         let answers = runtime.wait(timeout_ms, client.client.request_all(event))??;
         // SAFETY: as the caller promises.
@@ -86,8 +90,9 @@ pub unsafe extern "C" fn enroute_reply(
 ) -> enroute_code {
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        let (client, request, reply) =
-            unsafe { (handle(client)?, handle(request)?, read_event(json, payload, payload_length)?) };
+        let (client, request) = unsafe { (handle(client)?, handle(request)?) };
+        // SAFETY: as the caller promises.
+        let reply = unsafe { read_event(&client.client, json, payload, payload_length) }?;
         let Some(id) = request.id.filter(|id| id.is_request()) else {
             return Err(Failure::invalid("the event is not a request").hint("test it with enroute_event_is_request()"));
         };

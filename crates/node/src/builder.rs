@@ -6,6 +6,7 @@ use crate::clock::{is_clock_behind, unix_milliseconds};
 use crate::config::memory_limit::Shares;
 use crate::event_loop::{self, EventLoop};
 use crate::handles::Handles;
+use crate::invitation::SignedInvitation;
 use crate::links::acceptors::Acceptors;
 use crate::links::swarm::SwarmTask;
 use crate::links::transport::{self, Behaviour};
@@ -25,7 +26,6 @@ use crate::storage::replication::{ReplicatedFiles, ReplicatedStorage};
 use crate::storage::{self};
 use crate::tasks::Tasks;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, revocation_client};
-use bytes::Bytes;
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
 use enroute_transport::{Handover, check_port_is_free, describe_listen_error, lacks_interface};
 use futures::future::BoxFuture;
@@ -263,8 +263,7 @@ impl NodeBuilder {
         let own = keypair.public().to_peer_id();
         restore_membership::<FULL_FEATURED>(replicated_files.as_ref(), &mut config, &mut settings, own)?;
         config.keep_alive_ms = settings.link_profile.keep_alive_ms(&config);
-        let bound = settings.membership()?.1.and_then(|(invitation, _)| invitation.filters()).map(Arc::new);
-        let access = Access::load(access, bound).map_err(NodeError::Config)?;
+        let access = Access::load(access, &config, &settings)?;
         let storage = if FULL_FEATURED {
             data_dir.as_ref().map(|dir| storage::Storage::open(dir, &settings)).transpose()?
         } else {
@@ -350,8 +349,12 @@ impl NodeBuilder {
         );
         if handles.admission.network().is_some() {
             tasks.spawn_until_stopped(revocation_client::follow(clients.clone(), file_writer.clone()));
-            let watch = expiry::watch(local, handles.admission.clone(), handles.problems.clone(), handles.core.clone());
+            let watch =
+                expiry::watch(local.clone(), handles.admission.clone(), handles.problems.clone(), handles.core.clone());
             tasks.spawn_until_stopped(watch);
+            if FULL_FEATURED && !local.config.listen.is_empty() {
+                tasks.spawn_until_stopped(handles.renewals.clone().follow());
+            }
         } else if FULL_FEATURED
             && !handles.access.is_open()
             && let Some(warning) = local.settings.bypass_warning(&local.config)
@@ -401,7 +404,7 @@ fn admission_of(
     config: &NodeConfig,
     settings: &Settings,
     own: PeerId,
-) -> Result<(Admission, Option<Bytes>), NodeError> {
+) -> Result<(Admission, Option<SignedInvitation>), NodeError> {
     let (network, invitation) = settings.membership()?;
     // Not collected, which would add a sort to the code of small nodes.
     let mut allowed = BTreeSet::new();
@@ -417,7 +420,7 @@ fn admission_of(
         )));
     }
     let admission = Admission::new(network, allowed).trusting(settings.trusted_networks.clone());
-    Ok((admission, invitation.map(|(_, presented)| presented)))
+    Ok((admission, invitation.map(SignedInvitation::from)))
 }
 
 fn choose_keypair(data_dir: Option<&DataDir>, given: Option<Keypair>) -> Result<Keypair, NodeError> {
@@ -446,7 +449,7 @@ fn identity_of(local: &LocalBroker, incarnation: u64, mac_secret: &[u8; 32]) -> 
         incarnation,
         start_nonce: local.start_nonce,
         addresses: local.announced_addresses(),
-        invitation: local.invitation.clone(),
+        invitation: local.invitation.bytes(),
         letter_key: Some(public_key(mac_secret)),
     }
 }

@@ -7,6 +7,7 @@ use crate::config::memory_limit::Shares;
 use crate::event_loop::LoopContext;
 use crate::links::LinkContext;
 use crate::local::LocalBroker;
+use crate::membership::renewals::Renewals;
 use crate::membership::revocations::Revocations;
 use crate::memory::Memory;
 use crate::problems::Problems;
@@ -37,6 +38,7 @@ pub(crate) struct Handles {
     pub(crate) access: Arc<Access>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) revocations: Arc<Revocations>,
+    pub(crate) renewals: Arc<Renewals>,
     pub(crate) problems: Arc<Problems>,
     pub(crate) remote_addresses: Arc<RemoteAddresses>,
     pub(crate) status: Arc<StatusReporter>,
@@ -74,6 +76,8 @@ impl Handles {
             devices: Mutex::default(),
             replicas: OnceLock::new(),
         });
+        let renewals =
+            Renewals::new(status.local.config.data_dir.as_deref(), admission.clone(), status.problems.clone());
         Handles {
             local: status.local.clone(),
             access: status.access.clone(),
@@ -86,6 +90,7 @@ impl Handles {
             swarm,
             admission,
             revocations,
+            renewals: Arc::new(renewals),
             tasks: Arc::default(),
             lost_at_shutdown: Arc::default(),
             long_filters: Arc::default(),
@@ -123,6 +128,7 @@ impl Handles {
             refusals: self.refusals.clone(),
             health: self.health.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
+            renewals: self.renewals.clone(),
             records: RecordVerifier::new(self.local.clone(), self.admission.clone(), self.refusals.clone()),
             core_links: AtomicUsize::new(0),
         })

@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use data_encoding::BASE64URL_NOPAD;
-use enroute_broker::Bound;
 use enroute_broker::rights::{guard_publish, guard_read};
+use enroute_broker::{Bound, RevocationInfo};
 use enroute_filter::Filter;
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
@@ -50,7 +50,7 @@ pub struct Invitation {
     pub peer: PeerId,
     /// Its role.
     pub role: Invited,
-    /// A client's team, which access rules match as `team:NAME`.
+    /// The team of a client or leaf broker, which access rules match as `team:NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
     /// The time of issue.
@@ -64,6 +64,13 @@ pub struct Invitation {
     /// The events that the holder may receive, or `None` for all. It is enforced in the same way as `publish`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscribe: Option<Filter>,
+}
+
+/// An invitation whose signature has been verified, with the binary form that is presented to other brokers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SignedInvitation {
+    pub(crate) invitation: Invitation,
+    pub(crate) bytes: Bytes,
 }
 
 /// Invalidates a peer's invitations that were issued up to and including `at`.
@@ -119,6 +126,18 @@ impl Invitation {
         warning(self.until, now)
     }
 
+    /// Whether this invitation replaces an earlier one of the same broker.
+    pub(crate) fn renews(&self, earlier: &Invitation) -> bool {
+        (self.network, self.peer) == (earlier.network, earlier.peer)
+            && self.role != Invited::Client
+            && (self.since, self.until) > (earlier.since, earlier.until)
+    }
+
+    /// Whether the two invitations differ only in their times.
+    pub(crate) fn has_same_rights(&self, other: &Invitation) -> bool {
+        *self == Invitation { since: self.since, until: self.until, ..other.clone() }
+    }
+
     /// The filters as they were written, or `None` if the invitation permits everything.
     pub(crate) fn filters(&self) -> Option<Bound> {
         let [publish, subscribe] =
@@ -135,6 +154,24 @@ impl Invitation {
     /// Decodes an invitation if the network that it names has signed it.
     pub(crate) fn verify(bytes: &[u8]) -> Option<Invitation> {
         verify_statement(INVITATION_PREFIX, bytes, |it: &Invitation| it.network)
+    }
+}
+
+impl SignedInvitation {
+    /// Decodes an invitation if the network that it names has signed it.
+    pub(crate) fn verify(bytes: &[u8]) -> Option<SignedInvitation> {
+        Some(SignedInvitation { invitation: Invitation::verify(bytes)?, bytes: Bytes::copy_from_slice(bytes) })
+    }
+
+    /// The text form, which [`read_invitation`] parses.
+    pub(crate) fn to_line(&self) -> String {
+        BASE64URL_NOPAD.encode(&self.bytes)
+    }
+}
+
+impl From<(Invitation, Bytes)> for SignedInvitation {
+    fn from((invitation, bytes): (Invitation, Bytes)) -> SignedInvitation {
+        SignedInvitation { invitation, bytes }
     }
 }
 
@@ -169,6 +206,15 @@ pub fn read_invitation(text: &str) -> Result<(Invitation, Bytes), String> {
         Some((invitation, bytes)) => Ok((invitation, bytes.into())),
         None => Err("the invitation is invalid or incomplete: copy the whole line that `enroute invite` prints".into()),
     }
+}
+
+/// Parses a line that [`revoke`] has returned, and verifies its signature. Only the `enroute` program uses it, and it
+/// may change.
+#[doc(hidden)]
+pub fn read_revocation(line: &str) -> Option<RevocationInfo> {
+    let (Revocation { network, peer, at }, mut info) = (Revocation::verify(line)?, RevocationInfo::default());
+    (info.peer, info.network, info.revoked_at) = (peer.to_string(), network.to_string(), at);
+    Some(info)
 }
 
 fn sign_statement(key: &Keypair, purpose: &[u8], statement: &impl Serialize) -> Result<Vec<u8>, String> {

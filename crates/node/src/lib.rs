@@ -113,7 +113,7 @@ pub use enroute_session::{KeyedReceipt, TraceContext};
 pub use enroute_session::{consumer, filter_set, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};
 pub use error::NodeError;
-pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, revoke};
+pub use invitation::{Invitation, Invited, REVOCATION, read_invitation, read_revocation, revoke};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
 pub use node::{Node, StopReason};

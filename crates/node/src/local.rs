@@ -1,10 +1,11 @@
 //! The identity, configuration and addresses of this broker.
 
+use crate::invitation::SignedInvitation;
+use crate::membership::own_invitation::OwnInvitation;
 use crate::{NodeConfig, Settings};
-use bytes::Bytes;
 use enroute_broker::software::Software;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, WatchId};
-use enroute_filter::Limits;
+use enroute_filter::{Event, Limits};
 use enroute_wire::{BROKER_VERSIONS, Hello, ShortText};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
@@ -26,7 +27,7 @@ pub(crate) struct LocalBroker {
     /// A copy of the core's incarnation, which can increase at run time.
     pub(crate) incarnation: AtomicU64,
     /// The invitation that this broker presents to others.
-    pub(crate) invitation: Option<Bytes>,
+    pub(crate) invitation: OwnInvitation,
     /// The limits on events and filters, which clients receive in the handshake.
     pub(crate) limits: Limits,
     addresses: Mutex<Vec<Multiaddr>>,
@@ -39,7 +40,7 @@ impl LocalBroker {
         settings: Settings,
         limits: Limits,
         peer: PeerId,
-        invitation: Option<Bytes>,
+        invitation: Option<SignedInvitation>,
         incarnation: u64,
         start_nonce: u64,
     ) -> LocalBroker {
@@ -51,7 +52,7 @@ impl LocalBroker {
             peer,
             start_nonce,
             incarnation: AtomicU64::new(incarnation),
-            invitation,
+            invitation: OwnInvitation::new(invitation),
             limits,
             addresses: Mutex::default(),
             numbers: AtomicU64::new(0),
@@ -97,13 +98,24 @@ impl LocalBroker {
             role,
             spare,
             keep_alive_ms: u32::try_from(self.config.keep_alive_ms).unwrap_or(u32::MAX),
-            invitation: self.invitation.clone(),
+            invitation: self.invitation.bytes(),
         }
     }
 
     /// Whether this is a leaf broker.
     pub(crate) fn is_leaf(&self) -> bool {
         !self.config.leaf.is_empty()
+    }
+
+    /// Whether an event can never leave this broker although its publisher may expect that.
+    pub(crate) fn strands(&self, event: &Event) -> bool {
+        !self.settings.keep_forbidden_local && self.invitation.forbids(event)
+    }
+
+    /// The warning for an event that this broker [strands](LocalBroker::strands).
+    pub(crate) fn stranding_warning(&self) -> String {
+        let permitted = self.invitation.get().and_then(|it| it.publish).map(|it| it.to_string()).unwrap_or_default();
+        format!("the event can never leave this broker, whose invitation lets it publish only events with {permitted}")
     }
 
     /// Addresses at which the node listens, with its peer id.

@@ -18,7 +18,8 @@ class Receipt:
         destinations: The number of other brokers to which the event was sent.
         complete: Whether the broker knew the subscriptions of all reachable brokers.
         duplicate: Whether the broker already had the event under its idempotency key or its producer id.
-        warnings: The values that filters cannot see, or see changed.
+        warnings: The values that filters cannot see, or see changed. There is also a warning if the invitation of an
+            embedded broker keeps the event from ever leaving it.
     """
 
     id: str

@@ -193,7 +193,8 @@ impl Client {
         data: &Bound<'_, PyAny>,
         payload: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Operation> {
-        let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
+        let session = self.session()?;
+        let (event, warnings) = encode::outgoing(&session.client, data, payload)?;
         Ok(Operation::new(async move {
             let receipt = session.send(route, event).await?.await?;
             // The broker no longer knows the id of a producer's event that it already had.
@@ -210,7 +211,8 @@ impl Client {
         untraced: &Bound<'_, PyAny>,
         payload: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Operation> {
-        let (session, (event, warnings)) = (self.session()?, encode::event_and_warnings(data, payload)?);
+        let session = self.session()?;
+        let (event, warnings) = encode::outgoing(&session.client, data, payload)?;
         let fingerprint = chain_digest(0, encode::event(untraced, payload)?.without_markers().as_bytes());
         session.outbox.check()?;
         let storing = session.client.publish_once_with(key, fingerprint, event);
@@ -227,7 +229,8 @@ impl Client {
         data: &Bound<'_, PyAny>,
         payload: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Option<Operation>> {
-        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        let session = self.session()?;
+        let (event, _) = encode::outgoing(&session.client, data, payload)?;
         let mut queueing = Box::pin(async move {
             let publication = session.send(route, event).await?;
             session.outbox(route).push(publication);
@@ -353,12 +356,14 @@ impl Client {
         payload: Option<&Bound<'_, PyAny>>,
         timeout: f64,
     ) -> PyResult<Operation> {
-        let (session, event, timeout) = (self.session()?, encode::event(data, payload)?, duration(timeout)?);
+        let (session, timeout) = (self.session()?, duration(timeout)?);
+        let (event, _) = encode::outgoing(&session.client, data, payload)?;
         Ok(Operation::new(async move { Ok(Event(session.client.request(event, timeout).await?.unshared())) }))
     }
 
     fn request_all(&self, data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>) -> PyResult<Operation> {
-        let (session, event) = (self.session()?, encode::event(data, payload)?);
+        let session = self.session()?;
+        let (event, _) = encode::outgoing(&session.client, data, payload)?;
         Ok(Operation::new(async move {
             Ok(Replies(ProcessBound::new(Arc::new(AsyncMutex::new(session.client.request_all(event).await?)))))
         }))
@@ -370,7 +375,8 @@ impl Client {
         data: &Bound<'_, PyAny>,
         payload: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Operation> {
-        let (session, event, request) = (self.session()?, encode::event(data, payload)?, request.delivery.clone());
+        let (session, request) = (self.session()?, request.delivery.clone());
+        let (event, _) = encode::outgoing(&session.client, data, payload)?;
         if !request.is_request() {
             return Err(Failure::invalid("the message is not a request: test is_request before replying").into());
         }

@@ -13,11 +13,27 @@ pub(crate) fn event(data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>)
     event_and_warnings(data, payload).map(|(event, _)| event)
 }
 
-/// Also logs and returns the warnings about values that filters cannot see exactly.
-pub(crate) fn event_and_warnings(
+/// Converts an event that a client is about to send. Also logs and returns its warnings, including the one for an event
+/// that can never leave an embedded broker.
+pub(crate) fn outgoing(
+    client: &enroute_client::Client,
     data: &Bound<'_, PyAny>,
     payload: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<(Event, Vec<String>)> {
+    let (event, mut warnings) = event_and_warnings(data, payload)?;
+    if let Some(warning) = client.confinement_warning(&event) {
+        warn_once(data.py(), &warning)?;
+        warnings.push(warning);
+    }
+    Ok((event, warnings))
+}
+
+fn warn_once(py: Python<'_>, warning: &str) -> PyResult<()> {
+    py.import("enroute_pubsub._options")?.call_method1("warn_once", (warning,)).map(drop)
+}
+
+/// Also logs and returns the warnings about values that filters cannot see exactly.
+fn event_and_warnings(data: &Bound<'_, PyAny>, payload: Option<&Bound<'_, PyAny>>) -> PyResult<(Event, Vec<String>)> {
     let Some(dict) = as_dict(data)? else {
         return Err(invalid(format_args!("an event must be a dict, not {}", data.get_type().name()?)));
     };
@@ -34,7 +50,7 @@ pub(crate) fn event_and_warnings(
         }
     }?;
     for warning in &warnings {
-        data.py().import("enroute_pubsub._options")?.call_method1("warn_once", (warning,))?;
+        warn_once(data.py(), warning)?;
     }
     Ok((event, warnings))
 }

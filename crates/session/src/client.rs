@@ -55,7 +55,11 @@ pub(crate) struct Shared {
     traces: AtomicU64,
     /// The account of a broker in this process.
     memory: OnceLock<Arc<Account>>,
+    pub(crate) confinement: OnceLock<Confinement>,
 }
+
+/// Returns the warning for an event that can never leave a broker in this process.
+pub(crate) type Confinement = Box<dyn Fn(&Event) -> Option<String> + Send + Sync>;
 
 impl Drop for Shared {
     fn drop(&mut self) {
@@ -197,7 +201,9 @@ impl Client {
             reason: session_ended(),
         };
         let (consumers, traces, memory) = (ConsumerSessions::default(), AtomicU64::new(0), OnceLock::new());
-        let shared = Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces, memory });
+        let confinement = OnceLock::new();
+        let shared =
+            Arc::new(Shared { requests, inbox, notices, gaps, consumers, status, losses, traces, memory, confinement });
         (Client::from_shared(shared), SessionTask::new(brokers, options, session))
     }
 

@@ -238,7 +238,7 @@ impl RefusalCode {
 }
 
 /// The response that refuses a hello and ends the stream. Layout: the code, one byte; the length of the text, two
-/// bytes; the text.
+/// bytes; the text. To a leaf broker, a renewal of its invitation may follow, in the layout of a [`Hello`]'s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloRefused {
     /// The reason, for programs.
@@ -251,6 +251,25 @@ impl HelloRefused {
     /// A refusal with its reason.
     pub fn new(code: RefusalCode, text: impl Into<String>) -> HelloRefused {
         HelloRefused { code, text: ShortText::clip(text) }
+    }
+
+    /// Appends the frame, with a renewal that older releases skip. Only this project's node uses it, and it may change.
+    ///
+    /// # Errors
+    /// None at present, because the frame is below its size limit.
+    #[doc(hidden)]
+    pub fn encode_with_renewal(&self, renewal: Option<&Bytes>, out: &mut BytesMut) -> Result<(), WireError> {
+        put_fields(out, Kind::HelloRefused, |out| {
+            self.put(out);
+            put_invitation(out, renewal);
+        })
+    }
+
+    /// The renewal in the frame of a refusal. Only this project's node uses it, and it may change.
+    #[doc(hidden)]
+    pub fn renewal_in(frame: &Frame) -> Option<Bytes> {
+        let mut reader = Reader::new(frame.kind, frame.content.clone());
+        HelloRefused::read(&mut reader).and_then(|_| read_invitation(&mut reader)).ok()?
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {

@@ -1,4 +1,4 @@
-//! The frames that manage a slow link between two brokers: probes, their acknowledgements, and compressed blocks.
+//! The frames that only the two ends of a link see: probes, their acknowledgements, compressed blocks and renewals.
 //!
 //! Each broker appends its [`LinkFeatures`] to its [`DataHello`], where older releases skip them. A link carries these
 //! frames only if both brokers have announced the feature.
@@ -6,14 +6,17 @@
 //! | kind | stream | content |
 //! | --- | --- | --- |
 //! | `0x08` acknowledgement | control | the number of probes, four bytes; flags, one byte: bit 0, the receiver is behind |
+//! | `0x09` renewal | control | an invitation |
 //! | `0x12` probe | data | none |
 //! | `0x13` compressed block | data | the next part of a DEFLATE stream that contains event frames |
 
 use crate::frame::{PREFIX_SIZE, frame_length, put_fields};
 use crate::{DataHello, Frame, FrameReader, Kind, Traffic, WireError};
 use bytes::{BufMut, Bytes, BytesMut};
+use enroute_protocol::MAX_INVITATION;
 
 const ACK: u8 = 0x08;
+const RENEWAL: u8 = 0x09;
 const PROBE: u8 = 0x12;
 const COMPRESSED: u8 = 0x13;
 
@@ -35,6 +38,9 @@ impl LinkFeatures {
     pub const COMPRESSION: LinkFeatures = LinkFeatures(2);
     /// The broker asks for compression however fast the link is.
     pub const ALWAYS_COMPRESS: LinkFeatures = LinkFeatures(4);
+    /// The dialler accepts a renewal of its invitation. Only this project's node uses it, and it may change.
+    #[doc(hidden)]
+    pub const RENEWALS: LinkFeatures = LinkFeatures(8);
 
     /// The features that follow the fields of a [`DataHello`] in its frame.
     pub fn of_data_hello(frame: &Frame) -> LinkFeatures {
@@ -78,6 +84,10 @@ pub enum LinkFrame {
     },
     /// Compressed event frames, which expand to at most [`MAX_BLOCK_BYTES`]. An event may span several blocks.
     Compressed(Bytes),
+    /// A later invitation of the leaf broker. The parent sends it, and the leaf returns it when it has stored it. Only
+    /// this project's node uses it, and it may change.
+    #[doc(hidden)]
+    Renewal(Bytes),
 }
 
 impl LinkFrame {
@@ -95,6 +105,7 @@ impl LinkFrame {
                 put(ACK, &[a, b, c, d, u8::from(*is_behind)]);
             }
             LinkFrame::Compressed(block) => put(COMPRESSED, block),
+            LinkFrame::Renewal(invitation) => put(RENEWAL, invitation),
         }
     }
 }
@@ -111,6 +122,7 @@ impl FrameReader {
         let length = (u32::from_le_bytes([a, b, c, d]) as usize).checked_sub(1).ok_or(WireError::EmptyFrame)?;
         let (lengths, reported_kind) = match (kind, traffic) {
             (ACK, Traffic::Control) => (5..=5, Kind::Message),
+            (RENEWAL, Traffic::Control) => (1..=MAX_INVITATION, Kind::Message),
             (PROBE, Traffic::Data) => (0..=0, Kind::Event),
             (COMPRESSED, Traffic::Data) => (1..=MAX_COMPRESSED_BYTES, Kind::Event),
             _ => return Err(WireError::UnknownKind { kind, traffic }),
@@ -128,6 +140,7 @@ impl FrameReader {
                 LinkFrame::Ack { probes: u32::from_le_bytes([a, b, c, d]), is_behind: flags & 1 != 0 }
             }
             (PROBE, _) => LinkFrame::Probe,
+            (RENEWAL, _) => LinkFrame::Renewal(content),
             _ => LinkFrame::Compressed(content),
         }))
     }
@@ -147,7 +160,8 @@ mod tests {
 
     #[test]
     fn link_frames_keep_their_encodings_and_their_streams() {
-        let cases: [(LinkFrame, Traffic, &[u8]); 3] = [
+        let cases: [(LinkFrame, Traffic, &[u8]); 4] = [
+            (LinkFrame::Renewal(Bytes::from_static(b"ab")), Traffic::Control, &[3, 0, 0, 0, 0x09, b'a', b'b']),
             (LinkFrame::Probe, Traffic::Data, &[1, 0, 0, 0, 0x12]),
             (LinkFrame::Ack { probes: 3, is_behind: true }, Traffic::Control, &[6, 0, 0, 0, 8, 3, 0, 0, 0, 1]),
             (LinkFrame::Compressed(Bytes::from_static(b"z")), Traffic::Data, &[2, 0, 0, 0, 0x13, b'z']),

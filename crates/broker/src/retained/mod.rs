@@ -313,6 +313,7 @@ impl Retained {
             && self.peers.get(&parent).is_none_or(|peer| peer.path != Path::Parent)
         {
             let mut peer = Peer::new(parent, Path::Parent, 0, &net.cx);
+            peer.set_readable(Vec::from_iter(net.interest.confinement().map(|bound| bound.publish.clone())));
             peer.announce(streams, net);
             self.peers.insert(parent, peer);
         }

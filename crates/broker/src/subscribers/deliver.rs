@@ -136,7 +136,7 @@ fn send_to_leaves(
     let has_event = |link: &LinkId| net.interest.leaves.control_capable_leaf(*link) == Some(id.origin);
     let from = from.or_else(|| net.interest.leaves.link_to_source(id.origin).filter(has_event));
     // The filters of a departed leaf may still be in the matcher.
-    leaves.retain(|&link| Some(link) != from && net.interest.leaves.has_link(link));
+    leaves.retain(|&link| Some(link) != from && net.interest.leaves.accepts(link, event));
     net.cx.counters.forwarded += leaves.len() as u64;
     let mut in_stream = None;
     for link in leaves {

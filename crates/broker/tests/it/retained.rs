@@ -264,6 +264,25 @@ fn a_parent_keeps_the_map_only_for_a_leaf_that_may_read() {
 }
 
 #[test]
+fn a_confined_leaf_keeps_its_local_topics_to_itself() {
+    let mut world = World::new();
+    let (hub, leaf) = (world.start_gateway("hub"), world.start_leaf_with_log("leaf"));
+    let bound = Bound { publish: parse("topic.l1 = 'van'"), subscribe: Filter::always() };
+    world.input_ext(leaf, InputExt::KeepForbiddenLocal(Some(Arc::new(bound))));
+    world.keep(leaf);
+    world.retain(leaf, "lamp/offline", "1");
+    world.attach(leaf, hub);
+    world.advance(SECOND);
+    for topic in ["lamp/online", "van/status"] {
+        world.retain(leaf, topic, "1");
+    }
+    world.advance(CONVERGENCE_TIME);
+    assert_eq!((world.retained(hub), world.retained(leaf).len()), (contents(&[("van/status", "1")]), 3));
+    world.retain(leaf, "lamp/online", "2");
+    assert_eq!(world.frames_in(HOUR), 0);
+}
+
+#[test]
 fn wrong_clocks_and_forged_attributes_take_no_topic_from_its_publisher() {
     let mut world = World::new();
     let (a, b) = (world.start_gateway("a"), world.start_gateway("b"));

@@ -1,5 +1,8 @@
 //! `enroute network` and `enroute invite`: closed networks, which admit brokers by invitation.
 
+pub(super) mod records;
+mod renew;
+
 use crate::clock::{since_epoch, unix_seconds};
 use crate::connection::BrokerOption;
 use crate::failure::{Context, Failure};
@@ -33,6 +36,8 @@ pub(crate) enum NetworkCommand {
         #[command(flatten)]
         key: NetworkKey,
     },
+    /// Renew all invitations that are not revoked, with the same rights. Hubs hand the result to their sites
+    Renew(renew::RenewOptions),
     /// List the revocations that a running broker enforces
     Revocations {
         /// Print one JSON object per revocation
@@ -84,7 +89,7 @@ pub(crate) struct InviteOptions {
     /// The role to grant
     #[arg(long, value_name = "ROLE", default_value = "core")]
     role: Role,
-    /// A client's team, which access rules match as team:NAME
+    /// The team of a client or leaf broker, which access rules match as team:NAME
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     team: Option<String>,
     /// Days until the invitation expires
@@ -131,18 +136,33 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
             output.line(format_args!("network {network}"))?;
         }
         NetworkCommand::Revoke { peer, key } => {
-            let (key, time) = (key.read()?, since_epoch());
-            let line = revoke(&key, peer, time.as_secs()).map_err(Failure::new)?;
+            let line = revoke(&key.read()?, peer, unix_seconds()).map_err(Failure::new)?;
+            warn_if_unrecorded(records::add_revocation(&key.dir, &line), "would renew this peer's invitation");
             // The revocation covers the whole current second, and must not cover an invitation that is issued next.
-            std::thread::sleep(Duration::from_millis(1_001 - u64::from(time.subsec_millis()))); // sleep: see above
+            await_next_second();
             output.json(&json!({ REVOCATION: line }))?;
             if output.is_terminal() {
                 tell("this revocation has no effect until it is published: pipe it to `enroute pub`");
             }
         }
+        NetworkCommand::Renew(options) => renew::run(&options, &mut output)?,
         NetworkCommand::Revocations { json, broker } => list_revocations(&broker, json, &mut output)?,
     }
     output.flush()
+}
+
+/// Invitations and revocations are ordered by whole seconds.
+fn await_next_second() {
+    std::thread::sleep(Duration::from_millis(1_001 - u64::from(since_epoch().subsec_millis()))); // sleep: see above
+}
+
+/// The network key may be on a medium that is read-only, which must not keep it from signing.
+fn warn_if_unrecorded(recorded: Result<(), Failure>, consequence: &str) {
+    if recorded.is_err() {
+        tell(format_args!(
+            "warning: cannot write a record beside the network key, so `enroute network renew` {consequence}"
+        ));
+    }
 }
 
 fn list_revocations(broker: &BrokerOption, as_json: bool, output: &mut Output) -> Result<(), Failure> {
@@ -186,6 +206,7 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
     let mut invitation = Invitation::new(&key, peer, role, unix_seconds(), options.days);
     (invitation.team, invitation.publish, invitation.subscribe) = (options.team.clone(), publish, subscribe);
     let line = invitation.sign(&key).map_err(Failure::new)?;
+    warn_if_unrecorded(records::add_invitation(&options.key.dir, &line, None), "will not know this invitation");
     match &options.output {
         Some(file) => std::fs::write(file, line + "\n").context(format!("cannot write {}", file.display())),
         None => print(line),

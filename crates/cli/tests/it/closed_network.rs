@@ -151,3 +151,42 @@ fn config_check_warns_if_any_broker_can_bypass_the_rules() {
         assert_eq!((check.code, check.stderr.contains("bypass")), (Some(0), warns), "{check:?}");
     }
 }
+
+#[test]
+fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
+    let closed = ClosedNetwork(TempDir::new("renewed"));
+    closed.run("enroute network init");
+    assert!(closed.run("enroute network renew").stderr.contains("lists no invitation"));
+    closed.run("enroute invite --data-dir van --role leaf");
+    let van = closed.run("enroute invite --data-dir van --role leaf --days 30 --team sites --publish 'n > 0'").stdout;
+    let decode = |line: &str| enroute_node::read_invitation(line.split(' ').next().unwrap()).unwrap().0;
+    let (van, stolen) = (decode(&van), decode(&closed.run("enroute invite --data-dir stolen").stdout));
+    closed.run(&format!("enroute network revoke --peer {}", stolen.peer));
+    for (option, days) in [("", 30), ("--days 2", 2)] {
+        let renewed = closed.run(&format!("enroute network renew {option}"));
+        assert!(renewed.stderr.contains(&format!("skipping {}, which is revoked", stolen.peer)), "{renewed:?}");
+        let renewals: Vec<_> = renewed.stdout.lines().map(decode).collect();
+        let since = renewals[0].since.max(van.since + 1);
+        assert_eq!(renewals, [enroute_node::Invitation { since, until: since + days * 86_400, ..van.clone() }]);
+    }
+    std::fs::write(closed.0.path("enroute-network/revocations"), "eyJuZXR3").unwrap();
+    let damaged = closed.run("enroute network renew");
+    assert!(damaged.stdout.is_empty() && damaged.stderr.contains("is not a valid revocation"), "{damaged:?}");
+}
+
+#[test]
+fn a_hub_warns_of_teams_and_rates_that_do_not_apply_to_its_leaves() {
+    let closed = ClosedNetwork(TempDir::new("ineffective"));
+    closed.run("enroute network init");
+    let rule = |name, who| format!("[[access.rule]]\nname = '{name}'\nwho = ['{who}']\npublish = 'TRUE'\n");
+    let rules = rule("sites", "team:sites") + &rule("others", "*") + "limits = { events_per_second = 5 }";
+    std::fs::write(closed.0.path("hub.toml"), rules).unwrap();
+    let start = |options: &str, invited: &str| {
+        closed
+            .broker(&format!("enroute run --listen 127.0.0.1:0 {options} --invitation \"$(enroute invite {invited})\""))
+    };
+    let mut hub = start("--data-dir hub --config hub.toml", "--data-dir hub");
+    let _van = start(&format!("--data-dir van --leaf {}", hub.address), "--data-dir van --role leaf --team sites");
+    hub.running.wait_for_message("the team in the access rule 'sites' has no effect on leaf brokers");
+    hub.running.wait_for_message("events_per_second in the access rule 'others' has no effect on leaf brokers");
+}

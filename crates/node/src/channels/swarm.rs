@@ -18,8 +18,8 @@ pub(crate) enum SwarmCommand {
     LinkUp { peer: PeerId, target: Option<DialTarget> },
     /// A link is down.
     LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
-    /// A handshake has failed. `full` means that the peer has enough links and is reachable by another path.
-    DialFailed { target: DialTarget, reason: String, full: bool },
+    /// A handshake has failed.
+    DialFailed { target: DialTarget, reason: String, failure: DialFailure },
     /// A snapshot from which to choose neighbours. The reply is the text of the address book if that has changed.
     Topology { known: Vec<KnownBroker>, remember: oneshot::Sender<Option<String>> },
     /// Asks for this task's part of the status.
@@ -33,6 +33,19 @@ pub(crate) enum DialTarget {
     Peer(usize),
     /// A member that this broker has chosen.
     Member(BrokerId),
+}
+
+/// The way in which a handshake failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DialFailure {
+    /// The next attempt may succeed.
+    Transient,
+    /// The peer has enough links and is reachable by another path.
+    Full,
+    /// One of the two brokers does not admit the other, which lasts until an operator acts.
+    Refused,
+    /// This broker has received a later invitation with the refusal.
+    Renewed,
 }
 
 /// The swarm task's part of the status.

@@ -20,7 +20,7 @@ use crate::membership::revocations::Revocations;
 use crate::queues::batches::MAX_PENDING_BATCHES;
 use crate::queues::long_filters::LongFilters;
 use crate::queues::outbox::{Budget, Outbox, WriteBatch};
-use crate::security::access::{Access, Principal};
+use crate::security::access::{Access, Principal, Rights};
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
 use crate::status::StatusReporter;
@@ -89,6 +89,7 @@ pub(crate) async fn connect(
     options: Options,
 ) -> Result<Client, ClientError> {
     let account = Arc::clone(&context.account);
+    let confined = (principal == Principal::Own).then(|| Arc::clone(&context.local));
     let connect = move || {
         let (near, far) = tokio::io::duplex(pipe_bytes);
         let (sender, queue) = oneshot::channel();
@@ -97,6 +98,9 @@ pub(crate) async fn connect(
     };
     let client = Client::start_in_process(connect, options).await?;
     client.memory().get_or_init(|| account);
+    if let Some(local) = confined {
+        client.set_confinement(Box::new(move |event| local.strands(event).then(|| local.stranding_warning())));
+    }
     Ok(client)
 }
 
@@ -131,8 +135,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let version = CLIENT_VERSIONS.highest_common(hello.versions).unwrap_or(CLIENT_VERSIONS.min);
     // `read_hello` has taken a client slot, which is released at the end.
     let config = &context.local.config;
-    let rules = context.access.subscribe();
-    let limits = rules.borrow().permit_for(&principal).limits();
+    let rights = Rights::new(context.access.subscribe(), principal, invitation.as_ref().and_then(Invitation::filters));
+    let limits = rights.permit.limits();
     let policy = match hello.slow_subscriber.unwrap_or(config.slow_subscriber) {
         SlowSubscriber::PushBack if !limits.push_back.unwrap_or(context.local.settings.allow_push_back) => {
             SlowSubscriber::DropOldest
@@ -145,8 +149,8 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Send + Unpin>(
     let entry = Arc::new(ClientEntry::new(context.local.next_client(), outbox, peer_id, hello.software.to_string()));
     let _tracked = context.health.track_client(&entry);
     let span = tracing::info_span!("client", id = entry.id.0);
-    let (bound, expires) = invitation.map(|invitation| (invitation.filters(), invitation.until)).unzip();
-    let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, version, principal, bound.flatten(), rules));
+    let expires = invitation.map(|invitation| invitation.until);
+    let authorizer = Box::new(ClientAuthorizer::new(&context, &entry, version, rights));
     // Boxed, because the task would otherwise hold several copies of these futures, and there may be ten thousand
     // tasks.
     Box::pin(run(&context, &entry, authorizer, frames, expires, location)).instrument(span).await;

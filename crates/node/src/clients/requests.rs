@@ -155,7 +155,7 @@ impl<'a> RequestReader<'a> {
             let filled = Box::pin(self.fill(&mut batch, first, frames)).await;
             self.submit(batch).await?;
             filled?;
-            self.authorizer.rate_limiter.throttle().await;
+            self.authorizer.rights.rate_limiter.throttle().await;
         }
     }
 
@@ -167,7 +167,7 @@ impl<'a> RequestReader<'a> {
         frames: &mut FramedReader<R>,
     ) -> Result<(), ConnectionEnd> {
         let (limit, max_bytes) = self.entry.batch_sizer.get(&self.context.local.config);
-        let limit = self.authorizer.rate_limiter.batch(limit);
+        let limit = self.authorizer.rights.rate_limiter.batch(limit);
         *batch = new_batch(frames.buffered(), limit);
         let mut bytes = 0;
         loop {

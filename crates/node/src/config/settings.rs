@@ -48,6 +48,12 @@ pub struct Settings {
     /// Whether a leaf broker keeps the durable events that no subscriber wants in its own log, instead of sending them
     /// to its parent. A later replay fetches them from there. Default: false.
     pub keep_unwanted_local: bool,
+    /// Whether a leaf broker accepts the events and subscriptions that its invitation does not permit, and keeps those
+    /// events at its site. Otherwise it refuses them. Default: false.
+    pub keep_forbidden_local: bool,
+    /// Whether `team:NAME` and `events_per_second` in access rules apply to leaf brokers, as they do to clients.
+    /// Default: false.
+    pub leaf_teams_and_rates: bool,
     /// The retained MQTT messages that a leaf broker copies. Default: `all`.
     pub retained: RetainedMessages,
     /// The brokers with which a leaf broker shares its MQTT client ids and their sessions. Default: `network`.
@@ -118,6 +124,8 @@ impl Default for Settings {
             log_days: 7,
             retention_policy: RetentionPolicy::Evict,
             keep_unwanted_local: false,
+            keep_forbidden_local: false,
+            leaf_teams_and_rates: false,
             retained: RetainedMessages::All,
             client_ids: ClientIds::Network,
             archive: false,
@@ -150,6 +158,8 @@ const NAMES: &[&str] = &[
     "retention_age",
     "retention_policy",
     "keep_unwanted_local",
+    "keep_forbidden_local",
+    "leaf_teams_and_rates",
     "retained",
     "client_ids",
     "archive",
@@ -187,6 +197,7 @@ impl Settings {
             _ if !config.leaf.is_empty() => return Ok(()),
             (RetainedMessages::Wanted, _) => "retained = \"wanted\"",
             (_, ClientIds::Site) => "client_ids = \"site\"",
+            _ if self.keep_forbidden_local => "keep_forbidden_local",
             _ => return Ok(()),
         };
         Err(NodeError::Config(format!("{setting} applies only to a leaf broker: set `leaf`, or remove it")))

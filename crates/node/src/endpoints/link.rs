@@ -8,14 +8,15 @@ use crate::queues::backlog::Queued;
 use crate::queues::batches::BatchSizer;
 use crate::queues::control_queue::ControlQueue;
 use crate::queues::event_queue::EventQueue;
-use crate::security::access::LeafAuthorizer;
-use bytes::BytesMut;
+use crate::security::access::LeafGate;
+use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, EventFrame, LinkId, Message, Neighbour};
 use enroute_session::{LinkCompression, LinkQueueStatus, LinkReason};
 use enroute_wire::{ControlFrame, Goodbye};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 
 /// The state of a link that its tasks share with the event loop.
 pub(crate) struct Link {
@@ -31,7 +32,9 @@ pub(crate) struct Link {
     pub(crate) compression: CompressionState,
     pub(crate) batch_sizer: BatchSizer,
     /// Present on a link to a leaf broker.
-    pub(crate) authorizer: Option<LeafAuthorizer>,
+    pub(crate) gate: Option<LeafGate>,
+    /// The last renewed invitation that the neighbour has sent, or no bytes.
+    pub(crate) renewal: watch::Sender<Bytes>,
     pub(crate) counts: Counts,
     /// The first goodbye of either side.
     pub(crate) goodbye: OnceLock<Goodbye>,
@@ -72,17 +75,8 @@ impl Link {
 
     /// Queues an event, unless the neighbour is a leaf broker that may not receive it.
     pub(crate) fn forward(&self, frame: &EventFrame) -> Queued {
-        let Some(authorizer) = &self.authorizer else { return self.events.push(frame) };
-        authorizer.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
-    }
-
-    /// The rights of the neighbour for the core, if it is a leaf broker.
-    pub(crate) fn leaf_rights(&self) -> Vec<enroute_broker::InputExt> {
-        let Some(authorizer) = &self.authorizer else { return Vec::new() };
-        vec![
-            enroute_broker::InputExt::LeafTrust { link: self.id, is_restricted: authorizer.is_restricted() },
-            enroute_broker::InputExt::LeafRights { link: self.id, readable: authorizer.readable() },
-        ]
+        let Some(gate) = &self.gate else { return self.events.push(frame) };
+        gate.filter_outbound(frame).map_or(Queued::NOTHING, |frame| self.events.push(&frame))
     }
 
     /// Closes the link after its queues have been written.

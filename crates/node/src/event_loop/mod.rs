@@ -6,6 +6,7 @@ mod inserter;
 mod matching;
 mod memory;
 mod outputs;
+mod rights;
 mod traffic;
 
 use crate::AccessRules;
@@ -28,7 +29,7 @@ use crate::storage::file_writer::FileWriter;
 use enroute_broker::output::Output;
 use enroute_broker::{
     Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
-    Message, Position, Recovered, RunConfig, Time, WatchId,
+    Message, Position, Recovered, Role, RunConfig, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
@@ -197,6 +198,7 @@ impl EventLoop {
         if let Some(recovered) = recovered {
             event_loop.handle(Input::Recovered(recovered));
         }
+        event_loop.confine_uploads();
         event_loop.review_stored_state();
         event_loop
     }
@@ -294,16 +296,17 @@ impl EventLoop {
             ControlInput::LinkUp(link) => {
                 let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
                 self.past_neighbours.record(&link);
-                let rights = link.leaf_rights();
-                self.links.insert(link.id, link);
-                self.handle(input);
-                for rights in rights {
-                    self.handle_ext(rights);
+                self.links.insert(link.id, Arc::clone(&link));
+                // A renewal with other filters takes effect between two uplinks.
+                if link.neighbour.role == Role::Parent {
+                    self.confine_uploads();
                 }
+                self.handle(input);
+                self.apply_rights(&link);
             }
             ControlInput::RulesChanged => {
-                for rights in self.links.values().flat_map(|link| link.leaf_rights()).collect::<Vec<_>>() {
-                    self.handle_ext(rights);
+                for link in self.links.values().cloned().collect::<Vec<_>>() {
+                    self.apply_rights(&link);
                 }
             }
             ControlInput::RoundTrip { neighbour, took } => {
@@ -573,13 +576,16 @@ impl EventLoop {
 
     /// Closes a link and sends the reason to the neighbour. The core reroutes the queued events.
     fn drop_link(&mut self, neighbour: BrokerId, reason: &str) {
-        let Some(dropped) = self.links.values().find(|link| link.neighbour.broker == neighbour).cloned() else {
-            return;
-        };
+        if let Some(link) = self.links.values().find(|link| link.neighbour.broker == neighbour) {
+            self.drop_link_by_id(link.id, reason);
+        }
+    }
+
+    fn drop_link_by_id(&mut self, link: LinkId, reason: &str) {
+        let Some(dropped) = self.links.remove(&link) else { return };
         tracing::info!(link = dropped.id.0, neighbour = dropped.neighbour_name(), "dropping a link: {reason}");
         dropped.close(Goodbye::Other(ShortText::clip(reason)));
         let unsent = dropped.events.take_unsent();
-        self.links.remove(&dropped.id);
         self.handle(Input::LinkDown { link: dropped.id, unsent });
         self.closing.insert(dropped.id, dropped);
     }

@@ -1,9 +1,10 @@
-//! The receiver's side of the [link frames](LinkFrame): it acknowledges probes, passes acknowledgements to the window
-//! and expands compressed blocks. The reader of a stream sees only ordinary frames.
+//! The receiver's side of the [link frames](LinkFrame): it acknowledges probes, passes on acknowledgements and
+//! renewals, and expands compressed blocks. The reader of a stream sees only ordinary frames.
 
 use crate::config::links::Compression;
 use crate::endpoints::compression::Decompressor;
 use crate::endpoints::link::Link;
+use bytes::Bytes;
 use enroute_wire::{Frame, FrameReader, Kind, LinkFrame, Traffic, WireError};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -73,6 +74,7 @@ impl LinkFrames {
                 let decompressor = self.decompressor.get_or_insert_with(Decompressor::new);
                 link.compression.received.add(decompressor.decompress(&block, &mut self.expanded)?, block.len());
             }
+            LinkFrame::Renewal(invitation) => _ = link.renewal.send_replace(Bytes::copy_from_slice(&invitation)),
             _ => return Err(violation("it uses a feature that was not negotiated")),
         }
         Ok(())

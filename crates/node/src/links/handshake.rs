@@ -5,10 +5,11 @@
 //! exists only when both streams are acknowledged, because an acceptor that is not polled in time drops streams
 //! silently, and only the missing reply reveals that. With the link's id, each side announces its [`LinkFeatures`].
 
+use crate::channels::swarm::DialFailure;
 use crate::config::links::Signatures;
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
-use crate::links::LinkContext;
-use bytes::BytesMut;
+use crate::links::{LinkContext, renewal};
+use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_wire::{
     BROKER_PROTOCOL, BROKER_VERSIONS, ControlFrame, DataFrame, DataHello, EVENT_PROTOCOL, Hello, HelloAck,
@@ -76,8 +77,11 @@ impl Established {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     /// The other broker refused this one.
-    #[error("refused by the other side: {0}")]
-    RefusedByPeer(String),
+    #[error("refused by the other side: {}", .0.text)]
+    RefusedByPeer(HelloRefused),
+    /// The other broker refused this one, and has sent a later invitation.
+    #[error("the other side has renewed this broker's invitation")]
+    Renewed,
     /// The other broker has enough links, and is reachable by another path.
     #[error("refused by the other side: {0}")]
     Full(String),
@@ -96,6 +100,22 @@ pub(crate) enum HandshakeError {
     Ended,
     #[error("the handshake timed out")]
     Timeout,
+}
+
+impl HandshakeError {
+    /// The consequence for the next dial.
+    pub(crate) fn dial_failure(&self) -> DialFailure {
+        match self {
+            HandshakeError::Full(_) => DialFailure::Full,
+            HandshakeError::Renewed => DialFailure::Renewed,
+            HandshakeError::RefusedByPeer(refused) | HandshakeError::RefusedLocally(refused)
+                if matches!(refused.code, RefusalCode::NotAllowed | RefusalCode::Version) =>
+            {
+                DialFailure::Refused
+            }
+            _ => DialFailure::Transient,
+        }
+    }
 }
 
 /// The links whose control stream is acknowledged and whose data stream has not arrived yet.
@@ -146,8 +166,16 @@ pub(crate) async fn dial(
         ControlFrame::HelloRefused(HelloRefused { code: RefusalCode::Busy, text }) => {
             return Err(HandshakeError::Full(text.to_string()));
         }
-        ControlFrame::HelloRefused(refused) => return Err(HandshakeError::RefusedByPeer(refused.text.to_string())),
-        ControlFrame::Goodbye(goodbye) => return Err(HandshakeError::RefusedByPeer(goodbye.to_string())),
+        ControlFrame::HelloRefused(refused) => {
+            return Err(match HelloRefused::renewal_in(&frame) {
+                Some(renewal) if renewal::take_from_refusal(context, &renewal).await => HandshakeError::Renewed,
+                Some(_) | None => HandshakeError::RefusedByPeer(refused),
+            });
+        }
+        ControlFrame::Goodbye(goodbye) => {
+            let refused = HelloRefused::new(RefusalCode::ShuttingDown, goodbye.to_string());
+            return Err(HandshakeError::RefusedByPeer(refused));
+        }
         ControlFrame::Hello(_) | ControlFrame::Message(_) | ControlFrame::KeepAlive => {
             return Err(HandshakeError::Protocol(format!("a {} frame before the hello", frame.kind)));
         }
@@ -168,7 +196,8 @@ pub(crate) async fn dial(
         )));
     }
     let hello = DataHello { dialled_by, dial };
-    let first = encode_data_hello(hello, Some(context.local.settings.compression().features()))?;
+    let features = context.local.settings.compression().features();
+    let first = encode_data_hello(hello, Some(features.with(LinkFeatures::RENEWALS)))?;
     let (data, frame, second) = open(streams, peer, EVENT_PROTOCOL, Traffic::Data, &first).await?;
     let features = LinkFeatures::of_data_hello(&frame);
     if or_protocol_error(DataFrame::decode(frame))? != DataFrame::Hello(hello) {
@@ -222,16 +251,14 @@ pub(crate) async fn accept(
     stream: Stream,
 ) -> Result<Established, HandshakeError> {
     let mut control = FramedReader::new(stream.compat(), Traffic::Control);
-    let hello = match read_hello(context, peer, &mut control).await {
+    let hello = match read_hello(&mut control).await {
         Ok(hello) => hello,
-        Err(error) => {
-            if let HandshakeError::RefusedLocally(refused) = &error {
-                let bytes = encode(&ControlFrame::HelloRefused(refused.clone()))?;
-                send_and_close(control.get_mut(), &bytes).await;
-            }
-            return Err(error);
-        }
+        Err(error) => return Err(send_refusal(&mut control, error, None).await),
     };
+    if let Err(error) = check_hello(context, peer, &hello) {
+        let renewal = renewal::for_refused(context, peer, &hello).await;
+        return Err(send_refusal(&mut control, error, renewal).await);
+    }
     let role = if hello.role == Role::Leaf { Role::Parent } else { Role::Core };
     let keep_alive_ms =
         context.local.config.keep_alive_with(hello.role, hello.keep_alive_ms).expected.as_millis() as u32;
@@ -270,34 +297,49 @@ pub(crate) async fn accept_data(
     link.sender.send((data, features)).map_err(|_| HandshakeError::Ended)
 }
 
-/// Reads and validates the dialler's hello.
-async fn read_hello(context: &LinkContext, peer: PeerId, control: &mut FramedStream) -> Result<Hello, HandshakeError> {
-    let refuse = |code, text: String| Err(HandshakeError::RefusedLocally(HelloRefused::new(code, text)));
+/// Tells the dialler the reason if the error is a refusal by this broker. Returns the error.
+async fn send_refusal(control: &mut FramedStream, error: HandshakeError, renewal: Option<Bytes>) -> HandshakeError {
+    let mut bytes = BytesMut::new();
+    if let HandshakeError::RefusedLocally(refused) = &error
+        && refused.encode_with_renewal(renewal.as_ref(), &mut bytes).is_ok()
+    {
+        send_and_close(control.get_mut(), &bytes).await;
+    }
+    error
+}
+
+fn refuse<T>(code: RefusalCode, text: String) -> Result<T, HandshakeError> {
+    Err(HandshakeError::RefusedLocally(HelloRefused::new(code, text)))
+}
+
+/// Reads the dialler's hello.
+async fn read_hello(control: &mut FramedStream) -> Result<Hello, HandshakeError> {
     let frame = tokio::time::timeout(STEP_TIMEOUT, control.hello()).await.map_err(|_| HandshakeError::Timeout)?;
     let frame = match frame {
         Ok(frame) => frame.ok_or(HandshakeError::Ended)?,
         Err(ReadError::Wire(error)) => return Err(HandshakeError::RefusedLocally((&error).into())),
         Err(error) => return Err(error.into()),
     };
-    let hello = match ControlFrame::decode(&frame) {
-        Ok(ControlFrame::Hello(hello)) => hello,
-        Ok(_) => return refuse(RefusalCode::Unreadable, format!("a {} frame before the hello", frame.kind)),
-        Err(error) => return Err(HandshakeError::RefusedLocally((&error).into())),
-    };
+    match ControlFrame::decode(&frame) {
+        Ok(ControlFrame::Hello(hello)) => Ok(hello),
+        Ok(_) => refuse(RefusalCode::Unreadable, format!("a {} frame before the hello", frame.kind)),
+        Err(error) => Err(HandshakeError::RefusedLocally((&error).into())),
+    }
+}
+
+/// Validates the dialler's hello.
+fn check_hello(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(), HandshakeError> {
     if hello.broker == context.local.broker && peer == context.local.peer {
         return refuse(RefusalCode::Oneself, "the broker has dialled itself".into());
     }
-    context
-        .admission
-        .admit_now(&peer, hello.invitation.as_ref(), hello.role)
-        .map_err(HandshakeError::RefusedLocally)?;
+    admit(context, peer, hello).map_err(HandshakeError::RefusedLocally)?;
     if hello.dialled_by != hello.broker {
         return refuse(RefusalCode::Unreadable, "the handshake names another broker as the dialler".into());
     }
-    if let Err(error) = check_id(peer, &hello) {
+    if let Err(error) = check_id(peer, hello) {
         return refuse(RefusalCode::Unreadable, error.to_string());
     }
-    check_signature_support(context, &hello)?;
+    check_signature_support(context, hello)?;
     match hello.role {
         Role::Core if context.local.is_leaf() => {
             let text = "a leaf broker accepts only other leaf brokers: use --leaf instead of --peer, or `leaf` \
@@ -317,7 +359,18 @@ async fn read_hello(context: &LinkContext, peer: PeerId, control: &mut FramedStr
     if context.tasks.stopping.is_cancelled() {
         return refuse(RefusalCode::ShuttingDown, "the broker is shutting down".into());
     }
-    Ok(hello)
+    Ok(())
+}
+
+/// Decides whether the network and the access rules admit a broker that has dialled this one.
+fn admit(context: &LinkContext, peer: PeerId, hello: &Hello) -> Result<(), HelloRefused> {
+    context.admission.admit_now(&peer, hello.invitation.as_ref(), hello.role)?;
+    if hello.role != Role::Leaf {
+        return Ok(());
+    }
+    let invitation = context.admission.verified(&peer, hello.invitation.as_ref());
+    let admitted = context.gate_for(peer, invitation.as_ref()).admit();
+    admitted.map_err(|reason| HelloRefused::new(RefusalCode::NotAllowed, reason))
 }
 
 /// Checks that the broker id is derived from the key that the connection has authenticated.

@@ -7,6 +7,7 @@ pub(crate) mod acceptors;
 pub(crate) mod connection_limit;
 mod event_writer;
 pub(crate) mod handshake;
+mod renewal;
 pub(crate) mod swarm;
 pub(crate) mod transport;
 
@@ -18,14 +19,16 @@ use crate::endpoints::liveness::Liveness;
 use crate::endpoints::ping::Pinger;
 use crate::endpoints::window::Window;
 use crate::frames::{FramedReader, ReadError, write};
+use crate::invitation::Invitation;
 use crate::links::event_writer::write_events;
 use crate::links::handshake::{Established, FramedStream};
 use crate::local::LocalBroker;
+use crate::membership::renewals::Renewals;
 use crate::neighbours::link_limits;
 use crate::queues::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
 use crate::queues::control_queue::ControlQueue;
 use crate::queues::event_queue::EventQueue;
-use crate::security::access::{Access, LeafAuthorizer};
+use crate::security::access::{Access, LeafGate};
 use crate::security::admission::Admission;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::{RecordCheck, RecordVerifier};
@@ -35,6 +38,7 @@ use bytes::BytesMut;
 use enroute_broker::{CloseReason, ControlBatch, Lane, Message, Role, event_of, is_housekeeping};
 use enroute_transport::ConnectionMeter;
 use enroute_wire::{ControlFrame, DataFrame, Goodbye, LinkFeatures, ShortText, WireError};
+use libp2p::PeerId;
 use libp2p_stream::Control;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -60,6 +64,7 @@ pub(crate) struct LinkContext {
     pub(crate) swarm: mpsc::Sender<SwarmCommand>,
     pub(crate) access: Arc<Access>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) renewals: Arc<Renewals>,
     pub(crate) records: RecordVerifier,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) health: Arc<HealthTracker>,
@@ -72,6 +77,10 @@ impl LinkContext {
     /// Whether the broker has reached `max_links`.
     fn is_full(&self) -> bool {
         link_limits(&self.local).is_some_and(|limits| self.core_links.load(Ordering::Relaxed) >= limits.max)
+    }
+
+    fn gate_for(&self, leaf: PeerId, invitation: Option<&Invitation>) -> LeafGate {
+        LeafGate::new(self.access.clone(), self.local.limits.clone(), leaf.to_string(), invitation)
     }
 }
 
@@ -106,10 +115,8 @@ pub(crate) async fn run(
     let (invitation, dialled) = (hello.invitation, target.is_some());
     context.admission.queue_revocation_exchange(peer);
     let config = &context.local.config;
-    let authorizer = (neighbour.role == Role::Leaf).then(|| {
-        let bound = context.admission.bound(&peer, invitation.as_ref());
-        LeafAuthorizer::new(context.access.clone(), context.local.limits.clone(), &neighbour.peer_id, bound)
-    });
+    let presented = context.admission.verified(&peer, invitation.as_ref());
+    let gate = (neighbour.role == Role::Leaf).then(|| context.gate_for(peer, presented.as_ref()));
     let keep_alive = config.keep_alive_with(neighbour.role, hello.keep_alive_ms);
     let is_core = neighbour.role == Role::Core;
     let bound = context.admission.bound_update(&peer, invitation.as_ref()).filter(|_| is_core);
@@ -123,7 +130,8 @@ pub(crate) async fn run(
         events: EventQueue::new(version, config.full_link, config.link_queue_events, config.link_queue_bytes),
         window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
         compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
-        authorizer,
+        gate,
+        renewal: Default::default(),
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
         goodbye: OnceLock::new(),
@@ -152,6 +160,7 @@ pub(crate) async fn run(
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
             never = link.measure_round_trips(Pinger::new(streams, peer), report_round_trip) => match never {},
+            never = renewal::serve(&context, &link, features, presented) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };
         report_backlog(&context, &link, &reason);
@@ -418,6 +427,7 @@ async fn read_events<R: AsyncRead + Unpin>(
             Err(error) => return failed(error),
         };
         let (limit, max_bytes) = link.batch_sizer.get(&context.local.config);
+        let limit = link.gate.as_ref().map_or(limit, |gate| gate.batch(limit));
         let mut batch = new_batch(frames.buffered(), limit);
         let (mut bytes, mut end) = (0, None);
         while let Some(frame) = next.take() {
@@ -444,15 +454,17 @@ async fn read_events<R: AsyncRead + Unpin>(
         }
         add(&link.counts.events_received, batch.iter().filter(|it| !is_housekeeping(&it.event)).count() as u64);
         add(&link.counts.event_bytes_received, bytes);
-        if let Some(authorizer) = &link.authorizer {
-            batch.retain_mut(|frame| authorizer.filter_inbound(frame, link.id.0));
-        }
+        let paused_until = link.gate.as_ref().and_then(|gate| gate.filter_inbound(&mut batch, link.id.0));
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return TaskEnd::Drained };
         if context.core.traffic.send(Traffic::Events { link: link.id, frames: batch, permit }).await.is_err() {
             return TaskEnd::Drained;
         }
         if let Some(end) = end {
             return end;
+        }
+        // A closing link has little time left, and the leaf relies on the arrival of what it has written.
+        if let Some(until) = paused_until.filter(|_| link.goodbye.get().is_none()) {
+            tokio::time::sleep_until(until).await; // sleep: enforces the leaf's rate
         }
     }
 }

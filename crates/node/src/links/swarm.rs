@@ -1,7 +1,8 @@
 //! The swarm task: it listens, dials, and starts the handshake on each connection that it has dialled.
 
 use crate::channels::event_loop::{ControlInput, KnownBroker};
-use crate::channels::swarm::{DialStatus, DialTarget, LinkLoss, SwarmCommand};
+use crate::channels::swarm::{DialFailure, DialStatus, DialTarget, LinkLoss, SwarmCommand};
+use crate::config::LinkProfile;
 use crate::links::handshake::{self, HandshakeError};
 use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
 use crate::links::{self, LinkContext};
@@ -256,8 +257,8 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 Err(error) => {
                     report_handshake_error(&context, peer, &error);
                     // The swarm task outlives this one.
-                    let (reason, full) = (error.to_string(), matches!(error, HandshakeError::Full(_)));
-                    let _ = context.swarm.send(SwarmCommand::DialFailed { target, reason, full }).await;
+                    let (reason, failure) = (error.to_string(), error.dial_failure());
+                    let _ = context.swarm.send(SwarmCommand::DialFailed { target, reason, failure }).await;
                 }
             }
         });
@@ -330,6 +331,18 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         self.peers.failed(entry, reason, now, rand::random());
     }
 
+    fn on_handshake_failed(&mut self, entry: usize, failure: DialFailure, reason: String, now: Instant) {
+        let is_metered = self.context.local.settings.link_profile == LinkProfile::Metered;
+        match failure {
+            DialFailure::Full => self.peers.full(entry, reason, now, rand::random()),
+            DialFailure::Renewed => self.peers.renewed(entry, now),
+            DialFailure::Refused if is_metered => {
+                self.peers.refused_on_metered_link(entry, reason, now, rand::random())
+            }
+            DialFailure::Refused | DialFailure::Transient => self.peers.failed(entry, reason, now, rand::random()),
+        }
+    }
+
     fn on_self_dial(&mut self, entry: usize) {
         self.peers.reached_self(entry, self.context.local.peer, Instant::now(), rand::random());
     }
@@ -359,10 +372,11 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                     let _ = self.swarm.disconnect_peer_id(peer);
                 }
             }
-            SwarmCommand::DialFailed { target, reason, full } => match (target, &mut self.mesh) {
-                (DialTarget::Peer(entry), _) if full => self.peers.full(entry, reason, now, rand::random()),
-                (DialTarget::Peer(entry), _) => self.peers.failed(entry, reason, now, rand::random()),
-                (DialTarget::Member(member), Some(mesh)) => mesh.failed(member, reason, full, now),
+            SwarmCommand::DialFailed { target, reason, failure } => match (target, &mut self.mesh) {
+                (DialTarget::Peer(entry), _) => self.on_handshake_failed(entry, failure, reason, now),
+                (DialTarget::Member(member), Some(mesh)) => {
+                    mesh.failed(member, reason, failure == DialFailure::Full, now)
+                }
                 (DialTarget::Member(_), None) => {}
             },
             // The caller may have stopped waiting for these replies.

@@ -4,7 +4,7 @@
 
 use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::clock::unix_seconds;
-use crate::invitation::{DAY, Invitation};
+use crate::invitation::DAY;
 use crate::local::LocalBroker;
 use crate::problems::Problems;
 use crate::security::admission::Admission;
@@ -29,21 +29,17 @@ pub(crate) async fn passed(until: u64) {
 
 /// Returns the task that watches the invitations of a closed network. This broker's own is checked immediately.
 pub(crate) fn watch(
-    local: &LocalBroker,
+    local: Arc<LocalBroker>,
     admission: Arc<Admission>,
     problems: Arc<Problems>,
     core: CoreHandle,
 ) -> impl Future<Output = ()> + use<> {
-    let mut own = local.invitation.as_deref().and_then(Invitation::verify).map(|it| OwnInvitation(it, None));
-    if let Some(own) = &mut own {
-        own.check(&admission, &problems, unix_seconds());
-    }
+    let mut warnings = Warnings::default();
+    warnings.check(&local, &admission, &problems, unix_seconds());
     async move {
         loop {
             tokio::time::sleep(BROKER_INTERVAL).await; // sleep: polls the wall clock
-            if let Some(own) = &mut own {
-                own.check(&admission, &problems, unix_seconds());
-            }
+            warnings.check(&local, &admission, &problems, unix_seconds());
             for peer in admission.take_expired(unix_seconds()) {
                 tracing::warn!(%peer, "excluding a broker whose invitation has expired");
                 let _ = core.control.send(ControlInput::Evict(peer)).await;
@@ -52,22 +48,30 @@ pub(crate) fn watch(
     }
 }
 
-/// This broker's invitation, and the number of days that were left at the last warning in the log.
-struct OwnInvitation(Invitation, Option<i128>);
+/// The warnings about this broker's own invitation.
+#[derive(Default)]
+struct Warnings {
+    /// The number of days that were left at the last warning in the log.
+    logged: Option<i128>,
+}
 
-impl OwnInvitation {
-    fn check(&mut self, admission: &Admission, problems: &Problems, now: u64) {
-        let OwnInvitation(invitation, logged) = self;
-        let remedy =
+impl Warnings {
+    fn check(&mut self, local: &LocalBroker, admission: &Admission, problems: &Problems, now: u64) {
+        let Some(invitation) = local.invitation.get() else { return };
+        let restart =
             || format!("restart the broker with a new invitation from `enroute invite --peer {}`", invitation.peer);
-        if admission.is_revoked(invitation) {
+        if admission.is_revoked(&invitation) {
             let cause = "the invitation is revoked, so other brokers refuse this broker";
-            problems.report(Problem::new(REVOKED, cause, remedy()));
+            problems.report(Problem::new(REVOKED, cause, restart()));
         }
+        let remedy = || match local.is_leaf() {
+            true => format!("give the output of `enroute network renew` to its parent, or {}", restart()),
+            false => restart(),
+        };
         let Some(warning) = invitation.expiry_warning(now) else { return problems.clear(EXPIRING) };
         let cause = format!("{warning}; other brokers refuse a broker whose invitation has expired");
         let days_left = (i128::from(invitation.until) - i128::from(now)).div_euclid(DAY.into());
-        if logged.replace(days_left) != Some(days_left) {
+        if self.logged.replace(days_left) != Some(days_left) {
             tracing::warn!("{cause}: {}", remedy());
         }
         problems.report(Problem::new(EXPIRING, cause, remedy()));

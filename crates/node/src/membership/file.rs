@@ -1,6 +1,7 @@
 //! The file `membership` in the data directory, which keeps a closed broker closed when an option is forgotten.
 
 use crate::invitation::read_invitation;
+use crate::membership::own_invitation;
 use crate::storage::data_dir::{read_if_exists, replace};
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;
@@ -92,7 +93,8 @@ impl Settings {
     /// Returns the names of the settings that were restored. `own` is the broker's peer id, if it has one yet.
     ///
     /// A broker stores its `network`, `invitation`, `allow` and `require_client_invitation`. They apply at each later
-    /// start that leaves them out, unless [`Settings::open_network`] is set.
+    /// start that leaves them out, unless [`Settings::open_network`] is set. A renewal in the data directory replaces
+    /// an older `invitation`, even one that is given.
     ///
     /// # Errors
     /// [`NodeError::Config`] for contradictory settings. [`NodeError::DataDir`] or [`NodeError::Damaged`] if the stored
@@ -111,10 +113,15 @@ impl Settings {
         config: &mut NodeConfig,
         own: Option<PeerId>,
     ) -> Result<Vec<&'static str>, NodeError> {
-        let restored = match config.data_dir.as_deref().filter(|_| !self.open_network) {
-            Some(dir) => Membership::read(dir, replicated)?.apply(config, self, own)?,
-            None => Vec::new(),
-        };
+        let mut restored = Vec::new();
+        if let Some(dir) = config.data_dir.clone().filter(|_| !self.open_network) {
+            restored = Membership::read(&dir, replicated)?.apply(config, self, own)?;
+            if let Some(renewal) = self.membership()?.1.and_then(|(it, _)| own_invitation::stored_renewal(&dir, &it)) {
+                self.invitation = Some(renewal.to_line());
+                restored.retain(|name| *name != "invitation");
+                restored.push("invitation");
+            }
+        }
         self.check_membership(config)?;
         Ok(restored)
     }
@@ -145,6 +152,8 @@ impl Settings {
             "`require_client_invitation` needs a closed network: set `invitation` or `network`"
         } else if !has_network && !self.trusted_networks.is_empty() {
             "`trusted_networks` needs a closed network: set `invitation` or `network`"
+        } else if self.keep_forbidden_local && self.invitation.is_none() {
+            "`keep_forbidden_local` keeps the events that an invitation forbids: set `invitation`, or remove it"
         } else {
             return Ok(());
         };

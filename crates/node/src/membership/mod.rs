@@ -1,5 +1,7 @@
-//! Keeps a closed network closed: across restarts, and when an invitation is revoked or expires.
+//! Keeps a closed network closed: across restarts, and when an invitation is revoked, expires or is renewed.
 
 pub(crate) mod expiry;
 pub(crate) mod file;
+pub(crate) mod own_invitation;
+pub(crate) mod renewals;
 pub(crate) mod revocations;

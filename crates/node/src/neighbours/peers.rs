@@ -15,6 +15,9 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const FULL_PEER_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The retry delay for a peer that knows a later incarnation of this broker.
 const IDENTITY_CONFLICT_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The retry delays after a refusal on a metered link. Each attempt costs a handshake of several kilobytes.
+const INITIAL_REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(60);
+const MAX_REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(30 * 60);
 /// The retry delays for an address that has led to this broker itself. A load balancer or a shared host name may lead
 /// to another broker the next time.
 const INITIAL_SELF_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -46,6 +49,8 @@ struct Entry {
     /// Whether a dial has become a link.
     reached: bool,
     failures: u32,
+    /// The number of refusals on a metered link since the last link.
+    refusals: u32,
     /// Whether the last attempt was declined because the peer has enough links and is reachable by another path.
     is_full: bool,
     /// The number of dials in a row that have led to this broker itself.
@@ -90,6 +95,7 @@ impl Peers {
             tried: false,
             reached: false,
             failures: 0,
+            refusals: 0,
             is_full: false,
             self_dials: 0,
             answered: None,
@@ -184,6 +190,25 @@ impl Peers {
         entry.failures = entry.failures.saturating_add(1);
     }
 
+    /// Records a refusal that lasts until an operator acts, where frequent attempts would use up a data plan.
+    pub(crate) fn refused_on_metered_link(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
+        self.failed(entry, error, now, jitter);
+        let Some(entry) = self.entries.get_mut(entry) else { return };
+        let delay = backoff(INITIAL_REFUSAL_RETRY_DELAY, MAX_REFUSAL_RETRY_DELAY, entry.refusals, jitter);
+        tracing::info!(address = %entry.address, seconds = delay.as_secs(), "the link is metered, so the next attempt waits");
+        entry.state = State::Waiting(now + delay);
+        entry.refusals = entry.refusals.saturating_add(1);
+    }
+
+    /// Records that a dial has brought a later invitation. Earlier refusals say nothing about that one.
+    pub(crate) fn renewed(&mut self, dialled: usize, now: Instant) {
+        for (index, entry) in self.entries.iter_mut().enumerate() {
+            if std::mem::take(&mut entry.refusals) > 0 || index == dialled {
+                entry.state = State::Waiting(now);
+            }
+        }
+    }
+
     /// Records that a peer has enough links and is reachable through other brokers, so the retry can wait.
     pub(crate) fn full(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
         let Some(entry) = self.entries.get_mut(entry) else { return };
@@ -224,6 +249,7 @@ impl Peers {
         entry.peer = Some(peer);
         entry.tried = true;
         entry.reached = true;
+        entry.refusals = 0;
         entry.self_dials = 0;
         entry.last_error = None;
         entry.state = State::Waiting(now);
@@ -358,6 +384,25 @@ mod tests {
         assert_eq!(peers.full_addresses(), [address(1).to_string()]);
         peers.failed(0, "refused".into(), now, 1.0);
         assert!(peers.full_addresses().is_empty());
+    }
+
+    #[test]
+    fn refusals_on_a_metered_link_delay_only_that_uplink_by_minutes() {
+        let (mut now, mut uplinks) = (Instant::now(), Peers::uplinks());
+        uplinks.add(address(1), now);
+        for minutes in [1, 2, 4, 8, 16, 30, 30] {
+            assert_eq!(uplinks.take_due(now).len(), 1);
+            uplinks.refused_on_metered_link(0, "expired".into(), now, 1.0);
+            now += Duration::from_mins(minutes);
+            assert_eq!((uplinks.next_due(), uplinks.all_tried()), (Some(now), true));
+        }
+        now -= Duration::from_mins(10);
+        uplinks.add(address(2), now);
+        assert_eq!(uplinks.take_due(now), [(1, address(2))]);
+        uplinks.renewed(1, now);
+        assert_eq!(uplinks.take_due(now), [(0, address(1))], "the preferred uplink may accept the renewal");
+        uplinks.refused_on_metered_link(0, "no rule".into(), now, 1.0);
+        assert_eq!(uplinks.entries[0].state, State::Waiting(now + INITIAL_REFUSAL_RETRY_DELAY));
     }
 
     #[test]

@@ -62,6 +62,16 @@ impl ControlQueue {
         self.filled.notify_one();
     }
 
+    /// Queues a frame that is so rare and short that it need not count towards the limit.
+    pub(crate) fn push_link_frame(&self, frame: &LinkFrame) {
+        let mut state = self.state.lock();
+        if !state.finished {
+            frame.encode(&mut state.bytes);
+        }
+        drop(state);
+        self.filled.notify_one();
+    }
+
     /// Appends the goodbye, and ignores all later messages.
     pub(crate) fn finish(&self, goodbye_frame: &[u8]) {
         let mut state = self.state.lock();

@@ -190,15 +190,10 @@ impl Admission {
         self.admitted.lock().get(peer).is_none_or(|admitted| Some(admitted.oldest) <= at)
     }
 
-    /// The filters of a broker's invitation, or `None` if it permits everything. The broker must have been admitted.
-    pub(crate) fn bound(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Arc<Bound>> {
-        self.of_this_network(peer, presented)?.bound()
-    }
-
     /// The update for the core, which need not hear about brokers that were never restricted. A broker that presents no
     /// invitation, or an older one than before, keeps its last filters, because old records can be replayed.
     pub(crate) fn bound_update(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<BoundUpdate> {
-        let invitation = self.of_this_network(peer, presented)?;
+        let invitation = self.verified(peer, presented)?;
         let (since, bound) = (invitation.since, invitation.bound());
         let mut all = self.bound.lock();
         let (latest, was_bound) = all.get(peer).copied().unwrap_or_default();
@@ -209,7 +204,8 @@ impl Admission {
         (bound.is_some() || was_bound).then(|| (BrokerId::of_peer(&peer.to_string()), bound))
     }
 
-    fn of_this_network(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Invitation> {
+    /// The invitation that a peer presents, if this network has signed it for that peer. It may be revoked or expired.
+    pub(crate) fn verified(&self, peer: &PeerId, presented: Option<&Bytes>) -> Option<Invitation> {
         let invitation = self.read(peer, presented?)?;
         (self.trusts(invitation.network) && invitation.peer == *peer).then_some(invitation)
     }

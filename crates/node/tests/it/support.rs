@@ -167,9 +167,12 @@ impl Rules {
 
     /// Starts a node that enforces these rules, with a data directory of this name.
     pub(crate) async fn node(&self, name: &str) -> Node {
+        start(self.apply_to(Node::builder().listen(loopback()).data_dir(directory(name)))).await
+    }
+
+    pub(crate) fn apply_to(&self, builder: NodeBuilder) -> NodeBuilder {
         let rules = self.0.clone();
-        let read = move || AccessRules::from_toml(&rules.lock()).map_err(|error| error.to_string());
-        start(Node::builder().listen(loopback()).data_dir(directory(name)).access(read)).await
+        builder.access(move || AccessRules::from_toml(&rules.lock()).map_err(|error| error.to_string()))
     }
 }
 

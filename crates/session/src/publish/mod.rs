@@ -9,7 +9,7 @@ pub(crate) mod producer;
 pub(crate) mod receipts;
 pub(crate) mod request_reply;
 
-use crate::client::expect_withdrawn;
+use crate::client::{Confinement, expect_withdrawn};
 use crate::connection::request::Request;
 use crate::connection::request_queue::{RequestQueue, session_ended};
 use crate::{Advertising, Client, ClientError, PendingPublications, Subscribed};
@@ -108,6 +108,20 @@ impl Client {
             Err(event) => Box::pin(self.shared.requests.publish(purpose, claim, event)).await?,
         };
         Ok(Publication { requests: Arc::clone(&self.shared.requests), ticket: Some(ticket), sequenced: None })
+    }
+
+    /// A warning if this is a client of an embedded broker, and the broker's invitation does not permit the event.
+    ///
+    /// The broker accepts such an event and delivers it locally, but it never reaches another broker. Other clients get
+    /// no warning, because the broker refuses their event.
+    pub fn confinement_warning(&self, event: &Event) -> Option<String> {
+        self.shared.confinement.get()?(event)
+    }
+
+    /// Sets the source of [`Client::confinement_warning`]. Only `enroute-node` uses it, and it may change.
+    #[doc(hidden)]
+    pub fn set_confinement(&self, confinement: Confinement) {
+        self.shared.confinement.get_or_init(|| confinement);
     }
 
     /// Returns a handle to wait for this session's outstanding publications. It does not keep the session alive.

@@ -37,6 +37,7 @@ impl Leaves {
                 has_never_moved: false,
                 table: 0,
                 budget: None,
+                bound: None,
                 interest: InterestReceiver::default(),
                 filters: FilterSet::default(),
                 scope_version: 0,

@@ -15,9 +15,9 @@ use crate::context::Context;
 use crate::interest::sync::receiver::{FilterSet, InterestReceiver};
 use crate::output::Output;
 use crate::routing::{LinkCounts, ScopeView};
-use crate::{AnnouncedFilter, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Time};
+use crate::{AnnouncedFilter, Bound, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Time};
 use bytes::Bytes;
-use enroute_filter::Filter;
+use enroute_filter::{Event, Filter};
 use quench::{Quench, Quenched};
 use smallvec::smallvec;
 use source_links::SourceLinks;
@@ -51,6 +51,8 @@ struct Leaf {
     quenched: Option<Quenched>,
     /// Set while it accepts a match-all filter in place of filters that cost too much.
     budget: Option<budget::Budget>,
+    /// The filters of its invitation.
+    bound: Option<Arc<Bound>>,
     counts: LinkCounts,
 }
 
@@ -220,6 +222,23 @@ impl Leaves {
 
     pub(crate) fn may_read_all(&self, link: LinkId) -> bool {
         !self.restricted.contains(&link)
+    }
+
+    pub(crate) fn set_bound(&mut self, link: LinkId, bound: Arc<Bound>) {
+        if let Some(leaf) = self.by_link.get_mut(&link) {
+            leaf.bound = Some(bound);
+        }
+    }
+
+    /// Whether there is a leaf on a link, and its invitation lets it receive an event.
+    pub(crate) fn accepts(&self, link: LinkId, event: &Event) -> bool {
+        self.by_link.get(&link).is_some_and(|leaf| leaf.bound.as_ref().is_none_or(|bound| bound.may_get(event)))
+    }
+
+    /// Whether the invitation on the link towards a leaf excludes an event.
+    pub(crate) fn is_barred_from(&self, leaf: BrokerId, event: &Event) -> bool {
+        let child = self.link_to_source(leaf).and_then(|link| self.by_link.get(&link));
+        child.and_then(|child| child.bound.as_ref()).is_some_and(|bound| !bound.may_get(event))
     }
 
     /// The scope of the link that leads to a leaf with streams, unless it is empty.

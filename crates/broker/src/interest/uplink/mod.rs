@@ -12,7 +12,7 @@ use crate::interest::Interests;
 use crate::interest::sync::sender::InterestSender;
 use crate::output::Output;
 use crate::routing::LinkCounts;
-use crate::{AnnouncedFilter, BrokerId, EventId, LeafMessage, LinkId, Message, Time, UplinkStatus};
+use crate::{AnnouncedFilter, Bound, BrokerId, EventId, LeafMessage, LinkId, Message, Time, UplinkStatus};
 use buffer::OutgoingQueue;
 use lease::Lease;
 use std::sync::Arc;
@@ -50,6 +50,8 @@ pub(crate) struct Uplink {
     missing: Vec<BrokerId>,
     lease: Lease,
     outgoing: OutgoingQueue,
+    /// The events that it does not let this leaf publish stay at the site.
+    confinement: Option<Arc<Bound>>,
 }
 
 impl Uplink {

@@ -1,21 +1,50 @@
 //! Sends events and control messages to the parent. Events are buffered while there is no uplink.
+//!
+//! A confined leaf can keep the events that it may not publish **local**. It then neither sends nor buffers them, in any
+//! kind of message. They still reach its own clients, its log and its map of retained messages.
 
 use super::Uplink;
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
-use crate::envelope::{MAX_UPSTREAM_HOPS, is_housekeeping};
+use crate::envelope::{MAX_UPSTREAM_HOPS, event_of, is_housekeeping};
 use crate::interest::Interests;
 use crate::output::Output;
 use crate::routing::SentCopies;
-use crate::{EventFrame, EventId};
+use crate::{Bound, EventFrame, EventId};
 use bytes::Bytes;
 use enroute_filter::Event;
 use smallvec::{SmallVec, smallvec};
+use std::sync::Arc;
 
 impl Interests {
+    pub(crate) fn keep_forbidden_local(&mut self, bound: Option<Arc<Bound>>) {
+        if let Some(uplink) = &mut self.uplink {
+            uplink.confinement = bound;
+        }
+    }
+
+    /// The bound of this leaf, if it keeps the events outside it local.
+    pub(crate) fn confinement(&self) -> Option<&Bound> {
+        self.uplink.as_ref()?.confinement.as_deref()
+    }
+
+    /// Whether an event must not leave this site.
+    pub(crate) fn is_local(&self, event: &Event) -> bool {
+        self.confinement().is_some_and(|bound| !bound.may_publish(event))
+    }
+
+    /// As [`Interests::is_local`], for the event in the body of a frame.
+    pub(crate) fn has_local_event(&self, body: &Bytes, cx: &Context) -> bool {
+        self.confinement().is_some() && event_of(body, &cx.config.limits).is_some_and(|event| self.is_local(&event))
+    }
+
     /// Sends an event to the parent unless it is quenched, or buffers it if there is no uplink.
     pub(crate) fn send_event_up(&mut self, id: EventId, hop_limit: u16, event: &Event, cx: &mut Context) -> SentCopies {
         let mut sent = SentCopies::default();
+        if self.is_local(event) {
+            cx.counters.quenched += 1;
+            return sent;
+        }
         let Some(uplink) = &mut self.uplink else { return sent };
         // A request is never buffered, because its replies are addressed to the current core broker. An old parent
         // cannot handle it.

@@ -174,6 +174,7 @@ impl Auditor {
         }
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
+        let event = event.filter(|event| !net.interest.leaves.is_barred_from(fetch.audit.leaf, event));
         let is_match = event.filter(|_| !fetch.received.contains(&part.at)).is_some_and(|event| match &fetch.narrow {
             Some(narrow) => {
                 narrow.accepts(part.at, &event, Age { running: part.age, downtime: fetch.downtime }, net.cx.now)

@@ -5,7 +5,7 @@ use crate::capabilities::{Capabilities, Capability};
 use crate::context::{Receiver, Waiter};
 use crate::envelope::{
     FeedGap, FeedItem, FeedKind, Missed, Request, RosterMessage, Signal, Stream, StreamEnvelope, StreamMessage,
-    bookmark_source, chain_of_copy, is_packed,
+    bookmark_source, chain_of_copy, is_packed, without_event,
 };
 use crate::interest::Network;
 use crate::recipients::Recipients;
@@ -328,7 +328,11 @@ impl Streams {
                 net.interest.send_event_up(frame.id, hop_limit, &event, &mut net.cx);
             }
         }
-        net.interest.forward_up(EventFrame { hop_limit, ..frame }, &mut net.cx);
+        // The proxy of the lower leaf still needs the position of a local event.
+        let is_local = net.interest.has_local_event(&frame.event, &net.cx);
+        if let Some(event) = if is_local { without_event(&frame.event) } else { Some(frame.event) } {
+            net.interest.forward_up(EventFrame { hop_limit, event, ..frame }, &mut net.cx);
+        }
     }
 
     /// Ends the streams of all leaf brokers that were reached over a link that has closed.

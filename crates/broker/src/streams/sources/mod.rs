@@ -167,13 +167,18 @@ impl Sources {
         outlets: &mut Outlets,
         net: &mut Network,
     ) -> usize {
-        let own = net.cx.own_stream(stream);
+        let (own, is_local) = (net.cx.own_stream(stream), net.interest.is_local(event));
+        // Only other brokers read the reliable stream. They would take the eviction of a skipped event for a loss.
+        if is_local && stream == Stream::Reliable {
+            net.cx.counters.quenched += 1;
+            return 0;
+        }
         if !self.serves(own) {
             self.begin_stream(stream, outlets.pacer, net);
         }
         self.retain(own, id, event, outlets.pacer, net);
         match net.interest.uplink {
-            Some(_) => self.send_stream_upstream(stream, outlets, net),
+            Some(_) => self.send_stream_upstream(stream, outlets, net).min(usize::from(!is_local)),
             None => self.send_live(own, id, event, outlets.pacer, net),
         }
     }

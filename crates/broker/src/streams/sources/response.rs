@@ -358,6 +358,7 @@ impl Sources {
         self.advance_response(response, at, outlets, net);
         let (fetch_id, previous) = (response.fetch_id, response.previous);
         let is_wanted = match &response.filter {
+            _ if responds_to_proxy(response, net) && net.interest.is_local(event) => false,
             Some(_) if response.skips_unwanted && is_unwanted(event, &self.lower_readers, net) => false,
             // The comparison of the maps brings them the latest values instead.
             Some(it)

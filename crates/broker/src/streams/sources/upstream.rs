@@ -4,6 +4,9 @@
 //! With [`ConfigExt::keep_unwanted_local`](crate::ConfigExt), a leaf skips the durable events that match no remote
 //! filter while it has a lease. Its offer marks the stream as **partial**. The proxy then sends every fetch on to the
 //! leaf, so a later subscription or replay still finds those events.
+//!
+//! A leaf also skips its [local](crate::interest::Interests::is_local) events. No fetch finds those, so they do not make
+//! the stream partial.
 
 use super::Sources;
 use super::lower_readers::LowerReaders;
@@ -252,7 +255,9 @@ impl Sources {
         source.sent_up = at;
         if is_old {
             net.interest.send_event_up(net.cx.own_id(at), MAX_UPSTREAM_HOPS, &event, &mut net.cx);
-        } else if is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, &self.lower_readers, net) {
+        } else if net.interest.is_local(&event)
+            || is_partial(stream, net) && pacer.is_paced(core) && is_unwanted(&event, &self.lower_readers, net)
+        {
             net.cx.counters.quenched += 1;
             if net.cx.now.since(upstream.pushed.time) >= POSITION_INTERVAL {
                 self.push_position(stream, pacer, net);

@@ -23,7 +23,7 @@ impl ClientAuthorizer {
         {
             return None;
         }
-        if matches!(command, CommandExt::State(..)) && self.principal != Principal::Own {
+        if matches!(command, CommandExt::State(..)) && self.rights.principal != Principal::Own {
             let message = "only the tables of a broker's configuration can be stored";
             self.refuse(request, enroute_broker::RejectionKind::NotOwner.refusal(message));
             return None;
@@ -54,12 +54,12 @@ impl ClientAuthorizer {
     }
 
     pub(super) fn is_barred_from_set(&self, name: &str) -> bool {
-        !self.permit.may_use_set(name)
+        !self.rights.permit.may_use_set(name)
     }
 
     /// The owner of this client's idempotency keys. It is not the peer id, which may change when a client restarts.
     fn key_owner(&self) -> String {
-        match (&self.principal, self.permit.rule()) {
+        match (&self.rights.principal, self.rights.permit.rule()) {
             (Principal::User(Some(user)), _) => format!("user {user}"),
             (_, Some(rule)) => format!("rule {rule}"),
             (_, None) => String::new(),
@@ -100,7 +100,7 @@ impl ClientAuthorizer {
             }
             CommandExt::DeleteProducer { name } => {
                 self.require_owner(name)?;
-                if !self.permit.owns(name) && !self.permit.is_unrestricted_admin() {
+                if !self.rights.permit.owns(name) && !self.rights.permit.is_unrestricted_admin() {
                     let message =
                         "a client whose invitation has filters may delete only producer ids that its rule owns";
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
@@ -108,14 +108,14 @@ impl ClientAuthorizer {
             }
             CommandExt::RetireBroker { .. } => {
                 self.require(Right::Operate)?;
-                if !self.permit.is_unrestricted_admin() {
+                if !self.rights.permit.is_unrestricted_admin() {
                     let message = "a client whose invitation has filters may not retire brokers";
                     return Err(enroute_broker::RejectionKind::NotOwner.refusal(message));
                 }
             }
             CommandExt::FindRetained(_) => {
                 self.require(Right::Subscribe)?;
-                return Ok(Some(self.permit.guarded_or_readable()));
+                return Ok(Some(self.rights.permit.guarded_or_readable()));
             }
             CommandExt::FollowRetained | CommandExt::RetrieveMissed { .. } => self.require(Right::Subscribe)?,
             CommandExt::Session { command, .. } => self.authorize_session(command)?,
@@ -154,22 +154,23 @@ impl ClientAuthorizer {
                 if !self.subscriptions.has(name, Kind::Durable) {
                     self.register(Kind::Durable, name, &Filter::never())?;
                 }
-                Ok(self.permit.readable())
+                Ok(self.rights.permit.readable())
             }
-            DurableCommand::Show if self.permit.is_unrestricted_admin() => Ok(None),
+            DurableCommand::Show if self.rights.permit.is_unrestricted_admin() => Ok(None),
             DurableCommand::Show | DurableCommand::Peek { .. } => {
                 self.require(Right::Subscribe)?;
                 self.check_name(name)?;
                 self.check_deliveries();
-                Ok(self.permit.readable())
+                Ok(self.rights.permit.readable())
             }
             DurableCommand::Delete => {
                 self.delete(name)?;
                 Ok(self.readable_to_manage(name))
             }
-            DurableCommand::Update { filter: Some(filter), .. } if !self.permit.is_unrestricted_admin() => {
+            DurableCommand::Update { filter: Some(filter), .. } if !self.rights.permit.is_unrestricted_admin() => {
                 self.require_owner(name)?;
-                let result = self.permit.subscribe_exact(filter).and_then(|granted| self.permit.guard(&granted));
+                let result =
+                    self.rights.permit.subscribe_exact(filter).and_then(|granted| self.rights.permit.guard(&granted));
                 *filter = self.permitted(result, Some(filter))?;
                 Ok(self.readable_to_manage(name))
             }
@@ -191,15 +192,15 @@ impl ClientAuthorizer {
 
     pub(super) fn require_owner(&self, name: &str) -> Result<(), Refusal> {
         self.check_name(name)?;
-        if self.permit.owns(name) { Ok(()) } else { self.require(Right::Operate) }
+        if self.rights.permit.owns(name) { Ok(()) } else { self.require(Right::Operate) }
     }
 
     /// An MQTT session holds only its user's events, so that user may narrow it after its rule has changed.
     fn readable_with_filter(&self, name: &str) -> Option<Filter> {
-        self.permit.readable().filter(|_| !self.permit.is_own_session(name))
+        self.rights.permit.readable().filter(|_| !self.rights.permit.is_own_session(name))
     }
 
     pub(super) fn readable_to_manage(&self, name: &str) -> Option<Filter> {
-        self.readable_with_filter(name).filter(|_| !self.permit.is_unrestricted_admin())
+        self.readable_with_filter(name).filter(|_| !self.rights.permit.is_unrestricted_admin())
     }
 }

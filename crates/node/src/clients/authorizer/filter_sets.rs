@@ -20,11 +20,11 @@ impl ClientAuthorizer {
         command: &mut SetCommand,
     ) -> Result<Option<Filter>, Refusal> {
         self.require(Right::Subscribe)?;
-        if !self.permit.may_use_set(name) {
+        if !self.rights.permit.may_use_set(name) {
             return Err(self.audit_foreign_set(name));
         }
         if let SetCommand::Create { within: Some(within), .. } = command {
-            self.permitted(self.permit.subscribe_exact(within), Some(within))?;
+            self.permitted(self.rights.permit.subscribe_exact(within), Some(within))?;
         }
         let may_create = matches!(command, SetCommand::Create { .. } | SetCommand::Put(_));
         if may_create && !self.subscriptions.has(name, Kind::Durable) {
@@ -33,11 +33,11 @@ impl ClientAuthorizer {
         if let SetCommand::Put(batch) = command {
             self.authorize_batch(batch);
         }
-        Ok(self.permit.readable())
+        Ok(self.rights.permit.readable())
     }
 
     fn audit_foreign_set(&self, name: &str) -> Refusal {
-        self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
+        self.context.access.audit.denied_name(&self.rights.permit.denial(Right::Operate), self.entry.id.0, name);
         foreign_set(name)
     }
 
@@ -61,7 +61,7 @@ impl ClientAuthorizer {
 
     /// Grants, narrows or refuses each filter like that of a subscription.
     fn authorize_batch(&self, batch: &mut FilterBatch) {
-        batch.max_filters = self.permit.limits().subscriptions;
+        batch.max_filters = self.rights.permit.limits().subscriptions;
         for named in std::mem::take(&mut batch.filters) {
             match self.grant(&named.filter) {
                 Ok((_, effective)) => batch.filters.push(NamedFilter::new(named.name, effective)),
@@ -73,7 +73,7 @@ impl ClientAuthorizer {
     fn shortened(&self, refusal: Refusal) -> Refusal {
         match serde_json::to_vec(&refusal) {
             Ok(json) if json.len() <= MAX_DENIAL_BYTES => refusal,
-            _ => Refusal::NotPermitted(self.permit.denial(Right::Subscribe).into()),
+            _ => Refusal::NotPermitted(self.rights.permit.denial(Right::Subscribe).into()),
         }
     }
 }

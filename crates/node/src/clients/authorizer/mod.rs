@@ -5,7 +5,6 @@
 
 mod durable;
 mod filter_sets;
-mod rate_limit;
 mod sessions;
 mod subscriptions;
 
@@ -13,16 +12,14 @@ use crate::channels::event_loop::{ClientRequest, ExtensionRequest};
 use crate::clients::ClientContext;
 use crate::endpoints::client::ClientEntry;
 use crate::queues::outbox::INTERNAL_REQUEST;
-use crate::security::access::{AccessRules, Permit, Principal};
-use enroute_broker::{Bound, Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
+use crate::security::access::{Principal, Rights};
+use enroute_broker::{Command, Denial, Purpose, Refusal, RejectionKind, Reply, RequestId, Right};
 use enroute_filter::{Event, Filter};
 use enroute_session::{NodeStatus, RefusedStatus};
 use enroute_wire::{Goodbye, ServerFrame, ShortText, filter_for, refusal_for, supports_narrowing};
-use rate_limit::RateLimiter;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subscriptions::{Kind, Subscription, SubscriptionTable};
-use tokio::sync::watch;
 
 /// The longest time spent rechecking subscriptions before other tasks get a turn.
 const RECHECK_TIME_SLICE: Duration = Duration::from_millis(1);
@@ -39,11 +36,9 @@ pub(crate) struct ClientAuthorizer {
     entry: Arc<ClientEntry>,
     /// The client's protocol version.
     pub(crate) version: u16,
-    principal: Principal,
-    /// The filters of the invitation that the client has presented.
-    bound: Option<Bound>,
-    rules: watch::Receiver<AccessRules>,
-    permit: Permit,
+    pub(crate) rights: Rights,
+    /// The number of this client's events that can never leave the broker.
+    stranded: u64,
     subscriptions: SubscriptionTable,
     /// The number of slots still to be checked against new rules, starting at `next` and wrapping around.
     unchecked: u32,
@@ -54,39 +49,30 @@ pub(crate) struct ClientAuthorizer {
     producer: Option<Arc<str>>,
     /// The refusal for numbered events, if a reload has given that id to another rule.
     lost_producer: Option<Refusal>,
-    pub(crate) rate_limiter: RateLimiter,
     /// The published revocations that have to be replicated before the core gets the client's next requests.
     pub(crate) unreplicated: Vec<Event>,
 }
 
 impl ClientAuthorizer {
-    /// `rules` is the receiver from which the client's connection limits were taken.
     pub(crate) fn new(
         context: &Arc<ClientContext>,
         entry: &Arc<ClientEntry>,
         version: u16,
-        principal: Principal,
-        bound: Option<Bound>,
-        mut rules: watch::Receiver<AccessRules>,
+        rights: Rights,
     ) -> ClientAuthorizer {
-        let permit = current_permit(&mut rules, &principal, bound.as_ref());
-        let rate_limiter = RateLimiter::new(permit.limits().events_per_second);
         let (context, entry) = (context.clone(), entry.clone());
         ClientAuthorizer {
             context,
             entry,
             version,
-            principal,
-            bound,
-            rules,
-            permit,
+            rights,
+            stranded: 0,
             subscriptions: SubscriptionTable::default(),
             unchecked: 0,
             next: 0,
             reads_durable: false,
             producer: None,
             lost_producer: None,
-            rate_limiter,
             unreplicated: Vec::new(),
         }
     }
@@ -98,7 +84,7 @@ impl ClientAuthorizer {
     }
 
     fn may_publish(&mut self, request: RequestId, purpose: Purpose, event: &Event) -> bool {
-        if let Err(denial) = self.permit.publish(event) {
+        if let Err(denial) = self.rights.permit.publish(event) {
             self.context.access.audit.denied(&denial, self.entry.id.0, Some(event), None);
             self.refuse(request, Refusal::NotPermitted(denial.into()));
             return false;
@@ -115,8 +101,22 @@ impl ClientAuthorizer {
             self.refuse(request, RejectionKind::InvalidArgument.refusal(reason));
             return false;
         }
-        self.rate_limiter.published += 1;
+        if self.rights.principal == Principal::Own && self.context.access.may_have_rules() {
+            self.warn_if_stranded(event);
+        }
+        self.rights.rate_limiter.published += 1;
         true
+    }
+
+    /// No rule applies to the program that embeds the node, but other brokers enforce the invitation on its events. The
+    /// 1st, the 10th, the 100th and so on of those that they will reject are logged.
+    fn warn_if_stranded(&mut self, event: &Event) {
+        if self.context.local.strands(event) {
+            self.stranded += 1;
+            if 10_u64.pow(self.stranded.ilog10()) == self.stranded {
+                tracing::warn!(events = self.stranded, "{}", self.context.local.stranding_warning());
+            }
+        }
     }
 
     /// Authorizes a command, or refuses it. If the rule narrows its filter, the client is notified.
@@ -134,18 +134,19 @@ impl ClientAuthorizer {
 
     /// Whether the client is restricted, or could become so through a reload.
     fn is_guarded(&self) -> bool {
-        self.context.access.may_have_rules() || self.bound.is_some()
+        self.context.access.may_have_rules() || self.rights.is_bounded()
     }
 
     /// Returns whether the client may read the broker's status. If not, it refuses the request.
     pub(crate) fn status(&self, request: RequestId) -> bool {
-        let Err(denial) = self.permit.admin() else { return true };
+        let Err(denial) = self.rights.permit.admin() else { return true };
         self.context.access.audit.denied(&denial, self.entry.id.0, None, None);
         if refusal_for(self.version, Refusal::Reserved) == Refusal::Reserved {
             self.refuse(request, Refusal::NotPermitted(denial.into()));
         } else {
             // Protocol version 1 has no refusal for this request, so the reply is a status that lists only the denial.
-            let refused = vec![RefusedStatus { peer_id: self.principal.peer_id().into(), reason: denial.to_string() }];
+            let refused =
+                vec![RefusedStatus { peer_id: self.rights.principal.peer_id().into(), reason: denial.to_string() }];
             let status = NodeStatus { refused, ..NodeStatus::default() };
             let json = serde_json::to_string(&status).unwrap_or_default();
             self.send(ServerFrame::Status { request, json });
@@ -163,20 +164,15 @@ impl ClientAuthorizer {
         if self.is_rechecking() {
             return tokio::task::yield_now().await;
         }
-        if self.rules.changed().await.is_err() {
-            std::future::pending::<()>().await;
-        }
-        self.rules.mark_changed();
+        self.rights.changed().await;
     }
 
     /// Applies the current rules to as many subscriptions as fit one time slice. Returns the commands for the core.
     /// `unowned` gets the durable subscriptions that have to end if they are filter sets.
     pub(crate) fn recheck_subscriptions(&mut self, unowned: &mut Vec<Arc<str>>) -> Vec<ClientRequest> {
-        if self.rules.has_changed().unwrap_or(false) {
-            self.permit = current_permit(&mut self.rules, &self.principal, self.bound.as_ref());
-            self.rate_limiter.per_second = self.permit.limits().events_per_second;
+        if self.rights.refresh() {
             if self.reads_durable {
-                self.entry.outbox.restrict_to(&self.permit);
+                self.entry.outbox.restrict_to(&self.rights.permit);
             }
             self.lost_producer = self.producer.as_ref().and_then(|name| self.check_name(name).err());
             self.unchecked = self.subscriptions.bound();
@@ -233,11 +229,14 @@ impl ClientAuthorizer {
         if self.grant(&subscription.requested)?.1 == subscription.effective {
             return Ok(());
         }
-        let guarded =
-            self.permit.subscribe_exact(&subscription.effective).and_then(|effective| self.permit.guard(&effective));
+        let guarded = self
+            .rights
+            .permit
+            .subscribe_exact(&subscription.effective)
+            .and_then(|effective| self.rights.permit.guard(&effective));
         let result = guarded.and_then(|guarded| match guarded == subscription.effective {
             true => Ok(()),
-            false => Err(self.permit.denial(Right::Subscribe).with_permitted(guarded, None)),
+            false => Err(self.rights.permit.denial(Right::Subscribe).with_permitted(guarded, None)),
         });
         self.permitted(result, Some(&subscription.requested))
     }
@@ -248,7 +247,9 @@ impl ClientAuthorizer {
             Command::Replay { name, filter, .. } => *filter = self.register(Kind::Replay, name, filter)?,
             Command::Join { name, filter, .. } => *filter = self.register(Kind::Member, name, filter)?,
             Command::SubscribeDurably { name, filter, .. } => *filter = self.register(Kind::Durable, name, filter)?,
-            Command::Advertise { filter, .. } => _ = self.permitted(self.permit.advertise(filter), Some(filter))?,
+            Command::Advertise { filter, .. } => {
+                _ = self.permitted(self.rights.permit.advertise(filter), Some(filter))?
+            }
             Command::Publisher { name } => self.claim_producer(name)?,
             Command::FindDurable { .. } => self.require_or_admin(Right::Subscribe)?,
             Command::Forget { name } => self.delete(name)?,
@@ -267,12 +268,14 @@ impl ClientAuthorizer {
         if matches!(kind, Kind::Member | Kind::Durable) {
             self.check_name(name)?;
         }
-        if let Some(limit) = self.permit.limits().subscriptions
+        if let Some(limit) = self.rights.permit.limits().subscriptions
             && !self.subscriptions.has(name, kind)
             && self.subscriptions.count() >= limit
         {
-            let what =
-                format!("subscriptions per client of the access rule '{}'", self.permit.rule().unwrap_or_default());
+            let what = format!(
+                "subscriptions per client of the access rule '{}'",
+                self.rights.permit.rule().unwrap_or_default()
+            );
             return Err(Refusal::Limit { what, limit: limit as u64 });
         }
         if kind == Kind::Durable {
@@ -288,7 +291,7 @@ impl ClientAuthorizer {
     /// Makes the outbox check each stored event against the client's permissions.
     fn check_deliveries(&mut self) {
         if !std::mem::replace(&mut self.reads_durable, true) {
-            self.entry.outbox.restrict_to(&self.permit);
+            self.entry.outbox.restrict_to(&self.rights.permit);
         }
     }
 
@@ -296,22 +299,22 @@ impl ClientAuthorizer {
     /// narrowing, since the client's rule is not about dead letters.
     fn grant(&self, requested: &Filter) -> Result<(Filter, Filter), Refusal> {
         let granted = self.permitted(self.filter_for(requested), Some(requested))?;
-        let effective = self.permitted(self.permit.guard(&granted), Some(requested))?;
+        let effective = self.permitted(self.rights.permit.guard(&granted), Some(requested))?;
         Ok((granted, effective))
     }
 
     fn require(&self, right: Right) -> Result<(), Refusal> {
-        self.permitted(self.permit.require(right), None)
+        self.permitted(self.rights.permit.require(right), None)
     }
 
     fn require_or_admin(&self, right: Right) -> Result<(), Refusal> {
-        self.permit.admin().or_else(|_| self.require(right))
+        self.rights.permit.admin().or_else(|_| self.require(right))
     }
 
     /// Refuses a name that belongs to another rule or user.
     fn check_name(&self, name: &str) -> Result<(), Refusal> {
-        self.permit.use_name(name).map_err(|message| {
-            self.context.access.audit.denied_name(&self.permit.denial(Right::Operate), self.entry.id.0, name);
+        self.rights.permit.use_name(name).map_err(|message| {
+            self.context.access.audit.denied_name(&self.rights.permit.denial(Right::Operate), self.entry.id.0, name);
             RejectionKind::NotOwner.refusal(message)
         })
     }
@@ -319,9 +322,9 @@ impl ClientAuthorizer {
     /// The filter that the client is granted. It is never narrowed for a client whose protocol cannot report that.
     fn filter_for(&self, filter: &Filter) -> Result<Filter, Denial> {
         if supports_narrowing(self.version) {
-            self.permit.subscribe(filter)
+            self.rights.permit.subscribe(filter)
         } else {
-            self.permit.subscribe_exact(filter)
+            self.rights.permit.subscribe_exact(filter)
         }
     }
 
@@ -333,7 +336,7 @@ impl ClientAuthorizer {
     }
 
     fn reload(&self) -> Reply {
-        if let Err(refusal) = self.permitted(self.permit.admin(), None) {
+        if let Err(refusal) = self.permitted(self.rights.permit.admin(), None) {
             return Reply::Refused(refusal);
         }
         match self.context.access.reload() {
@@ -367,13 +370,5 @@ impl ClientAuthorizer {
         if self.entry.outbox.send(frame) {
             self.entry.outbox.wake();
         }
-    }
-}
-
-fn current_permit(rules: &mut watch::Receiver<AccessRules>, principal: &Principal, bound: Option<&Bound>) -> Permit {
-    let permit = rules.borrow_and_update().permit_for(principal);
-    match bound {
-        Some(bound) => permit.within(bound),
-        None => permit,
     }
 }

@@ -17,12 +17,12 @@ impl ClientAuthorizer {
     pub(super) fn authorize_session(&mut self, command: &mut SessionCommand) -> Result<(), Refusal> {
         if let SessionCommand::Open { name, .. } = command {
             // A client without any right could otherwise end the sessions of others.
-            let may_publish = self.permit.require(enroute_broker::Right::Publish).is_ok();
-            if !may_publish && !self.permit.owns(name) {
+            let may_publish = self.rights.permit.require(enroute_broker::Right::Publish).is_ok();
+            if !may_publish && !self.rights.permit.owns(name) {
                 self.require_or_admin(enroute_broker::Right::Subscribe)?;
             }
             self.check_name(name)?;
-            self.permit.hold_session(name).map_err(|message| RejectionKind::NotOwner.refusal(message))?;
+            self.rights.permit.hold_session(name).map_err(|message| RejectionKind::NotOwner.refusal(message))?;
             self.check_deliveries();
         }
         let Some(change) = command.change_mut() else { return Ok(()) };
@@ -37,7 +37,7 @@ impl ClientAuthorizer {
                 return Err(RejectionKind::NotOwner.refusal(message));
             }
         }
-        if let Some(limit) = self.permit.limits().subscriptions.map(|limit| limit as u64) {
+        if let Some(limit) = self.rights.permit.limits().subscriptions.map(|limit| limit as u64) {
             change.max_subscriptions = Some(change.max_subscriptions.map_or(limit, |own| own.min(limit)));
         }
         Ok(())

@@ -1,10 +1,13 @@
-//! Enforces the rule and the invitation of a leaf broker, and with that of all clients below it.
+//! Applies the [`Rights`] of a leaf broker to the frames on its link, and so to all clients below it.
+//!
+//! An event that the rights forbid is removed from its frame, and its stream moves past it. A leaf without any right
+//! would lose everything in that way, so it is [refused](LeafGate::admit) instead, and its backlog waits.
 
-use super::rules::INVITATION_RULE;
-use super::{Access, AccessRules, Permit, Principal};
+use super::{Access, Principal, Rights};
+use crate::Invitation;
 use enroute_broker::{
-    Bound, Denial, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation,
-    response_without_event, without_event, without_retained,
+    Bound, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, response_without_event,
+    without_event, without_retained,
 };
 use enroute_filter::{Event, Filter, Limits};
 use parking_lot::{Mutex, MutexGuard};
@@ -12,24 +15,26 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// The number of most recent group events that a leaf can always return.
 const MAX_RETURNABLE: usize = 16_384;
 
-/// Filters the events on a link to a leaf broker.
-pub(crate) struct LeafAuthorizer {
+/// Filters and paces the events on a link to a leaf broker.
+pub(crate) struct LeafGate {
     access: Arc<Access>,
     limits: Limits,
-    leaf: Principal,
-    /// The filters of the leaf's invitation.
+    /// The team in the leaf's invitation, if teams do not apply to leaves.
+    ignored_team: Option<String>,
+    /// The filters of the leaf's invitation, with their guards.
     bound: Option<Arc<Bound>>,
     state: Mutex<LeafState>,
 }
 
 struct LeafState {
-    rules: watch::Receiver<AccessRules>,
-    permit: Permit,
+    rights: Rights,
+    /// Whether the leaf has neither right under the current rules, so that its link is about to close.
+    is_shut_out: bool,
     /// Whether the warning about withheld events has been logged under the current rules.
     has_warned: bool,
     returnable: ReturnableEvents,
@@ -56,117 +61,152 @@ impl ReturnableEvents {
     }
 }
 
-impl LeafAuthorizer {
-    pub(crate) fn new(access: Arc<Access>, limits: Limits, peer_id: &str, bound: Option<Arc<Bound>>) -> LeafAuthorizer {
-        let leaf = Principal::Peer(peer_id.to_owned(), None);
-        let mut rules = access.subscribe();
-        let permit = rules.borrow_and_update().permit_for(&leaf);
-        let state = LeafState { rules, permit, has_warned: false, returnable: ReturnableEvents::default() };
-        LeafAuthorizer { access, limits, leaf, bound, state: Mutex::new(state) }
+impl LeafGate {
+    pub(crate) fn new(
+        access: Arc<Access>,
+        limits: Limits,
+        peer_id: String,
+        invitation: Option<&Invitation>,
+    ) -> LeafGate {
+        let mut team = invitation.and_then(|invitation| invitation.team.clone());
+        let ignored_team = team.take_if(|_| !access.leaf_teams_and_rates);
+        let filters = invitation.and_then(Invitation::filters);
+        let rights = Rights::new(access.subscribe(), Principal::Peer(peer_id, team), filters);
+        let (bound, is_shut_out) = (invitation.and_then(Invitation::bound), !rights.has_any());
+        let state = LeafState { rights, is_shut_out, has_warned: false, returnable: ReturnableEvents::default() };
+        LeafGate { access, limits, ignored_team, bound, state: Mutex::new(state) }
+    }
+
+    /// Checks whether the leaf may be linked under the current rules, and warns of those that have no effect on it.
+    ///
+    /// # Errors
+    /// The reason, with a hint.
+    pub(crate) fn admit(&self) -> Result<(), String> {
+        const OPTION: &str = "set `leaf_teams_and_rates = true`";
+        let state = self.current();
+        let Rights { principal, permit, .. } = &state.rights;
+        let peer = principal.peer_id();
+        let as_member = permit.rules.permit_for(&Principal::Peer(peer.to_owned(), self.ignored_team.clone()));
+        let missed_rule = as_member.rule().filter(|rule| Some(*rule) != permit.rule());
+        if let Some(rule) = missed_rule {
+            self.access
+                .warn_once(format!("the team in the access rule '{rule}' has no effect on leaf brokers: {OPTION}"));
+        }
+        if let Some(rule) = permit.rule().filter(|_| permit.limits().events_per_second.is_some() && !self.is_paced()) {
+            self.access.warn_once(format!(
+                "events_per_second in the access rule '{rule}' has no effect on leaf brokers: {OPTION}"
+            ));
+        }
+        let reason = match (missed_rule, permit.rule()) {
+            _ if !state.is_shut_out => return Ok(()),
+            (Some(_), _) => format!("only its team has a rule with rights: {OPTION} at its parent"),
+            (None, Some(rule)) => format!("the access rule '{rule}' and its invitation permit no event"),
+            (None, None) => "no access rule lists it: add one at its parent, and reload".to_owned(),
+        };
+        Err(format!("the leaf broker {peer} may neither publish nor subscribe, because {reason}"))
+    }
+
+    /// The filters of the leaf's invitation, if it has any.
+    pub(crate) fn bound(&self) -> Option<Arc<Bound>> {
+        self.bound.clone()
     }
 
     /// The filters that an event must all match for the leaf to read it.
     pub(crate) fn readable(&self) -> Vec<Filter> {
-        let by_rule = self.current().permit.guarded_or_readable();
-        let by_invitation = self.bound.iter().map(|bound| bound.subscribe.clone());
-        by_invitation.chain([by_rule]).filter(|filter| *filter != Filter::always()).collect()
+        Vec::from_iter(Some(self.current().rights.permit.guarded_or_readable()).filter(|it| *it != Filter::always()))
     }
 
     /// Whether there is any event that the leaf may not read or may not publish.
     pub(crate) fn is_restricted(&self) -> bool {
-        let by_rule = self.current().permit.may(Right::Publish);
-        let by_invitation = self.bound.iter().map(|bound| bound.publish.clone());
-        !self.readable().is_empty() || by_invitation.chain([by_rule]).any(|filter| filter != Filter::always())
+        !self.readable().is_empty() || self.current().rights.permit.may(Right::Publish) != Filter::always()
     }
 
-    /// Whether a frame from the leaf may pass. `link` identifies the leaf in the audit log.
-    pub(crate) fn filter_inbound(&self, frame: &mut EventFrame, link: u64) -> bool {
-        let Some((denial, event)) = self.authorize(frame, Right::Publish) else { return true };
+    /// Caps the size of a batch from the leaf at the events of one second.
+    pub(crate) fn batch(&self, limit: usize) -> usize {
+        if self.is_paced() { self.current().rights.rate_limiter.batch(limit) } else { limit }
+    }
+
+    /// Removes the events that the leaf may not publish from a batch. If the leaf is over its rate, it returns the time
+    /// until which reading must pause. `link` identifies the leaf in the audit log.
+    pub(crate) fn filter_inbound(&self, batch: &mut Vec<EventFrame>, link: u64) -> Option<Instant> {
+        if self.is_unrestricted() {
+            return None;
+        }
+        // The lock is taken for each frame, because the event loop needs it for the other direction.
+        batch.retain_mut(|frame| self.passes_inbound(frame, link));
+        self.current().rights.rate_limiter.next_allowed(Instant::now()).filter(|_| self.is_paced())
+    }
+
+    fn passes_inbound(&self, frame: &mut EventFrame, link: u64) -> bool {
+        let Some(event) = self.event_in(frame) else { return !self.current().is_shut_out };
+        let mut state = self.current();
+        state.rights.rate_limiter.published += 1;
+        let Err(denial) = state.rights.permit.publish(&event) else { return true };
+        if self.fingerprint(frame, &state).is_some_and(|fingerprint| state.returnable.remove(fingerprint)) {
+            return true;
+        }
+        if state.is_shut_out {
+            return false;
+        }
         // A leaf also offers the retained messages that it has only read, so this is no violation.
-        if let Some(rest) = without_retained(&frame.event) {
-            frame.event = rest;
-            return true;
-        }
-        if self.fingerprint(frame).is_some_and(|fingerprint| self.current().returnable.remove(fingerprint)) {
-            return true;
-        }
-        self.access.audit.denied(&denial, link, Some(&event), None);
-        let Some(rest) = response_without_event(&frame.event) else { return false };
-        frame.event = rest;
-        true
+        let rest = without_retained(&frame.event).or_else(|| {
+            self.access.audit.denied(&denial, link, Some(&event), None);
+            response_without_event(&frame.event)
+        });
+        rest.map(|rest| frame.event = rest).is_some()
     }
 
     /// Returns the frame to send to the leaf: unchanged, stripped of an event that the leaf may not receive, or `None`
     /// if nothing remains. Frames about requests always pass, because a reply belongs to its requester.
     pub(crate) fn filter_outbound<'a>(&self, frame: &'a EventFrame) -> Option<Cow<'a, EventFrame>> {
-        if is_about_request(frame.id) {
+        if self.is_unrestricted() || is_about_request(frame.id) {
             return Some(Cow::Borrowed(frame));
         }
+        let mut state = self.current();
         // The core has checked group events against `readable`. Dropping one here would take it from all members.
-        if let Some(fingerprint) = self.fingerprint(frame) {
-            self.current().returnable.insert(fingerprint);
+        if let Some(fingerprint) = self.fingerprint(frame, &state) {
+            state.returnable.insert(fingerprint);
             return Some(Cow::Borrowed(frame));
         }
-        let Some((denial, _)) = self.authorize(frame, Right::Subscribe) else {
+        if state.is_shut_out {
+            return None;
+        }
+        let Some(denial) = self.event_in(frame).and_then(|event| state.rights.permit.get(&event).err()) else {
             return Some(Cow::Borrowed(frame));
         };
-        let mut state = self.state.lock();
         if !std::mem::replace(&mut state.has_warned, true) {
-            tracing::warn!(
-                leaf = self.leaf.peer_id(),
-                "withholding events that a leaf broker has subscribed to: {denial}"
-            );
+            let leaf = state.rights.principal.peer_id();
+            tracing::warn!(leaf, "withholding events that a leaf broker has subscribed to: {denial}");
         }
         let event = without_event(&frame.event)?;
         Some(Cow::Owned(EventFrame { event, ..frame.clone() }))
     }
 
-    /// Identifies the group event in a frame, if there is one and the leaf may be restricted.
-    fn fingerprint(&self, frame: &EventFrame) -> Option<u64> {
-        if self.access.is_open() && self.bound.is_none() {
-            return None;
-        }
+    fn is_unrestricted(&self) -> bool {
+        self.access.is_open() && self.bound.is_none()
+    }
+
+    fn is_paced(&self) -> bool {
+        self.access.leaf_teams_and_rates
+    }
+
+    /// The event in a frame, if rights apply to it. Most messages between brokers contain none.
+    fn event_in(&self, frame: &EventFrame) -> Option<Event> {
+        event_of(&frame.event, &self.limits).filter(|event| !is_revocation(event))
+    }
+
+    /// Identifies the group event in a frame, if there is one.
+    fn fingerprint(&self, frame: &EventFrame, state: &LeafState) -> Option<u64> {
         let (id, group, event) = group_event_of(&frame.event, &self.limits)?;
-        Some(self.current().returnable.hasher.hash_one((id, group, event.as_bytes())))
-    }
-
-    /// Returns the denial and the event if the rule or the invitation forbids the frame's event.
-    fn authorize(&self, frame: &EventFrame, right: Right) -> Option<(Denial, Event)> {
-        if self.access.is_open() && self.bound.is_none() {
-            return None;
-        }
-        // Other messages between brokers contain no event.
-        let event = event_of(&frame.event, &self.limits).filter(|event| !is_revocation(event))?;
-        let by_rule = self.check_rule(&event, right);
-        by_rule.and_then(|()| self.check_invitation(&event, right)).err().map(|denial| (denial, event))
-    }
-
-    fn check_invitation(&self, event: &Event, right: Right) -> Result<(), Denial> {
-        let Some(bound) = &self.bound else { return Ok(()) };
-        let (may, is_permitted) = match right == Right::Publish {
-            true => (&bound.publish, bound.may_publish(event)),
-            false => (&bound.subscribe, bound.may_get(event)),
-        };
-        if is_permitted {
-            return Ok(());
-        }
-        Err(Denial::new(self.leaf.peer_id().into(), Some(INVITATION_RULE.into()), right)
-            .with_permitted(may.clone(), None))
-    }
-
-    fn check_rule(&self, event: &Event, right: Right) -> Result<(), Denial> {
-        let state = self.current();
-        if right == Right::Publish { state.permit.publish(event) } else { state.permit.get(event) }
+        Some(state.returnable.hasher.hash_one((id, group, event.as_bytes())))
     }
 
     /// The leaf's state under the current rules.
     fn current(&self) -> MutexGuard<'_, LeafState> {
-        let mut guard = self.state.lock();
-        let state = &mut *guard;
-        if state.rules.has_changed().unwrap_or(false) {
-            state.permit = state.rules.borrow_and_update().permit_for(&self.leaf);
-            state.has_warned = false;
+        let mut state = self.state.lock();
+        if state.rights.refresh() {
+            (state.is_shut_out, state.has_warned) = (!state.rights.has_any(), false);
         }
-        guard
+        state
     }
 }

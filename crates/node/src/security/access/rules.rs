@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name of the rule that is derived from a broker's invitation.
-pub(super) const INVITATION_RULE: &str = "invitation";
+const INVITATION_RULE: &str = "invitation";
 /// Matches every client.
 const WILDCARD: &str = "*";
 /// Matches every client of the gateway, with or without a user name.

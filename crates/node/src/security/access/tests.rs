@@ -22,6 +22,10 @@ fn filter(text: &str) -> Filter {
     Filter::parse(text).unwrap()
 }
 
+fn load(source: RuleSource) -> Access {
+    Access::load(source, &NodeConfig::default(), &Settings::default()).unwrap()
+}
+
 fn permit(who: &str) -> Permit {
     AccessRules::from_toml(RULES).unwrap().permit(&[who.to_owned()])
 }
@@ -139,7 +143,7 @@ fn a_reload_is_atomic() {
     let text = Arc::new(Mutex::new(RULES.to_owned()));
     let source = Arc::clone(&text);
     let read = move || AccessRules::from_toml(&source.lock()).map_err(|error| error.to_string());
-    let access = Access::load(RuleSource(Some(Arc::new(read))), None).unwrap();
+    let access = load(RuleSource(Some(Arc::new(read))));
     let mut rules = access.subscribe();
     for (wrong, words) in [("[[access.rule]]", "name"), ("", "allow all clients everything")] {
         *text.lock() = wrong.to_owned();
@@ -148,7 +152,7 @@ fn a_reload_is_atomic() {
     assert!(!rules.has_changed().unwrap() && rules.borrow_and_update().count() == 2);
     *text.lock() = "[[access.rule]]\nname = 'a'\nwho = ['*']".into();
     assert_eq!((access.reload(), rules.has_changed().unwrap(), rules.borrow().count()), (Ok(1), true, 1));
-    assert!(Access::load(RuleSource::default(), None).unwrap().reload().unwrap_err().contains("configuration file"));
+    assert!(load(RuleSource::default()).reload().unwrap_err().contains("configuration file"));
 }
 
 #[test]

@@ -74,6 +74,7 @@ impl Health {
         "producer_limit",
         "publications_waiting",
         "reload_failed",
+        "renewals_unusable",
         "replica_catching_up",
         "replica_damaged",
         "replica_disk_full",

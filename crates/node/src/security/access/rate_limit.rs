@@ -1,4 +1,4 @@
-//! The limit on the number of events that a client may publish per second.
+//! The limit on the number of events that a client or leaf broker may publish per second.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ const BURST_WINDOW: Duration = Duration::from_secs(1);
 pub(crate) struct RateLimiter {
     pub(super) per_second: Option<u32>,
     /// The events published since the last delay was computed.
-    pub(super) published: u32,
+    pub(crate) published: u32,
     /// The time at which all events so far would have been published at the permitted rate.
     due: Instant,
 }
@@ -34,7 +34,7 @@ impl RateLimiter {
     }
 
     /// The time until which reading must pause, if it must.
-    fn next_allowed(&mut self, now: Instant) -> Option<Instant> {
+    pub(super) fn next_allowed(&mut self, now: Instant) -> Option<Instant> {
         let events = std::mem::take(&mut self.published);
         let per_second = self.per_second.filter(|_| events > 0)?;
         self.due = self.due.max(now) + Duration::from_secs(events.into()) / per_second;

@@ -1,0 +1,27 @@
+//! Passes the rights of this broker and of its leaves to the core.
+
+use super::EventLoop;
+use crate::endpoints::link::Link;
+use enroute_broker::InputExt;
+
+impl EventLoop {
+    /// Tells the core the current rights of a neighbour that is a leaf broker, or drops its link if it has none.
+    pub(super) fn apply_rights(&mut self, link: &Link) {
+        let Some(gate) = &link.gate else { return };
+        if let Err(reason) = gate.admit() {
+            return self.drop_link_by_id(link.id, &reason);
+        }
+        self.handle_ext(InputExt::LeafTrust { link: link.id, is_restricted: gate.is_restricted() });
+        self.handle_ext(InputExt::LeafRights { link: link.id, readable: gate.readable() });
+        if let Some(bound) = gate.bound() {
+            self.handle_ext(InputExt::LeafBound { link: link.id, bound });
+        }
+    }
+
+    /// Tells the core which events may leave this site, if it keeps the others local.
+    pub(super) fn confine_uploads(&mut self) {
+        if self.context.local.settings.keep_forbidden_local {
+            self.handle_ext(InputExt::KeepForbiddenLocal(self.context.local.invitation.bound()));
+        }
+    }
+}

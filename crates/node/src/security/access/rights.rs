@@ -1,0 +1,62 @@
+//! The rights of one connected client or leaf broker: its rule, its invitation and its rate.
+
+use super::rate_limit::RateLimiter;
+use super::{AccessRules, Permit, Principal};
+use enroute_broker::{Bound, Right};
+use enroute_filter::Filter;
+use tokio::sync::watch;
+
+/// Keeps a [`Permit`] and a rate up to date with the access rules.
+pub(crate) struct Rights {
+    pub(crate) principal: Principal,
+    /// The filters of the invitation that the principal has presented.
+    bound: Option<Bound>,
+    rules: watch::Receiver<AccessRules>,
+    /// The permissions as of the last [refresh](Rights::refresh).
+    pub(crate) permit: Permit,
+    pub(crate) rate_limiter: RateLimiter,
+}
+
+impl Rights {
+    pub(crate) fn new(mut rules: watch::Receiver<AccessRules>, principal: Principal, bound: Option<Bound>) -> Rights {
+        let permit = current_permit(&mut rules, &principal, bound.as_ref());
+        let rate_limiter = RateLimiter::new(permit.limits().events_per_second);
+        Rights { principal, bound, rules, permit, rate_limiter }
+    }
+
+    /// Applies the current rules. Returns whether they have changed since the last call.
+    pub(crate) fn refresh(&mut self) -> bool {
+        let has_changed = self.rules.has_changed().unwrap_or(false);
+        if has_changed {
+            self.permit = current_permit(&mut self.rules, &self.principal, self.bound.as_ref());
+            self.rate_limiter.per_second = self.permit.limits().events_per_second;
+        }
+        has_changed
+    }
+
+    /// Waits until a refresh is due. This method is cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        if self.rules.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        self.rules.mark_changed();
+    }
+
+    /// Whether the principal's own invitation has filters.
+    pub(crate) fn is_bounded(&self) -> bool {
+        self.bound.is_some()
+    }
+
+    /// Whether the principal may publish or receive any event at all.
+    pub(super) fn has_any(&self) -> bool {
+        [Right::Publish, Right::Subscribe].into_iter().any(|right| self.permit.may(right) != Filter::never())
+    }
+}
+
+fn current_permit(rules: &mut watch::Receiver<AccessRules>, principal: &Principal, bound: Option<&Bound>) -> Permit {
+    let permit = rules.borrow_and_update().permit_for(principal);
+    match bound {
+        Some(bound) => permit.within(bound),
+        None => permit,
+    }
+}
