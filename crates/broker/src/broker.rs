@@ -299,10 +299,19 @@ impl Broker {
         self.net.router.limit_incarnations(latest, now)
     }
 
-    /// Sets the wall clock at `now`, as the time since 1970. It orders and expires retained messages, and nothing else
-    /// depends on it. Call this before the first input, and again when the clock may have been set.
+    /// Sets the wall clock at `now`, as the time since 1970. It orders and expires retained messages. A forward step
+    /// may also show that `now` has missed a pause of the machine, so older subscriptions then accept events that seem
+    /// to precede them by that much. Call this before the first input, and again when the clock may have been set.
     pub fn set_wall_clock(&mut self, unix_time: Duration, now: Time) {
-        self.net.cx.wall_clock_offset = (unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0);
+        self.net.cx.wall_clock.set(unix_time, now);
+    }
+
+    /// Reports that the broker could not run for some time up to `now`, as in a suspend. Its links may have died at the
+    /// start of that time. Only this project's drivers use it, and it may change.
+    #[doc(hidden)]
+    pub fn note_suspend(&mut self, length: Duration, now: Time) {
+        self.net.cx.now = self.net.cx.now.max(now);
+        self.net.cx.note_suspend(length);
     }
 
     /// Gives a new core broker all its links, already synchronised, and ends its start phase. Returns its link state.

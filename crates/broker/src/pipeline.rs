@@ -65,6 +65,7 @@ impl Broker {
             let receipt = Receipt { id: to, destinations, complete: true };
             return net.cx.reply(client, request, Reply::Published(receipt));
         }
+        let event = net.cx.wall_clock.correct(event, net.cx.now);
         if let Err(refusal) = local.clients.admit_event(client, &event, net) {
             return net.cx.refuse(client, request, refusal);
         }

@@ -16,6 +16,7 @@ use crate::membership::file::Membership;
 use crate::neighbours::{self, peers};
 use crate::node::StopReason;
 use crate::open_files::{MAX_COUNTED_FILES, raise_open_file_limit};
+use crate::run_clock::RunClock;
 use crate::security::access::{Access, RuleSource};
 use crate::security::admission::Admission;
 use crate::security::macs::{MacKeys, public_key};
@@ -40,7 +41,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -314,12 +314,12 @@ impl NodeBuilder {
             listeners = listen(&mut swarm, local, is_proxied).await?;
         }
 
-        let started = replicated.as_ref().map_or_else(Instant::now, |storage| storage.started);
+        let clock = replicated.as_ref().map_or_else(RunClock::start, |storage| RunClock::of_leader(storage.started));
         let mac_secret = rand::random();
         let broker = Broker::new(identity_of(local, incarnation, &mac_secret), core, Time(0));
         let (mut log, mut file_writer) = (None, None);
         if FULL_FEATURED && let Some(data_dir) = data_dir {
-            log = storage.map(|storage| storage.start(&handles.for_storage(), started));
+            log = storage.map(|storage| storage.start(&handles.for_storage(), clock));
             file_writer = Some(FileWriter::start(tasks, data_dir, stored_incarnation(incarnation)));
         } else if FULL_FEATURED && let Some(replicated) = replicated {
             let (requests, recovered, files) = replicated.start(&handles.for_storage(), &local.settings);
@@ -329,7 +329,7 @@ impl NodeBuilder {
             membership.store(dir, replicated_files.as_ref(), file_writer);
         }
         let keys = (Signer::new(keypair), MacKeys::new(local.clone(), mac_secret));
-        let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, started, run, file_writer.clone(), log);
+        let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, clock, run, file_writer.clone(), log);
         tasks.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
         tasks.spawn_until_stopped(event_loop::forward_rule_changes(handles.access.subscribe(), handles.core.clone()));
         tasks.spawn_until_stopped(handles.status.clone().sample_periodically());

@@ -1,4 +1,4 @@
-//! The wall clock, with guards against a wrong one. The node measures time on the monotonic clock. It needs the wall
+//! The wall clock, with guards against a wrong one. The node measures time on its [own](crate::run_clock). It needs the wall
 //! clock only for incarnations and invitations, which are compared between machines, for downtime, and for retained
 //! messages.
 

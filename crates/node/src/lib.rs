@@ -75,6 +75,7 @@ mod platform;
 mod problems;
 mod queues;
 mod revocation_client;
+mod run_clock;
 mod security;
 mod status;
 mod storage;

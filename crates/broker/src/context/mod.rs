@@ -5,6 +5,7 @@ mod duplicates;
 mod receivers;
 mod round_trips;
 mod timers;
+mod wall_clock;
 
 use crate::capabilities::{Capabilities, Capability, LAST_CONTROL_SEQUENCE, Statements};
 use crate::envelope::{Origin, Stream, random_base};
@@ -15,6 +16,7 @@ use crate::{
 };
 use duplicates::DuplicateWindow;
 use enroute_matcher::SubscriptionId;
+use std::ops::Range;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -22,6 +24,10 @@ pub(crate) use delays::{Delay, Delays, Outage, Waiter};
 pub(crate) use receivers::{Crossing, Queues, Received, Receiver, Subsystem};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
+pub(crate) use wall_clock::{MAX_CLOCK_SKEW, WallClock, dated};
+
+/// A driver notices a dead link within this time and three keep-alive intervals.
+const LINK_DETECTION_TIME: Duration = Duration::from_secs(30);
 
 /// See the [module documentation](self).
 #[derive(Debug)]
@@ -36,8 +42,9 @@ pub(crate) struct Context {
     pub(crate) first_incarnation: u64,
     /// The running time of all earlier incarnations that the log knows.
     pub(crate) earlier_uptime: Duration,
-    /// The wall clock in microseconds since 1970, minus `now`. Only retained messages use it.
-    pub(crate) wall_clock_offset: i64,
+    pub(crate) wall_clock: WallClock,
+    /// The last period in which the broker could not run, apart from moments too short to notice a dead link.
+    pub(crate) last_suspend: Option<Range<Time>>,
     /// The driver's limit on memory, while it has none for new stored state.
     pub(crate) reached_memory_limit: Option<u64>,
     pub(crate) timers: Timers,
@@ -78,7 +85,8 @@ impl Context {
             now,
             started_at: now,
             earlier_uptime: Duration::ZERO,
-            wall_clock_offset: 0,
+            wall_clock: WallClock::default(),
+            last_suspend: None,
             reached_memory_limit: None,
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
@@ -253,6 +261,14 @@ impl Context {
         EventId { origin: self.identity.id, incarnation: self.identity.incarnation, sequence }
     }
 
+    /// Records a suspend that has just ended.
+    pub(crate) fn note_suspend(&mut self, length: Duration) {
+        let start = Time(self.now.0.saturating_sub(length.as_micros() as u64)).max(self.started_at);
+        let detection_time = LINK_DETECTION_TIME + 3 * self.config_ext.keep_alive;
+        let continued = self.last_suspend.take().filter(|last| start <= last.end + detection_time);
+        self.last_suspend = Some(continued.map_or(start, |last| last.start.min(start))..self.now);
+    }
+
     /// The total running time of all incarnations that the log knows.
     pub(crate) fn uptime(&self) -> Time {
         Time(0) + self.earlier_uptime + self.now.since(self.started_at)
@@ -260,7 +276,7 @@ impl Context {
 
     /// The wall clock, in microseconds since 1970.
     pub(crate) fn unix_micros(&self) -> u64 {
-        self.now.0.saturating_add_signed(self.wall_clock_offset)
+        self.wall_clock.read(self.now)
     }
 
     pub(crate) fn own_stream(&self, stream: Stream) -> Origin {
@@ -282,10 +298,9 @@ impl Context {
         Position { incarnation: self.identity.incarnation, number }
     }
 
-    /// The latest time at which an event of this age can have been published. Transit only adds to the age, and clock
-    /// rates differ by far less than 1 %.
+    /// The latest time at which an event of this age can have been published. Transit only adds to the age.
     pub(crate) fn latest_publish_time(&self, age: Duration) -> Time {
-        Time(self.now.0.saturating_sub((age - age / 100).as_micros() as u64))
+        Time(self.now.0.saturating_sub(self.wall_clock.least_elapsed(age, self.now).as_micros() as u64))
     }
 
     /// Schedules the next cleanup step. The delay of one microsecond ends the current input, which runs all due timers.

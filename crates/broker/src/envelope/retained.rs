@@ -40,13 +40,17 @@ pub(crate) struct Forgotten {
     pub(crate) at: Position,
 }
 
-/// The part of a summary that lets maps forget deletions.
+/// The part of a summary that 0.1.4 has added. Most of it lets maps forget deletions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HorizonSummary {
     /// Whether a crash would take back none of the entries.
     pub(crate) is_stored: bool,
     /// Whether the sender knows a broker of an earlier release, which needs all tombstones.
     pub(crate) knows_earlier_release: bool,
+    /// Whether the sender is a leaf that holds back the messages which no client wants.
+    pub(crate) withholds: bool,
+    /// The sender's wall clock, in microseconds since 1970. Stated only to a leaf.
+    pub(crate) time: u64,
     /// The sender's cursor in the receiver's changes. Not stated to a parent.
     pub(crate) passed: Position,
     /// Not stated to a parent.
@@ -194,19 +198,23 @@ impl HorizonSummary {
     const IS_PRESENT: u64 = 1;
     const IS_STORED: u64 = 2;
     const KNOWS_EARLIER_RELEASE: u64 = 4;
+    const WITHHOLDS: u64 = 8;
 
-    fn numbers(self) -> [u64; 7] {
+    fn numbers(self) -> [u64; 8] {
         let flags = Self::IS_PRESENT
             | (u64::from(self.is_stored) * Self::IS_STORED)
-            | (u64::from(self.knows_earlier_release) * Self::KNOWS_EARLIER_RELEASE);
+            | (u64::from(self.knows_earlier_release) * Self::KNOWS_EARLIER_RELEASE)
+            | (u64::from(self.withholds) * Self::WITHHOLDS);
         let [version, incarnation, number] = self.forgotten.numbers();
-        [flags, self.began, self.passed.incarnation, self.passed.number, version, incarnation, number]
+        [flags, self.time, self.began, self.passed.incarnation, self.passed.number, version, incarnation, number]
     }
 
-    fn of([flags, began, incarnation, number, forgotten @ ..]: [u64; 7]) -> Option<HorizonSummary> {
+    fn of([flags, time, began, incarnation, number, forgotten @ ..]: [u64; 8]) -> Option<HorizonSummary> {
         (flags & Self::IS_PRESENT != 0).then_some(HorizonSummary {
             is_stored: flags & Self::IS_STORED != 0,
             knows_earlier_release: flags & Self::KNOWS_EARLIER_RELEASE != 0,
+            withholds: flags & Self::WITHHOLDS != 0,
+            time,
             passed: Position { incarnation, number },
             forgotten: Forgotten::of(forgotten),
             began,
@@ -339,7 +347,7 @@ mod tests {
     fn messages_round_trip_and_truncated_ones_do_not_panic() {
         let head = ChangeCursor::of([1, 2, 3]);
         let summary = MapSummary { head: ChangeCursor::of([4, 5, 6]), digest: 7, is_on_demand: false, horizon: None };
-        let horizon = HorizonSummary::of([7, 11, 12, 13, 14, 15, 16]);
+        let horizon = HorizonSummary::of([15, 10, 11, 12, 13, 14, 15, 16]);
         for message in [
             RetainedMessage::Announce(summary),
             RetainedMessage::Announce(MapSummary { is_on_demand: true, ..summary }),

@@ -118,9 +118,17 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
+    /// The lowest stamp of a claim.
+    const FIRST_CLAIM: u64 = 1 << 32;
+
+    /// The stamp of a claim at a time since 1970. A clock that has not been set must not make it look like a length.
+    pub(crate) fn stamp_at(clock_ms: u64) -> u64 {
+        if clock_ms < Standing::FIRST_CLAIM { Standing::FIRST_CLAIM + clock_ms } else { clock_ms.min(u64::MAX / 2) }
+    }
+
     /// Whether the session was imported and has not been claimed since. Its stamp is then a length, and not a time.
     pub(crate) fn is_unclaimed(&self) -> bool {
-        self.stamp < 1 << 32
+        self.stamp < Standing::FIRST_CLAIM
     }
 }
 

@@ -57,6 +57,11 @@ impl Trail {
         self.0.iter().copied()
     }
 
+    /// Whether it may have lost its oldest runs.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.len() >= MAX_TRAIL_RUNS
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -451,7 +451,7 @@ impl Retained {
             RetainedMessage::Entry { occasion: Occasion::Unasked | Occasion::UnaskedWithEvent, event, .. } => {
                 Some(event.clone())
             }
-            RetainedMessage::Entry { event, .. } if self.peers[&from].is_on_demand_leaf() => Some(event.clone()),
+            RetainedMessage::Entry { event, .. } if self.peers[&from].may_withhold() => Some(event.clone()),
             _ => None,
         };
         let has_event = matches!(message, RetainedMessage::Entry { occasion: Occasion::UnaskedWithEvent, .. });

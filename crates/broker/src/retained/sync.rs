@@ -148,6 +148,11 @@ impl Peer {
         self.is_on_demand && self.path != Path::Parent
     }
 
+    /// Whether it is a leaf that may hold back messages. An earlier release does not say so.
+    pub(super) fn may_withhold(&self) -> bool {
+        self.is_on_demand_leaf() && self.horizon.is_none_or(|it| it.withholds)
+    }
+
     /// Sends an entry, if the peer may read it.
     pub(super) fn send_unasked(&self, occasion: Occasion, version: u64, event: &Event, net: &mut Network) {
         if self.may_read(event) {
@@ -196,6 +201,11 @@ impl Peer {
         let knows_earlier_release = map.horizon.dependents.values().any(is_earlier);
         let mut horizon = HorizonSummary { knows_earlier_release, ..HorizonSummary::default() };
         self.told = map.horizon.forgotten;
+        match self.path {
+            Path::Parent => horizon.withholds = cx.withholds_retained(),
+            Path::Leaf(_) => horizon.time = cx.unix_micros(),
+            Path::Core => {}
+        }
         if self.path != Path::Parent {
             horizon.is_stored = !is_volatile(streams, cx)
                 && streams.durables.retained.last_entry(journal).is_some_and(|at| at <= journal.last_stored());
@@ -282,6 +292,9 @@ impl Peer {
     fn note_summary(&mut self, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         let cx = &mut net.cx;
         (self.has_map, self.horizon) = (Some(true), summary.horizon.filter(|_| knows_checks(cx)));
+        if let Some(horizon) = self.horizon.filter(|_| self.path == Path::Parent) {
+            streams.durables.retained.on_parent_time(horizon.time, &mut streams.journal, cx);
+        }
         self.note_dependence(streams, cx);
         // A restricted broker may not decide what the leaves of other brokers remove.
         if let Some(horizon) =

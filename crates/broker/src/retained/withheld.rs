@@ -128,7 +128,7 @@ pub(super) fn late_event(received: &Received, peers: &BTreeMap<BrokerId, Peer>, 
     let Received::Event { id, event, age, .. } = received else { return None };
     let leaves = &net.interest.leaves;
     let peer = peers.get(&leaves.control_capable_leaf(leaves.link_to_source(id.origin)?)?)?;
-    (peer.is_on_demand && !age.is_zero()).then(|| event.clone())
+    (peer.may_withhold() && !age.is_zero()).then(|| event.clone())
 }
 
 /// Applies rule 3.

@@ -83,7 +83,7 @@ fn is_housekeeping(mode: OpenMode) -> bool {
     matches!(mode, OpenMode::Maintain | OpenMode::Import)
 }
 
-fn edit_of(change: SessionChange) -> Edit {
+fn edit_of(change: SessionChange, cx: &Context) -> Edit {
     let SessionChange { put, remove, ack, publish, is_persistent, alarm, max_queued, sent, adopt, .. } = change;
     let value = |SessionEntry { value, filter, is_queued, .. }| SessionValue {
         bytes: value,
@@ -94,7 +94,7 @@ fn edit_of(change: SessionChange) -> Edit {
     let max_subscriptions = change.max_subscriptions;
     Edit {
         change: Change { put, remove, ack, is_persistent, alarm, max_queued },
-        publish,
+        publish: publish.map(|event| cx.wall_clock.correct(event, cx.now)),
         sent,
         adopt,
         max_subscriptions,
@@ -126,7 +126,7 @@ impl Sessions {
             SessionCommand::Delete(change) => (Then::Delete, change),
             _ => return Err(RejectionKind::Unsupported.refusal("this broker does not support the command")),
         };
-        let edit = edit_of(change);
+        let edit = edit_of(change, &net.cx);
         let is_plain_release = then == Then::Release && edit == Edit::default();
         match self.holders.by_handle.get_mut(&handle) {
             Some(holder) if is_plain_release && holder.requests.values().any(|is_last| *is_last) => {
@@ -159,7 +159,7 @@ impl Sessions {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         let OpenSession { mode, fresh_if_unreachable, change, .. } = options;
-        let edit = edit_of(change);
+        let edit = edit_of(change, &net.cx);
         if self.holders.by_handle.contains_key(&handle) || edit.publish.is_some() || !edit.adopt.is_empty() {
             let message = "opening a session needs an unused handle, and can neither publish nor adopt";
             return Err(RejectionKind::InvalidArgument.refusal(message));
@@ -174,7 +174,7 @@ impl Sessions {
             fresh_if_unreachable,
             edit,
             // The limit leaves room above any stamp that a wrong clock gives.
-            stamp: clock_ms.min(u64::MAX / 2),
+            stamp: Standing::stamp_at(clock_ms),
             deadline,
             retry_delay: FIRST_RETRY_DELAY,
             lock: None,

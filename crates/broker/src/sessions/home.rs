@@ -386,7 +386,7 @@ impl Sessions {
         lower: &mut Layers,
     ) -> Result<(), Refusal> {
         let (name, holder) = self.home.attachment(circuit).ok_or(Refusal::TakenOver { name: Arc::default() })?;
-        let journal = &mut lower.streams.journal;
+        let (journal, is_maintenance) = (&mut lower.streams.journal, holder.access == Access::Maintain);
         lower.streams.durables.check_edit(&name, &edit, journal, &mut lower.net.cx)?;
         if !is_housekeeping(holder.access) {
             lower.streams.durables.check_edit_memory(&name, &edit, then, journal, &lower.net.cx)?;
@@ -413,6 +413,13 @@ impl Sessions {
             }
             Then::Release => self.detach(&name, circuit, edit.sent, lower),
             Then::Delete => {
+                if is_maintenance {
+                    lower.streams.durables.sessions.note_session_expiry(
+                        &name,
+                        &lower.streams.journal,
+                        &mut lower.net.cx,
+                    );
+                }
                 self.detach(&name, circuit, None, lower);
                 Step::Delete
             }

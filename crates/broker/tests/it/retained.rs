@@ -1,5 +1,6 @@
 //! The map of retained messages: storage, limits, rights and replication. netsim tests it under random faults.
 
+mod clocks;
 mod demand;
 mod forgotten;
 mod memory;

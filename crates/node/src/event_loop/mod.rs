@@ -20,6 +20,7 @@ use crate::problems::Problems;
 use crate::queues::backlog::Backlog;
 use crate::queues::long_filters::LongFilters;
 use crate::queues::outbox::Budget;
+use crate::run_clock::RunClock;
 use crate::security::macs::MacKeys;
 use crate::security::refusals::Refusals;
 use crate::security::signatures::Signer;
@@ -60,6 +61,8 @@ const SURPLUS_LINK_REASON: &str = "the broker has enough links, and there are ot
 const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The core's margins cover a shorter suspend.
+const MIN_SUSPEND: Duration = Duration::from_secs(2);
 
 /// The handles that the event loop needs.
 pub(crate) struct LoopContext {
@@ -80,7 +83,9 @@ pub(crate) struct EventLoop {
     broker: Broker,
     file_writer: Option<FileWriter>,
     log: Option<UnboundedSender<LogRequest>>,
-    started: Instant,
+    clock: RunClock,
+    /// The total length of the suspends that the core knows of.
+    suspended: Duration,
     links: BTreeMap<LinkId, Arc<Link>>,
     past_neighbours: PastNeighbours,
     /// Links that are closed for the core and are still draining.
@@ -134,7 +139,7 @@ impl EventLoop {
         context: LoopContext,
         (signer, mac_keys): (Signer, MacKeys),
         mut broker: Broker,
-        started: Instant,
+        clock: RunClock,
         run: RunConfig,
         file_writer: Option<FileWriter>,
         log: Option<(UnboundedSender<LogRequest>, Recovered)>,
@@ -156,7 +161,7 @@ impl EventLoop {
         config.retained.is_kept_from_start = context.local.settings.expects_mqtt;
         config.retained.is_wanted_only = context.local.settings.retained == crate::RetainedMessages::Wanted;
         config.run = Some(run);
-        config.boot_clock = crate::platform::boot_clock(started);
+        config.boot_clock = crate::platform::boot_clock(clock.elapsed());
         config.name = context.local.settings.display_name();
         config.passing_bytes = context.memory.shares.map(|shares| shares.passing);
         config.tombstone_bytes = context.memory.shares.map(|shares| shares.tombstones());
@@ -170,7 +175,8 @@ impl EventLoop {
             broker,
             file_writer,
             log,
-            started,
+            clock,
+            suspended: Duration::ZERO,
             links: BTreeMap::new(),
             past_neighbours: PastNeighbours::default(),
             closing: BTreeMap::new(),
@@ -191,7 +197,7 @@ impl EventLoop {
             last_event: None,
             interrupted: VecDeque::new(),
             disk_deadline: None,
-            next_review: started,
+            next_review: Instant::now(),
             stored: Position::default(),
         };
         event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
@@ -441,17 +447,28 @@ impl EventLoop {
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        let core = self.broker.wake_at().map(|time| self.started + Duration::from_micros(time.0));
+        let core = self.broker.wake_at().map(|time| self.clock.instant_at(Duration::from_micros(time.0)));
         let held = self.held.front().map(|(until, _)| *until);
         core.into_iter().chain(held).min()
     }
 
     fn now(&self) -> Time {
-        Time(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX))
+        Time(u64::try_from(self.clock.elapsed().as_micros()).unwrap_or(u64::MAX))
+    }
+
+    /// Tells the core of a suspend. An overdue timer shows one that the clock cannot, such as that of a stopped process.
+    fn report_suspend(&mut self, now: Time) {
+        let unreported = self.clock.suspended() - self.suspended;
+        let length = unreported.max(self.broker.wake_at().map_or(Duration::ZERO, |due| now.since(due)));
+        if length >= MIN_SUSPEND {
+            self.suspended += unreported;
+            self.broker.note_suspend(length, now);
+        }
     }
 
     fn handle(&mut self, input: Input) {
         let now = self.now();
+        self.report_suspend(now);
         self.broker.process(input, now, &mut self.outputs);
         self.dispatch_outputs(now);
         self.flush_notifications();

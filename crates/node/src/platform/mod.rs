@@ -11,20 +11,32 @@ pub(crate) use unix::*;
 #[cfg(windows)]
 pub(crate) use windows::*;
 
-/// The id of this boot of the machine, and the time from that boot until `started`.
+/// The time since the machine's boot, including suspends. `None` where [`std::time::Instant`] includes them too, as on
+/// Windows, or where they cannot be measured.
+///
+/// Like `Instant`, this asks the C library, so that a tool which shifts a process's clocks shifts both.
+pub(crate) fn time_since_boot() -> Option<Duration> {
+    #[cfg(target_os = "linux")]
+    return nix::time::ClockId::CLOCK_BOOTTIME.now().ok().map(Duration::from);
+    #[cfg(target_os = "macos")]
+    return nix::time::ClockId::CLOCK_MONOTONIC.now().ok().map(Duration::from);
+    #[cfg(not(any(target_os = "linux", target_os = "macos")))]
+    None
+}
+
+/// The id of this boot of the machine, and the time from that boot until a moment that was `elapsed` ago.
 #[cfg(target_os = "linux")]
-pub(crate) fn boot_clock(started: tokio::time::Instant) -> Option<(u64, Duration)> {
-    use rustix::time::{ClockId, clock_gettime};
+pub(crate) fn boot_clock(elapsed: Duration) -> Option<(u64, Duration)> {
     let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let id = u128::from_str_radix(&id.trim().replace('-', ""), 16).ok()?;
     // A time namespace shifts the clock, which makes it another one.
     let offsets = std::fs::read("/proc/self/timens_offsets").unwrap_or_default();
     let id = offsets.iter().fold(id as u64, |id, byte| id.wrapping_mul(31).wrapping_add((*byte).into()));
-    Some((id, Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?.checked_sub(started.elapsed())?))
+    Some((id, time_since_boot()?.checked_sub(elapsed)?))
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn boot_clock(_: tokio::time::Instant) -> Option<(u64, Duration)> {
+pub(crate) fn boot_clock(_: Duration) -> Option<(u64, Duration)> {
     None
 }
 
@@ -42,7 +54,7 @@ mod tests {
 
     #[test]
     fn all_runs_on_one_boot_share_a_clock() {
-        let [first, second] = [(); 2].map(|()| boot_clock(tokio::time::Instant::now()).unwrap().0);
+        let [first, second] = [(); 2].map(|()| boot_clock(Duration::ZERO).unwrap().0);
         assert!(first == second && first != 0);
     }
 }

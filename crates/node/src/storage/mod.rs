@@ -31,6 +31,7 @@ use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::clock::downtime_since;
 use crate::platform::copy_owner;
 use crate::problems::Problems;
+use crate::run_clock::RunClock;
 use crate::tasks::Tasks;
 use crate::{DataDir, NodeError, Settings};
 use bytes::Bytes;
@@ -45,7 +46,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval};
 use usage::Usage;
 use writer::Writer;
 
@@ -155,13 +156,13 @@ impl Storage {
     /// Starts the log's thread, which closes the log when the returned sender is dropped.
     ///
     /// Call this before the core's task starts, so that the core learns of gaps before it serves anyone.
-    pub(crate) fn start(self, context: &StorageContext, started: Instant) -> (UnboundedSender<LogRequest>, Recovered) {
+    pub(crate) fn start(self, context: &StorageContext, clock: RunClock) -> (UnboundedSender<LogRequest>, Recovered) {
         let format = InputExt::LogFormat(self.log.as_ref().map_or(self.usage.initial_format(), Log::format));
         // The channel is still empty.
         let _ = context.core.control.try_send(ControlInput::StorageExt(format));
         let gaps_handled = report_gaps(&self.gaps, self.incarnation, context);
         let Storage { data_dir, log, usage, limits, recovered, .. } = self;
-        let writer = Writer::new(context.clone(), data_dir, log, usage, limits, recovered.ran, started);
+        let writer = Writer::new(context.clone(), data_dir, log, usage, limits, recovered.ran, clock);
         let (sender, work) = unbounded_channel();
         let ticks = send_ticks(sender.downgrade(), gaps_handled);
         context.tasks.spawn(async move {

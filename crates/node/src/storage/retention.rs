@@ -1,11 +1,13 @@
 //! Decides when to start a segment and when the oldest one is due for deletion.
 //!
-//! Ages are measured in running time, so a clock that jumps deletes nothing.
+//! Ages are measured in running time, so a clock that jumps deletes nothing. Neither does a suspend, because a site
+//! has to upload its events when it wakes.
 
 use super::from_log;
 use crate::Settings;
 use enroute_broker::Position;
 use enroute_log::Log;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A segment spans at most this fraction of either limit. Retention deletes whole segments, so this bounds both how
@@ -67,9 +69,55 @@ impl Limits {
     }
 }
 
+/// The suspends of this run, which are part of the running time.
+#[derive(Debug, Default)]
+pub(super) struct Suspends {
+    total: Duration,
+    /// Oldest first. Those within the span of one segment are merged.
+    periods: VecDeque<Period>,
+}
+
+#[derive(Debug)]
+struct Period {
+    /// The running times at which its first and its last suspend were noticed.
+    first: Duration,
+    last: Duration,
+    suspended: Duration,
+}
+
+impl Suspends {
+    /// Notes the total length of all suspends up to a running time.
+    pub(super) fn update(&mut self, total: Duration, running: Duration, limits: Limits) {
+        let suspended = total.saturating_sub(std::mem::replace(&mut self.total, total));
+        match self.periods.back_mut() {
+            _ if suspended.is_zero() => {}
+            Some(period) if running.saturating_sub(period.first) < limits.age / SEGMENTS_PER_LIMIT => {
+                (period.last, period.suspended) = (running, period.suspended + suspended);
+            }
+            _ => self.periods.push_back(Period { first: running, last: running, suspended }),
+        }
+    }
+
+    /// The time for which the machine was suspended after a running time, or a little more. Forgets earlier suspends.
+    pub(super) fn since(&mut self, running: Duration) -> Duration {
+        while self.periods.pop_front_if(|period| period.last < running).is_some() {}
+        self.periods.iter().map(|period| period.suspended).sum()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_suspends_after_a_segment_s_end_prolong_its_life() {
+        let (limits, hours) = (Limits { bytes: MIB, age: Duration::from_hours(80) }, Duration::from_hours);
+        let mut suspends = Suspends::default();
+        for (total, running) in [(0, 1), (100, 102), (101, 104), (101, 150), (131, 200)] {
+            suspends.update(hours(total), hours(running), limits);
+        }
+        assert_eq!([1, 103, 105, 201].map(|end| suspends.since(hours(end))), [131, 131, 30, 0].map(hours));
+    }
 
     #[test]
     fn limits_apply_to_stored_bytes_and_to_running_time() {

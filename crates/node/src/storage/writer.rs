@@ -3,13 +3,14 @@
 use super::fetch::Fetch;
 use super::next_segment::{NextSegment, write_whole};
 use super::reads::Reads;
-use super::retention::{Due, Limits};
+use super::retention::{Due, Limits, Suspends};
 use super::space::{AMPLE_BYTES, Space};
 use super::time_records::TimeRecords;
 use super::usage::Usage;
 use super::{LogRequest, from_log, gaps, log_files, summaries, to_log};
 use crate::channels::event_loop::ControlInput;
 use crate::clock::unix_milliseconds;
+use crate::run_clock::RunClock;
 use crate::storage::StorageContext;
 use bytes::Bytes;
 use enroute_broker::output::Checkpoint;
@@ -42,9 +43,10 @@ pub(super) struct Writer {
     limits: Limits,
     /// Entries that wait for the log to be created.
     unlogged: Vec<(Position, Bytes)>,
-    /// The running time of earlier runs, and the start of this one.
+    /// The running time of earlier runs, and the clock of this one.
     ran: Duration,
-    started: Instant,
+    clock: RunClock,
+    suspends: Suspends,
     time_records: TimeRecords,
     is_recording_failing: bool,
     reads: Reads,
@@ -71,7 +73,7 @@ impl Writer {
         usage: Usage,
         limits: Limits,
         ran: Duration,
-        started: Instant,
+        clock: RunClock,
     ) -> Writer {
         let stored = log.as_ref().map_or(Position::default(), |log| from_log(log.newest()));
         Writer {
@@ -83,7 +85,8 @@ impl Writer {
             limits,
             unlogged: Vec::new(),
             ran,
-            started,
+            clock,
+            suspends: Suspends::default(),
             time_records: TimeRecords::after(ran),
             is_recording_failing: false,
             due: None,
@@ -171,7 +174,7 @@ impl Writer {
     }
 
     fn running(&self) -> Duration {
-        self.ran + self.started.elapsed()
+        self.ran + self.clock.elapsed()
     }
 
     fn append(&mut self, at: Position, entry: Bytes) {
@@ -321,7 +324,12 @@ impl Writer {
 
     /// Asks the core to release the oldest segment if it exceeds a limit: immediately, and again after each tick.
     fn apply_retention(&mut self) {
-        let due = self.log.as_ref().and_then(|log| self.limits.due(log, self.running()));
+        let running = self.running();
+        self.suspends.update(self.clock.suspended(), running, self.limits);
+        let due = self.log.as_ref().and_then(|log| {
+            let suspended = self.suspends.since(log.oldest_segment()?.running);
+            self.limits.due(log, running.saturating_sub(suspended))
+        });
         if std::mem::replace(&mut self.due, due) != due
             && let Some(Due { upto, is_over_size }) = due
         {

@@ -1,11 +1,25 @@
 //! The offline buffer of a leaf, for events that wait for an uplink.
 
-use crate::EventId;
+use crate::common::is_expired;
+use crate::envelope::reserved::attribute::MQTT_AT;
+use crate::{EventId, Time};
 use enroute_filter::Event;
 use std::collections::VecDeque;
 
-/// An event with its id and hop limit.
-pub(super) type QueuedEvent = (EventId, u16, Event);
+#[derive(Debug)]
+pub(super) struct QueuedEvent {
+    pub(super) id: EventId,
+    pub(super) hop_limit: u16,
+    pub(super) event: Event,
+    pub(super) queued_at: Time,
+}
+
+impl QueuedEvent {
+    /// Whether it is an MQTT message whose expiry interval has ended here. Its frame would carry no age.
+    pub(super) fn has_expired(&self, now: Time) -> bool {
+        is_expired(&self.event, now.since(self.queued_at)) && self.event.get(MQTT_AT).is_some()
+    }
+}
 
 /// The buffered events, oldest first.
 #[derive(Debug, Default)]
@@ -24,26 +38,26 @@ impl OutgoingQueue {
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = EventId> {
-        self.events.iter().map(|&(id, _, _)| id)
+        self.events.iter().map(|queued| queued.id)
     }
 
     pub(super) fn push(&mut self, mut queued: QueuedEvent) {
-        queued.2 = queued.2.unshared();
-        self.bytes += queued.2.as_bytes().len();
+        queued.event = queued.event.unshared();
+        self.bytes += queued.event.as_bytes().len();
         self.events.push_back(queued);
     }
 
     /// Buffers an event that a lost uplink had not sent, ahead of all others.
     pub(super) fn push_front(&mut self, mut queued: QueuedEvent) {
-        queued.2 = queued.2.unshared();
-        self.bytes += queued.2.as_bytes().len();
+        queued.event = queued.event.unshared();
+        self.bytes += queued.event.as_bytes().len();
         self.events.push_front(queued);
     }
 
     /// Removes the oldest event.
     pub(super) fn pop(&mut self) -> Option<QueuedEvent> {
         let queued = self.events.pop_front()?;
-        self.bytes -= queued.2.as_bytes().len();
+        self.bytes -= queued.event.as_bytes().len();
         Some(queued)
     }
 
@@ -67,14 +81,16 @@ mod tests {
         let event = Event::builder().attribute("x", 1).build().expect("an event");
         let size = event.as_bytes().len();
         let id = |sequence| EventId { origin: BrokerId(1), incarnation: 1, sequence };
+        let queued =
+            |sequence| QueuedEvent { id: id(sequence), hop_limit: 9, event: event.clone(), queued_at: Time(0) };
         let mut queue = OutgoingQueue::default();
         for sequence in 2..=5 {
-            queue.push((id(sequence), 9, event.clone()));
+            queue.push(queued(sequence));
         }
-        queue.push_front((id(1), 9, event.clone()));
+        queue.push_front(queued(1));
         assert_eq!(queue.trim(4, 100 * size), 1);
         assert_eq!(queue.trim(4, 3 * size + 1), 1);
-        let left: Vec<u64> = std::iter::from_fn(|| queue.pop()).map(|(id, _, _)| id.sequence).collect();
+        let left: Vec<u64> = std::iter::from_fn(|| queue.pop()).map(|queued| queued.id.sequence).collect();
         assert_eq!((left, queue.bytes, queue.is_empty()), (vec![3, 4, 5], 0, true));
     }
 }

@@ -4,6 +4,7 @@
 //! kind of message. They still reach its own clients, its log and its map of retained messages.
 
 use super::Uplink;
+use super::buffer::QueuedEvent;
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
 use crate::envelope::{MAX_UPSTREAM_HOPS, event_of, is_housekeeping};
@@ -52,7 +53,7 @@ impl Interests {
             return sent;
         }
         let Some(parent) = uplink.parent.as_mut().filter(|parent| parent.attached) else {
-            uplink.outgoing.push((id, hop_limit, event.clone()));
+            uplink.outgoing.push(QueuedEvent { id, hop_limit, event: event.clone(), queued_at: cx.now });
             self.trim_queue(cx);
             return sent;
         };
@@ -115,9 +116,13 @@ impl Interests {
     /// Sends the buffered events.
     pub(crate) fn send_queued(&mut self, cx: &mut Context) {
         while let Some(uplink) = self.uplink.as_mut().filter(|uplink| uplink.attached().is_some())
-            && let Some((id, hop_limit, event)) = uplink.outgoing.pop()
+            && let Some(queued) = uplink.outgoing.pop()
         {
-            self.send_event_up(id, hop_limit, &event, cx);
+            if queued.has_expired(cx.now) {
+                cx.counters_ext.expired += 1;
+            } else {
+                self.send_event_up(queued.id, queued.hop_limit, &queued.event, cx);
+            }
         }
     }
 
@@ -126,7 +131,8 @@ impl Interests {
         for frame in unsent.into_iter().rev().filter(|frame| !frame.id.is_request()) {
             let event = Event::from_bytes(frame.event, &cx.config.limits);
             if let (Some(uplink), Ok(event)) = (&mut self.uplink, event) {
-                uplink.outgoing.push_front((frame.id, frame.hop_limit, event));
+                let (id, hop_limit) = (frame.id, frame.hop_limit);
+                uplink.outgoing.push_front(QueuedEvent { id, hop_limit, event, queued_at: cx.now });
             }
         }
         self.trim_queue(cx);

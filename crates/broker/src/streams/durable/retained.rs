@@ -9,6 +9,7 @@
 //!    If it states none, or one in the future, the version is estimated from its age.
 //! 3. A copy from another broker's map keeps its version. Brokers that gave one event different versions thus agree on
 //!    the highest.
+//! 4. A leaf with a wrong clock uses [its parent's time](crate::context::WallClock).
 //!
 //! A deletion leaves a tombstone, until the map [forgets](Forgotten) it at the horizon or at a limit. There, tombstones
 //! are evicted first. After that a local publication is refused, and a message of another broker is dropped. All three
@@ -17,8 +18,8 @@
 
 use super::memory::check_retained_memory;
 use crate::common::is_expired;
-use crate::context::Context;
-use crate::envelope::{Forgotten, max_event_bytes};
+use crate::context::{Context, MAX_CLOCK_SKEW, dated};
+use crate::envelope::{Forgotten, PositionKind, max_event_bytes};
 use crate::output::Output;
 use crate::streams::journal::{
     Journal, LogRecord, Note, OnCommit, RetainedMap, RetainedRecord, expiry, fingerprint, is_deletion, retained_topic,
@@ -29,8 +30,6 @@ use enroute_filter::Event;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The microseconds by which another broker's clock may plausibly be ahead of this one.
-const MAX_CLOCK_SKEW: u64 = 60_000_000;
 /// A copy whose version is further in the future, about 2,000 years, is ignored. No version can then overflow.
 const MAX_VERSION_LEAD: u64 = 1 << 56;
 /// The shortest time between two warnings of one kind.
@@ -167,6 +166,26 @@ impl RetainedStore {
         let version = stated.unwrap_or(cx.unix_micros()).max(next_version(topic, journal));
         let urgency = if stated == Some(version) { Urgency::Routine } else { Urgency::Urgent };
         self.put_retained(topic, version, event, urgency, journal, cx);
+    }
+
+    /// Takes the time of the parent. If that shows for the first time that this leaf's clock is slow, the messages of
+    /// this run get the right time, so that they replace those that were really published before them.
+    pub(crate) fn on_parent_time(&mut self, time: u64, journal: &mut Journal, cx: &mut Context) {
+        let is_first = cx.wall_clock.set_parent(time, cx.now);
+        let Some(lag) = cx.wall_clock.correction().and_then(|it| u64::try_from(it).ok()).filter(|_| is_first) else {
+            return;
+        };
+        let (start, latest) = (Position::start_of(cx.first_incarnation), cx.wall_clock.uncorrected(cx.now));
+        let map = journal.retained();
+        // A message that has replaced one of an earlier run has a later version than the time that it states.
+        let corrected = map.changes_after(start).filter(|it| !map.is_shared(it.fingerprint)).filter_map(|it| {
+            let stated = stated_time(&it.event);
+            let time = stated.or(Some(it.version)).filter(|time| *time <= latest)?.saturating_add(lag);
+            Some((time, if stated.is_some() { dated(&it.event, time)? } else { it.event.clone() }))
+        });
+        for (version, event) in corrected.collect::<Vec<_>>() {
+            self.retain_copy(version, &event, journal, cx);
+        }
     }
 
     /// Records an event that has arrived for a client, at a leaf whose map subscribes to nothing itself.

@@ -225,9 +225,24 @@ impl Positions<'_> {
         all.filter(is_at_fork).map(|loss| loss.range.until).find(|until| self.end_of_branch(fork, at) <= *until)
     }
 
+    /// The start of this log, if a reader has read none of it although it has runs below the reader's position. That
+    /// happens if a device is given a new log, and starts it with a slow clock.
+    fn unread_start(self, trail: &Trail, at: Position) -> Option<Position> {
+        let (&first, _) = self.history.incarnations.first_key_value().filter(|(first, _)| **first < at.incarnation)?;
+        let is_original =
+            self.history.is_complete() && self.history.gaps.values().all(|it| self.lineage.branches.contains_key(it));
+        // A reader of an old copy of this log may have forgotten the runs that the copy has.
+        let would_remember = !trail.is_full()
+            || trail.positions().any(|it| it.incarnation < first)
+            || self.lineage.runs.get(&first).is_some_and(|run| run.is_clock_behind);
+        let is_unread = trail.positions().chain([at]).all(|it| self.shared_part(it).is_none());
+        (is_original && would_remember && is_unread).then_some(Position::start_of(1))
+    }
+
     /// Compares a reader's trail, and its position `at`, with this log.
     pub(crate) fn examine(self, trail: &Trail, at: Position) -> Findings {
-        let (mut shared, mut latest, mut branches) = (None, None, Vec::<Branch>::new());
+        let start = self.unread_start(trail, at);
+        let (mut shared, mut latest, mut branches) = (start, start, Vec::<Branch>::new());
         // The start of an incarnation belongs to the run in which the reader has continued, which may be another copy's.
         let is_foreign_start = |start: &Position| {
             let is_foreign = |it: Position| it.incarnation == start.incarnation && self.shared_part(it).is_none();
@@ -320,6 +335,15 @@ mod tests {
             let expected = Findings { branches: vec![branch], resume: Some(at(10, 5)), lost_until: Some(end) };
             assert_eq!(examine(&log, &lineage, &[at(10, 8)], abandoned), expected);
         }
+    }
+
+    #[test]
+    fn a_reader_of_another_log_reads_the_runs_that_a_slow_clock_has_put_below_its_position() {
+        let (log, lineage) = (history(&[at(10, 5), at(20, 9), at(41, 3)]), Lineage::default());
+        let findings = examine(&log, &lineage, &[at(30, 2)], at(40, 7));
+        assert_eq!((findings.resume, findings.lost_until), (Some(at(1, 0)), Some(LostRange::OPEN_END)));
+        let many_runs: Vec<_> = (22..40).map(|incarnation| at(incarnation, 2)).collect();
+        assert_eq!(examine(&log, &lineage, &many_runs, at(40, 7)).resume, None, "it may have read those runs");
     }
 
     #[test]

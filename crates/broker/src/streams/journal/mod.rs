@@ -61,7 +61,7 @@ pub(crate) use retained::{
     Checked, Dependent, ExpiryKey, Note, ParentMap, RetainedMap, RetainedRecord, SourcePositions, expiry, fingerprint,
     hidden_from_maps, is_deletion, old_retained_filter, retained_filter, retained_topic, stated_time, without_payload,
 };
-pub(crate) use running_time::{IDLE_RECORD_INTERVAL, certain_absence};
+pub(crate) use running_time::{IDLE_RECORD_INTERVAL, has_lenient_sessions};
 pub(crate) use sessions::{Session, SessionRecord, Step, value_size};
 pub(crate) use sets::{Matched, SetMessage, Stage, size_of_names};
 pub(crate) use states::StateRecord;
@@ -351,7 +351,7 @@ impl Journal {
 
     /// The age of the oldest event that a local subscription can want.
     pub(super) fn interested_since(&self, cx: &Context) -> Duration {
-        self.subscribed_since(cx) + self.longest_history
+        self.subscribed_since(cx) + cx.wall_clock.paused_for() + self.longest_history
     }
 
     /// The time since this log's first run began.

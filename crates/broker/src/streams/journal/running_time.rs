@@ -17,14 +17,10 @@ pub(crate) const IDLE_RECORD_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Records continue this long after an expiry, so that one of them follows it.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(5);
 
-/// Whether sessions may expire late after a crash. Only those of a site may.
-fn has_lenient_sessions(cx: &Context) -> bool {
+/// Whether downtime does not count towards the expiry of sessions. The devices of a site cannot connect elsewhere, and
+/// often lose their power together with their broker.
+pub(crate) fn has_lenient_sessions(cx: &Context) -> bool {
     cx.config.leaf && cx.config_ext.client_ids == ClientIds::Site
-}
-
-/// The time for which the holders of sessions have certainly been gone after this downtime.
-pub(crate) fn certain_absence(downtime: Duration, cx: &Context) -> Duration {
-    if has_lenient_sessions(cx) { downtime.saturating_sub(IDLE_RECORD_INTERVAL) } else { downtime }
 }
 
 fn has_time_limit(session: &Session) -> bool {

@@ -239,7 +239,8 @@ impl LeafStreams {
             let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
             let after = arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
             // The source measures from the arrival of its fetch.
-            let (feed, since) = (net.cx.own_position(self.audits.last_request), net.cx.now.since(start.max(oldest)));
+            let feed = net.cx.own_position(self.audits.last_request);
+            let since = net.cx.wall_clock.most_since(start.max(oldest), net.cx.now);
             // The start of a later outage includes a margin of its own.
             let needs_margin = outage.core.is_none() || start < oldest;
             self.audits.margins[stream as usize] = needs_margin.then_some(margin);

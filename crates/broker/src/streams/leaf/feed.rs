@@ -173,7 +173,7 @@ impl LeafStreams {
             self.feed.is_caught_up = true;
             return;
         }
-        let (filter, starts) = wanted.split(self.settled_at, net.cx.now);
+        let (filter, starts) = wanted.split(self.settled_at, &net.cx);
         if !(starts.is_empty() && self.dispensable.is_empty()) && net.cx.now < self.statement_due {
             self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, ..Feed::default() };
             return net.cx.timers.set(Timer::RequestFeed, Some(self.statement_due));

@@ -45,9 +45,11 @@ struct Provisional {
     until: Time,
 }
 
-/// The start of an outage that is noticed now.
+/// The start of an outage that is noticed now. A suspended leaf notices nothing until it wakes.
 pub(super) fn earliest_start(net: &Network) -> Time {
-    before(net.cx.now, QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip()))
+    let margin = QUEUEING_MARGIN + 3 * (net.cx.config_ext.keep_alive + net.uplink_round_trip());
+    let suspend = net.cx.last_suspend.as_ref().filter(|it| net.cx.now <= it.end + margin);
+    before(suspend.map_or(net.cx.now, |it| it.start), margin)
 }
 
 impl Outage {

@@ -2,6 +2,7 @@
 
 use crate::Time;
 use crate::common::{MAX_COVER_BYTES, cover};
+use crate::context::Context;
 use crate::envelope::{FeedStart, MAX_FEED_STARTS};
 use enroute_filter::{Conjunction, Filter};
 use std::collections::BTreeMap;
@@ -19,20 +20,21 @@ impl Wanted<'_> {
 
     /// The filter of the subscriptions up to `settled`, and the starts of the later ones. Subscriptions whose ages are
     /// within a factor of four can share the earliest start.
-    pub(super) fn split(&self, settled: Time, now: Time) -> (Filter, Vec<FeedStart>) {
+    pub(super) fn split(&self, settled: Time, cx: &Context) -> (Filter, Vec<FeedStart>) {
         let (mut old, mut groups) = (Vec::new(), BTreeMap::new());
         for &(start, conjunction) in &self.0 {
             if start <= settled {
                 old.push(conjunction);
                 continue;
             }
-            let group = u64::from((now.since(start).as_secs() + 1).ilog(4)).min(MAX_FEED_STARTS - 1);
+            let group = u64::from((cx.now.since(start).as_secs() + 1).ilog(4)).min(MAX_FEED_STARTS - 1);
             let (earliest, members) = groups.entry(group).or_insert((start, Vec::new()));
             *earliest = start.min(*earliest);
             members.push(conjunction);
         }
         let max_bytes = MAX_COVER_BYTES / groups.len().max(1);
-        let to_start = |(start, members)| FeedStart { age: now.since(start), filter: cover(members, max_bytes) };
+        let age = |start| cx.wall_clock.most_since(start, cx.now);
+        let to_start = |(start, members)| FeedStart { age: age(start), filter: cover(members, max_bytes) };
         (cover(old, MAX_COVER_BYTES), groups.into_values().map(to_start).collect())
     }
 }

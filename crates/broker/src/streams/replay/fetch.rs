@@ -250,7 +250,8 @@ impl Replays {
                 progress.abandoned = before;
             }
             let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
-            let is_too_old = progress.is_before_window && age.total() > window && !may_follow_request;
+            let counted = if part.event.is_empty() { age.total() } else { replay.options.counted(age) };
+            let is_too_old = progress.is_before_window && counted > window && !may_follow_request;
             progress.is_before_window &= is_too_old || part.event.is_empty();
             let is_known_loss =
                 part.lost.zip(progress.last_gap).is_some_and(|(lost, gap)| before < part.at && lost.repeats(gap));

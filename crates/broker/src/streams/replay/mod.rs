@@ -353,7 +353,7 @@ impl Replays {
         }
         let at = if durable { replay.track_delivery(key, event.len()) } else { replay.number_delivery(key) };
         net.cx.counters.delivered += 1;
-        let age = age.total();
+        let age = replay.options.counted(age);
         match receiver {
             Receiver::Client(client) => {
                 let delivery = Delivery { id, event, subscriptions: [key.1.clone()].into() };

@@ -2,6 +2,7 @@
 
 use crate::capabilities::Capability;
 use crate::context::Receiver;
+use crate::envelope::Age;
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position};
 use enroute_filter::Filter;
@@ -65,6 +66,9 @@ pub(crate) struct ReplayOptions {
     pub(crate) reports_every_absence: bool,
     /// Whether it gets an event that may follow its request, even if the source's downtime puts it before the window.
     pub(crate) doubts_downtime: bool,
+    /// Whether its window includes events by their source's running time alone, which no wall clock affects. An
+    /// internal receiver then gets that part of an event's age.
+    pub(crate) ignores_downtime: bool,
 }
 
 impl ReplayOptions {
@@ -78,12 +82,20 @@ impl ReplayOptions {
         takes_earlier_reliable: false,
         reports_every_absence: false,
         doubts_downtime: false,
+        ignores_downtime: false,
     };
 
     /// The options that the feed and the relays of a leaf share.
     pub(super) fn for_leaf(leaf: BrokerId, net: &Network) -> ReplayOptions {
         let reads_archive = net.supports(leaf, Capability::Bookmarks);
-        ReplayOptions { reads_archive, sends_bookmarks: true, ..ReplayOptions::MINIMAL }
+        // Such a leaf applies the window again, with the downtime if its receiver wants that.
+        let ignores_downtime = net.supports(leaf, Capability::Inquiries);
+        ReplayOptions { reads_archive, sends_bookmarks: true, ignores_downtime, ..ReplayOptions::MINIMAL }
+    }
+
+    /// The part of an event's age that is compared with the window.
+    pub(super) fn counted(self, age: Age) -> Duration {
+        if self.ignores_downtime { age.running } else { age.total() }
     }
 
     /// The options of a client's replay. It asks the leaves unless it starts at the present.

@@ -337,12 +337,13 @@ impl Replays {
 
     /// Handles the next item of a relay, whose replay has a time window of this length.
     fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, net: &mut Network) {
+        let Some(options) = self.replays.get(key).map(|replay| replay.options) else { return };
         let Some(relay) = self.relay(key) else { return };
         relay.messages.note(&item);
         match item {
             FeedItem::Event { id, age, event } => {
                 let age = relay.messages.age(age);
-                if relay.advance(id, age.total() <= window)
+                if relay.advance(id, options.counted(age) <= window)
                     && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits)
                     && self.replays.get(key).is_some_and(|replay| replay.accepts(&event))
                 {

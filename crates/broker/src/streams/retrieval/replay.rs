@@ -158,9 +158,11 @@ impl Retrieval {
             active_at: now,
         });
         self.phase = Phase::Fetching;
-        let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
+        let since = net.cx.wall_clock.most_since(start, now);
+        let selection = Selection { filter, since, after: after.into_iter().collect() };
         let options = ReplayOptions {
             asks_leaves: AsksLeaves::until_caught_up_if(asks_leaves),
+            ignores_downtime: true,
             ..ReplayOptions::for_client(&selection)
         };
         let (receiver, (_, name)) = (Receiver::Internal(Subsystem::Retrieval), key());

@@ -155,7 +155,45 @@ fn an_idle_site_appends_nothing_and_its_sessions_never_expire_early() {
     world.disks.get_mut(&edge).unwrap().measured_downtime = Some(3 * HOUR);
     site(&mut world, "edge", hub);
     let idle = Holder::resume(&mut world, edge, ID).state(&world).unwrap().idle;
-    assert_eq!(idle.as_secs() / 60, 120);
+    assert_eq!(idle.as_secs() / 60, 0);
+}
+
+#[test]
+fn a_site_s_downtime_does_not_count_for_a_device_that_had_disconnected() {
+    let mut world = World::new();
+    let [hub] = cores(&mut world);
+    let edge = site(&mut world, "edge", hub);
+    let holder = Holder::resume(&mut world, edge, ID);
+    holder.update(&mut world, change(|it| it.alarm = Some(Some(HOUR))));
+    holder.release(&mut world);
+    for _ in 0..2 {
+        world.advance(600 * SECOND);
+        publish(&mut world, edge, Mode::Durable, event("x", 1));
+        world.advance(SECOND);
+        world.kill(edge);
+        world.disks.get_mut(&edge).unwrap().measured_downtime = Some(240 * HOUR);
+        site(&mut world, "edge", hub);
+    }
+    let idle = Holder::resume(&mut world, edge, ID).state(&world).unwrap().idle;
+    assert_eq!(idle.as_secs() / 60, 20);
+}
+
+#[test]
+fn a_session_that_expires_is_reported_if_messages_wait() {
+    let expired = Event::builder().attribute("x", 1).attribute("enroute.ttl", 1).build().unwrap();
+    for (waiting, lost) in [(expired, 0), (event("x", 1), 1)] {
+        let mut world = World::new();
+        let [hub] = cores(&mut world);
+        let holder = Holder::resume(&mut world, hub, ID);
+        holder.update(&mut world, subscribe("all", "x > 0"));
+        holder.release(&mut world);
+        publish(&mut world, hub, Mode::Durable, waiting);
+        world.advance(HOUR);
+        let gateway = Holder::open(&mut world, hub, ID, OpenMode::Maintain, SessionChange::default());
+        assert_eq!(gateway.call(&mut world, SessionCommand::Delete(SessionChange::default())), Some(Reply::Stored));
+        assert_eq!(world.broker(hub).status_ext().counters.session_dropped, lost);
+        assert_eq!(problems(&mut world, hub).len() as u64, lost);
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod administration;
 mod archive;
 mod catch_up;
 mod clean_stops;
+mod clocks;
 mod confined;
 mod delays;
 pub(crate) mod durable;

@@ -127,6 +127,8 @@ pub(crate) struct World {
     /// The logs of the brokers that have one; they outlive crashes.
     pub(crate) disks: BTreeMap<BrokerId, Disk>,
     pub(crate) replicated: BTreeSet<BrokerId>,
+    /// The time that the monotonic clock of each paused machine has missed.
+    lags: BTreeMap<BrokerId, Duration>,
 }
 
 impl World {
@@ -340,6 +342,32 @@ impl World {
         }
     }
 
+    /// Advances virtual time while a broker without links is paused, like a virtual machine. It must not restart later.
+    pub(crate) fn pause(&mut self, id: BrokerId, span: Duration) {
+        let broker = self.brokers.remove(&id).expect("it runs");
+        self.advance(span);
+        self.brokers.insert(id, broker);
+        *self.lags.entry(id).or_default() += span;
+    }
+
+    fn lag(&self, id: BrokerId) -> Duration {
+        self.lags.get(&id).copied().unwrap_or_default()
+    }
+
+    fn time_at(&self, id: BrokerId) -> Time {
+        Time(self.now.0 - self.lag(id).as_micros() as u64)
+    }
+
+    /// The time since 1970 on a clock with this error. The world begins in 2027.
+    pub(crate) fn wall_time(&self, offset_s: i64) -> Duration {
+        Duration::from_secs(1_800_000_000u64.saturating_add_signed(offset_s)) + self.now.since(Time(0))
+    }
+
+    pub(crate) fn set_clock(&mut self, id: BrokerId, offset_s: i64) {
+        let (time, now) = (self.wall_time(offset_s), self.time_at(id));
+        self.broker(id).set_wall_clock(time, now);
+    }
+
     /// Advances virtual time.
     pub(crate) fn advance(&mut self, span: Duration) {
         self.run_until(self.now + span);
@@ -348,7 +376,8 @@ impl World {
     fn run_until(&mut self, end: Time) {
         loop {
             let arrival = self.in_flight.keys().next().map(|&(at, _)| at);
-            let wake = self.brokers.iter().filter_map(|(&id, broker)| Some((broker.wake_at()?, id))).min();
+            let wake =
+                self.brokers.iter().filter_map(|(&id, broker)| Some((broker.wake_at()? + self.lag(id), id))).min();
             match (arrival, wake) {
                 (Some(at), wake) if at <= end && wake.is_none_or(|(wake, _)| at <= wake) => {
                     let (_, (broker, link, what)) = self.in_flight.pop_first().expect("there is a first");
@@ -387,15 +416,15 @@ impl World {
     }
 
     pub(crate) fn input(&mut self, id: BrokerId, input: Input) {
+        let (now, mut out) = (self.time_at(id), Vec::new());
         let Some(broker) = self.brokers.get_mut(&id) else { return };
-        let mut out = Vec::new();
-        broker.process(input, self.now, &mut out);
+        broker.process(input, now, &mut out);
         self.dispatch(id, out);
     }
 
     pub(crate) fn input_ext(&mut self, id: BrokerId, input: InputExt) {
-        let mut out = Vec::new();
-        self.brokers.get_mut(&id).expect("it runs").process_ext(input, self.now, &mut out);
+        let (now, mut out) = (self.time_at(id), Vec::new());
+        self.brokers.get_mut(&id).expect("it runs").process_ext(input, now, &mut out);
         self.dispatch(id, out);
     }
 
@@ -449,8 +478,9 @@ impl World {
                 inbox.gaps_when_caught_up.push(inbox.gaps.len());
             }
             Output::Append { at, entry } => {
+                let now = self.time_at(id);
                 let disk = self.disks.get_mut(&id).expect("it has a log");
-                let ran = disk.began.1 + self.now.since(disk.began.0);
+                let ran = disk.began.1 + now.since(disk.began.0);
                 disk.entries.push(LogEntry { at, ran, bytes: entry });
                 if !disk.is_full {
                     self.sent += 1;

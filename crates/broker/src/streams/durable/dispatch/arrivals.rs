@@ -58,7 +58,7 @@ impl Durables {
         if is_durable {
             self.backfills.owe(id, &excluded, cx.now);
         }
-        let cutoff = SetClock::read(cx).latest_publish_time(least_age);
+        let cutoff = SetClock::read(cx).latest_publish_time(least_age, cx);
         let mut hits = self.sets.matches(event, cutoff);
         excluded.extend(hits.extract_if(.., |hit| hit.names.is_empty()).map(|hit| hit.set));
         if names.is_empty() && hits.is_empty() && sessions.queued.is_empty() {

@@ -102,6 +102,7 @@ impl Durables {
         net: &mut Network,
     ) -> Result<(), Refusal> {
         let KeyedEvent { key, fingerprint, event, owner, .. } = keyed;
+        let event = event.map(|event| net.cx.wall_clock.correct(event, net.cx.now));
         let Some(event) = event.filter(|_| (1..=MAX_KEY_BYTES).contains(&key.len())) else {
             let message = "an idempotency key must have 1 to 255 bytes, and come with an event";
             return Err(RejectionKind::InvalidArgument.refusal(message));

@@ -22,7 +22,7 @@ use crate::envelope::has_reserved_constraint;
 use crate::envelope::session::{Change, Edit, SessionValue};
 use crate::interest::Network;
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Journal, Session, SessionRecord, Step, certain_absence, value_size};
+use crate::streams::journal::{Journal, Session, SessionRecord, Step, has_lenient_sessions, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
 use overlap::Overlaps;
@@ -44,6 +44,8 @@ const MAX_UNSTORED_BYTES: usize = 64 << 20;
 const CHANGE_OVERHEAD: usize = 256;
 /// A session that stays due is reported again after this time.
 const ALARM_INTERVAL: Duration = Duration::from_secs(10);
+/// A shorter downtime is not worth an entry for each session.
+const MIN_EXCUSED_DOWNTIME: Duration = Duration::from_secs(10);
 
 /// The state that is derived from the sessions in the ledger, or that ends with the incarnation.
 #[derive(Debug, Default)]
@@ -352,9 +354,26 @@ impl SessionStore {
 
     /// Releases the sessions that had a holder when the broker stopped, which was `downtime` ago.
     pub(super) fn orphan_sessions(&mut self, downtime: Duration, journal: &mut Journal, net: &mut Network) {
+        let mut absence = downtime;
+        if has_lenient_sessions(&net.cx) {
+            self.excuse_absence(std::mem::take(&mut absence), journal, net);
+        }
         if journal.ledger().sessions.sessions.values().any(|session| session.released_at.is_none()) {
-            let absence = certain_absence(downtime, &net.cx);
             let record = SessionRecord::Orphaned { at: journal.session_clock(&net.cx).saturating_sub(absence) };
+            self.apply_session(&record, Time(0), journal, net);
+            journal.append_session(record, &mut net.cx);
+        }
+    }
+
+    /// Deducts the broker's downtime from the time for which sessions have had no holder.
+    fn excuse_absence(&mut self, downtime: Duration, journal: &mut Journal, net: &mut Network) {
+        let sessions = journal.ledger().sessions.sessions.iter();
+        let timed = sessions.filter(|(_, it)| it.alarm.is_some() && downtime >= MIN_EXCUSED_DOWNTIME);
+        let records = timed.filter_map(|(name, it)| {
+            let step = Step::Release { at: it.released_at?.saturating_add(downtime), sent: it.sent };
+            Some(SessionRecord::Changed { name: name.clone(), step, change: Change::default() })
+        });
+        for record in records.collect::<Vec<_>>() {
             self.apply_session(&record, Time(0), journal, net);
             journal.append_session(record, &mut net.cx);
         }

@@ -200,7 +200,8 @@ impl Queues {
     pub(super) fn problem(&self, cx: &Context) -> Option<Problem> {
         let warning = self.last_warning.as_ref().filter(|it| cx.now < it.at + ALERT_TIME)?;
         let remedy = "publish the lost messages again if you have them, as MQTT clients are not told; for a full \
-                      queue, reconnect its client or raise `max_queued_messages`; for retention or a full log, raise \
+                      queue, reconnect its client or raise `max_queued_messages`; for an expiry, raise \
+                      `max_session_expiry` or the client's own interval; for retention or a full log, raise \
                       `retention_size` and `retention_age` or free disk space; a restore needs no change of settings";
         Some(Problem::new("session_messages_dropped", &warning.text, remedy))
     }
@@ -400,6 +401,17 @@ impl SessionStore {
             let name = name.replace(char::is_control, "\u{fffd}");
             self.warn_of_loss(format!("the session '{name}' has lost messages, because {cause}"), cx);
         }
+    }
+
+    /// Counts the events that wait in a persistent session as lost, because the session has expired.
+    pub(crate) fn note_session_expiry(&mut self, name: &str, journal: &Journal, cx: &mut Context) {
+        let Some(session) = journal.session(name).filter(|it| it.standing.is_persistent) else { return };
+        let has_expired = |at: Position| {
+            let body = self.queues.cached(at);
+            body.is_some_and(|it| is_expired(&it.event, it.age + journal.age_with_downtime(at, it.stored, cx)))
+        };
+        let waiting = session.queue.iter().filter(|(_, at)| !has_expired(*at)).count();
+        self.note_session_loss(name, waiting as u64, "it has expired before its client returned", cx);
     }
 
     /// Warns the operator of lost events that sessions may have wanted. MQTT has no way to tell the clients.

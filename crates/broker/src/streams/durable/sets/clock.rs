@@ -1,6 +1,6 @@
 //! The clock that tells whether a delayed event is older than a filter.
 //!
-//! It is the machine's monotonic clock, which continues across a restart of the broker. After a reboot or a failover,
+//! It is the machine's boot clock, which continues across a restart of the broker. After a reboot or a failover,
 //! only the wall clock could measure the downtime. If that had lost time, filters would silently miss events that are
 //! newer than they are. A filter with a time of another clock therefore wants all events that arrive.
 
@@ -25,8 +25,8 @@ impl SetClock {
     }
 
     /// As [`Context::latest_publish_time`], on this clock.
-    pub(crate) fn latest_publish_time(self, age: Duration) -> Time {
-        Time(self.now.0.saturating_sub((age - age / 100).as_micros() as u64))
+    pub(crate) fn latest_publish_time(self, age: Duration, cx: &Context) -> Time {
+        Time(self.now.0.saturating_sub(cx.wall_clock.least_elapsed(age, cx.now).as_micros() as u64))
     }
 
     /// Converts a time of this clock into the broker's time, which is 0 for an earlier incarnation.

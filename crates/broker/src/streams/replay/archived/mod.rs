@@ -203,7 +203,8 @@ impl Replays {
             return self.suspect(leaf, source, age.total(), elapsed);
         }
         // No wall clock decides what durable subscriptions get.
-        let is_old = if is_feed { age.running } else { age.total() } > replay.window_length(net.cx.now);
+        let counted = if item.event.is_some() { replay.options.counted(age) } else { age.total() };
+        let is_old = if is_feed { age.running } else { counted } > replay.window_length(net.cx.now);
         let Some(reading) = &mut replay.reading else { return };
         let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::by_time());
         let head = index.head(source).at;
