@@ -38,7 +38,7 @@ const HELP: &[(&str, &str)] = &[
     ("durable_unstored_bytes", "Bytes of durable events waiting to be written to disk."),
     ("durable_waiting", "Total backlog of all durable subscriptions and persistent MQTT sessions."),
     ("evicted", "Unacknowledged events deleted by retention, counted once per durable subscription."),
-    ("expired", "Events whose TTL ended before a durable subscription delivered them."),
+    ("expired", "Events whose TTL ended before a durable subscription or an offline leaf sent them."),
     ("forwarded", "Events forwarded to neighbouring brokers."),
     ("forwarded_untested", "Events forwarded because the tests of other brokers exceeded the work for one event."),
     ("gaps", "Ranges of reliable or durable events that their source could no longer supply."),

@@ -72,6 +72,8 @@ pub(super) struct Connection {
     /// The time of CONNECT, and an upper bound on the queued events from before it.
     pub(super) since: Instant,
     pub(super) offline_backlog: u64,
+    /// The time since which events may have waited for this client, until none is left.
+    pub(super) held_up_since: Option<Instant>,
 }
 
 /// The reason why a connection ended.
@@ -197,7 +199,14 @@ impl Connection {
         }
         self.send_queued();
         for _ in 0..MAX_EVENTS_PER_TURN {
-            let Some(arrival) = self.has_room().then(|| self.feed.try_next()).flatten() else { break };
+            if !self.has_room() {
+                self.held_up_since.get_or_insert_with(Instant::now);
+                break;
+            }
+            let Some(arrival) = self.feed.try_next() else {
+                self.held_up_since = None;
+                break;
+            };
             self.deliver(arrival?);
         }
         self.outgoing.flush();

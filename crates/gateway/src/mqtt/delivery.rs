@@ -2,6 +2,7 @@
 
 use super::connection::Connection;
 use super::feed::{Arrival, Cause};
+use super::lifetime::Age;
 use super::message;
 use super::outgoing::Source;
 use super::packet::{Publish, PublishProperties, QoS};
@@ -10,6 +11,7 @@ use enroute_filter::Event;
 use std::collections::HashMap;
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// Maximum topic aliases towards a client. The client may allow fewer.
 const MAX_OUTBOUND_ALIASES: u16 = 32;
@@ -128,11 +130,12 @@ impl Connection {
             matching.retain(|subscription| !subscription.options.no_local);
         }
         if matching.len() < 2 {
-            return (copy(event, cause, &matching), Vec::new());
+            return (copy(event, cause, &matching, self.held_up_since), Vec::new());
         }
         matching.sort_by_key(|subscription| subscription.delivery_key());
         let alike = matching.chunk_by(|one, other| one.delivery_key() == other.delivery_key());
-        let mut copies: Vec<_> = alike.filter_map(|alike| copy(event, cause, alike)).take(MAX_COPIES).collect();
+        let mut copies: Vec<_> =
+            alike.filter_map(|alike| copy(event, cause, alike, self.held_up_since)).take(MAX_COPIES).collect();
         copies.sort_by_key(|publish| std::cmp::Reverse(publish.qos));
         let mut copies = copies.into_iter();
         (copies.next(), copies.collect())
@@ -140,9 +143,16 @@ impl Connection {
 }
 
 /// Returns the message for subscriptions that the client cannot tell apart.
-pub(super) fn copy(event: &Event, cause: &Cause, subscriptions: &[&Subscription]) -> Option<Publish> {
+pub(super) fn copy(
+    event: &Event,
+    cause: &Cause,
+    subscriptions: &[&Subscription],
+    held_up_since: Option<Instant>,
+) -> Option<Publish> {
     let (topic, id) = subscriptions.first()?.delivery_key();
-    let mut publish = message::publish(event, topic)?;
+    let carried = if let Cause::Queued { age, .. } = cause { Some(*age) } else { None };
+    let age = || Age { carried, held_up: held_up_since.map(|since| since.elapsed()).unwrap_or_default() };
+    let mut publish = message::publish(event, topic, age)?;
     let granted = subscriptions.iter().map(|subscription| subscription.qos()).max()?;
     publish.qos = if granted == QoS::AtMostOnce { granted } else { qos(event, cause).min(granted) };
     let is_as_published = subscriptions.iter().any(|subscription| subscription.options.retain_as_published);

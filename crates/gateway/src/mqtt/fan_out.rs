@@ -37,7 +37,7 @@ impl Connection {
             if let Some((packet, payload_bytes)) = packets.get(key) {
                 return self.wire.put_encoded(packet).then_some(payload_bytes);
             }
-            let publish = copy(event, cause, &[subscription])?;
+            let publish = copy(event, cause, &[subscription], self.held_up_since)?;
             let (payload_bytes, expires) = (publish.payload.len(), message::expires(&publish));
             let packet = self.wire.put(publish.into()).ok()?;
             // The remaining lifetime changes from one delivery to the next.

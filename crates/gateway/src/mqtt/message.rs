@@ -14,6 +14,7 @@
 //!
 //! In the other direction, the W3C trace context of an event from another protocol becomes user properties.
 
+use super::lifetime::{Age, stated_age};
 use super::packet::{Publish, PublishProperties, QoS};
 use crate::payload::Converted;
 use crate::problem::Problem;
@@ -21,12 +22,11 @@ use crate::{payload, topics};
 use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_filter::{Event, Limits, RawValue, Value, ValueRef};
-use enroute_protocol::attribute::{MQTT_AT, MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
+use enroute_protocol::attribute::{MQTT_CLIENT, MQTT_PREFIX, MQTT_PROPERTIES, MQTT_QOS, TTL};
 use enroute_session::TraceContext;
 use enroute_session::conversion::{MessageOptions, clearing_mark, is_empty_message, is_reserved};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 pub(crate) use enroute_session::conversion::{is_retained, now};
@@ -35,7 +35,6 @@ const TRACE_CONTEXT: [&str; 2] = [TraceContext::TRACEPARENT, TraceContext::TRACE
 const MAX_TRACE_BYTES: usize = 4_096;
 /// Enough for a QoS and a topic of six levels.
 const TYPICAL_ATTRIBUTES: usize = 8;
-const SECOND: i64 = 1_000_000;
 
 /// The content of the `mqtt.properties` attribute.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -145,8 +144,8 @@ fn add_properties(properties: &PublishProperties, attributes: &mut Vec<(String, 
 
 /// Converts an event to a message, before subscription options apply. `topic` overrides the event's own. Returns `None`
 /// if there is no valid topic or the event has expired.
-pub(super) fn publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
-    topic.is_none().then(|| plain_publish(event)).flatten().or_else(|| general_publish(event, topic))
+pub(super) fn publish(event: &Event, topic: Option<&str>, age: impl FnOnce() -> Age) -> Option<Publish> {
+    topic.is_none().then(|| plain_publish(event)).flatten().or_else(|| general_publish(event, topic, age))
 }
 
 /// The fast path of [`publish`], for the result of [`plain_event`]. It makes one pass over the sorted attributes instead
@@ -178,7 +177,7 @@ fn plain_publish(event: &Event) -> Option<Publish> {
     Some(Publish { dup: false, retain: false, qos, topic, packet_id: None, payload, properties })
 }
 
-fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
+fn general_publish(event: &Event, topic: Option<&str>, age: impl FnOnce() -> Age) -> Option<Publish> {
     let text = |name| event.get(name).and_then(ValueRef::as_str);
     let topic = match topic {
         Some(topic) => topic.into(),
@@ -197,10 +196,7 @@ fn general_publish(event: &Event, topic: Option<&str>) -> Option<Publish> {
     }
     add_trace_context(event, &mut properties);
     if let Some(ttl) = event.get(TTL).and_then(ValueRef::as_i64) {
-        let age =
-            event.get(MQTT_AT).and_then(ValueRef::as_i64).map_or(0, |at| now().saturating_sub(at).max(0) / SECOND);
-        let remaining = ttl.saturating_sub(age).min(u32::MAX.into());
-        properties.message_expiry_interval = Some(NonZeroU32::new(u32::try_from(remaining).ok()?)?);
+        properties.message_expiry_interval = Some(age().remaining(ttl, stated_age(event))?);
     }
     let retain = is_retained(event);
     Some(Publish { dup: false, retain, qos, topic, packet_id: None, payload, properties: Some(properties) })
@@ -302,7 +298,7 @@ mod tests {
             for (name, value) in &additions {
                 let Ok(event) = event.to_builder().attribute(*name, value.clone()).build() else { continue };
                 if let Some(publish) = plain_publish(&event) {
-                    assert_eq!(Some(publish), general_publish(&event, None), "{event:?}");
+                    assert_eq!(Some(publish), general_publish(&event, None, Age::default), "{event:?}");
                     fast += 1;
                 }
             }
@@ -310,7 +306,7 @@ mod tests {
         assert!(fast >= 30, "{fast}");
         for (topic, level) in [("a", "b"), ("+", "+"), ("", "")] {
             let forged = Event::builder().attribute("topic", topic).attribute("topic.l1", level).payload("x");
-            assert_eq!(publish(&forged.build().unwrap(), None), None, "{topic}");
+            assert_eq!(publish(&forged.build().unwrap(), None, Age::default), None, "{topic}");
         }
     }
 }

@@ -32,6 +32,7 @@ mod holding;
 mod incoming;
 mod layout;
 mod lifecycle;
+mod lifetime;
 mod losses;
 mod message;
 mod outgoing;

@@ -105,8 +105,11 @@ impl Lookup {
                 Some(next) => query.from = next,
                 None => self.query = None,
             }
-            if self.until.is_some() {
-                events.retain(|event| event.get(MQTT_AT).and_then(ValueRef::as_i64) <= self.until);
+            if let Some(until) = self.until {
+                // A time in the future comes from another clock, and says nothing.
+                let now = message::now();
+                let is_later = |at: i64| until < at && at <= now;
+                events.retain(|event| !event.get(MQTT_AT).and_then(ValueRef::as_i64).is_some_and(is_later));
             }
             if !events.is_empty() {
                 return Ok(Some(events));

@@ -221,6 +221,22 @@ async fn a_resumed_session_repeats_its_messages_in_order_even_if_some_expire() {
 }
 
 #[tokio::test]
+async fn the_clock_of_a_message_s_publisher_does_not_expire_it() {
+    let site = Site::mqtt("").await;
+    let mut readers = [Client::connect(&site, persistent("a")).await.0, Client::new(&site, "b").await];
+    for reader in &mut readers {
+        reader.subscribe("a", with_qos(QoS::AtLeastOnce)).await;
+    }
+    let event = enroute_filter::Event::builder().attribute("topic", "a").attribute("topic.l1", "a").payload("x");
+    let in_1970 = event.attribute("mqtt.qos", 1).attribute("mqtt.at", 1).attribute("enroute.ttl", 3_600);
+    site.node.client().await.unwrap().publish(in_1970.build().unwrap()).await.unwrap();
+    for reader in &mut readers {
+        let expiry = reader.message().await.properties.unwrap().message_expiry_interval.unwrap();
+        assert!((3_000..=3_600).contains(&expiry.get()), "{expiry}");
+    }
+}
+
+#[tokio::test]
 async fn a_new_subscription_does_not_change_a_message_in_flight() {
     let site = Site::mqtt("").await;
     let ((mut reader, _), mut sender) = (Client::connect(&site, persistent("a")).await, Client::new(&site, "b").await);

@@ -1,6 +1,7 @@
 //! One queue for a session, from the separate subscriptions of its topic filters.
 
 use crate::mqtt::feed::{Arrival, Cause};
+use crate::mqtt::lifetime::stated_age;
 use crate::mqtt::shared::with_qos;
 use crate::mqtt::stored::digest;
 use enroute_filter::{Event, Filter};
@@ -11,7 +12,6 @@ use futures::StreamExt;
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 /// Maximum events that wait for one subscription in memory.
 const MAX_BUFFERED: usize = 65_536;
@@ -258,5 +258,6 @@ impl Queue {
 }
 
 fn arrival(event: Event, sequence: Option<u64>, is_redelivery: bool) -> Arrival {
-    Arrival { event, cause: Cause::Queued { sequence, age: Duration::ZERO, is_durable: false, is_redelivery } }
+    let age = stated_age(&event).unwrap_or_default();
+    Arrival { event, cause: Cause::Queued { sequence, age, is_durable: false, is_redelivery } }
 }

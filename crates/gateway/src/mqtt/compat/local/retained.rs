@@ -2,6 +2,7 @@
 
 use crate::access::{Behalf, Caller};
 use crate::app::App;
+use crate::mqtt::lifetime::seems_expired;
 use crate::mqtt::message;
 use crate::mqtt::retained::CATCH_UP_TIMEOUT;
 use crate::task::spawn_until;
@@ -117,6 +118,7 @@ impl RetainedCopy {
         let messages = self.0.lock();
         let candidates = messages.by_topic.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         let candidates = candidates.take_while(|(topic, _)| topic.starts_with(prefix)).map(|(_, event)| event);
-        candidates.filter(|event| !event.payload().is_empty() && query.filter.matches(event)).cloned().collect()
+        let current = candidates.filter(|event| !event.payload().is_empty() && !seems_expired(event));
+        current.filter(|event| query.filter.matches(event)).cloned().collect()
     }
 }
