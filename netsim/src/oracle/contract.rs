@@ -1,5 +1,5 @@
-//! The oracle for a [reader](crate::world::readers) under ordinary faults: stops, crashes, cut links and failovers.
-//! They leave every log intact, so this oracle accepts none of the excuses of [`loss`](super::loss).
+//! The oracle for a [reader](crate::world::readers) under ordinary faults: stops, crashes, cut links, failovers,
+//! suspends and wrong clocks. They leave every log intact, so this oracle accepts none of the excuses of [`loss`](super::loss).
 //!
 //! 1. A reader gets every durable event from its start on, in the order of the event's source.
 //! 2. An event is repeated only on a new connection, and only if its acknowledgement was not stored.
@@ -34,6 +34,8 @@ pub(crate) struct ReaderModel {
     received: BTreeMap<usize, Received>,
     /// The last new durable event of each source.
     last: BTreeMap<BrokerId, Position>,
+    /// The first one.
+    first: BTreeMap<BrokerId, Position>,
     pub(crate) gaps: ReportedGaps,
 }
 
@@ -57,7 +59,10 @@ impl ReaderModel {
             Some(Received::Acknowledged) => Err("repeated an acknowledged event"),
             Some(Received::Unconfirmed) => Ok(()),
             None if is_early => Ok(()),
-            None => require(self.last.insert(id.origin, id.into()) < Some(id.into()), "reordered a source's events"),
+            None => {
+                self.first.entry(id.origin).or_insert(id.into());
+                require(self.last.insert(id.origin, id.into()) < Some(id.into()), "reordered a source's events")
+            }
         }
     }
 
@@ -75,6 +80,11 @@ impl ReaderModel {
     /// Whether a publication has a receipt, and follows the reader's start.
     pub(crate) fn is_owed(&self, number: usize, event: &ReliableEvent) -> bool {
         event.id.is_some() && self.first_owed.is_some_and(|first| first <= number)
+    }
+
+    /// Whether it has received an earlier event of the same source, so that it has a position there.
+    pub(crate) fn has_earlier_of_source(&self, event: &ReliableEvent) -> bool {
+        event.id.is_some_and(|id| self.first.get(&id.origin).is_some_and(|first| *first < id.into()))
     }
 
     pub(crate) fn has(&self, number: usize) -> bool {

@@ -329,6 +329,9 @@ impl Script {
                 let (span, retired_by) = (Duration::from_millis(ms.into()), retired_by.map(|_| client));
                 simulator_only(move |world| world.sleep(broker, span, retired_by))
             }
+            StepExt::Suspend { ms, .. } => {
+                simulator_only(move |world| world.suspend(broker, Duration::from_millis(ms.into())))
+            }
             StepExt::MeasureLinks {} => simulator_only(World::measure_links),
             StepExt::CheckLinks {} => simulator_only(World::check_links),
             StepExt::Backup { name, plain, .. } => simulator_only(move |world| world.backup(broker, name, plain)),

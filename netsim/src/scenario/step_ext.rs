@@ -14,7 +14,7 @@ use std::num::NonZeroUsize;
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 35] = [
+pub(crate) const NAMES: [&str; 36] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -29,6 +29,7 @@ pub(crate) const NAMES: [&str; 35] = [
     "skip-ids",
     "stop",
     "sleep",
+    "suspend",
     "retire",
     "set-archive",
     "seek",
@@ -197,6 +198,14 @@ pub enum StepExt {
         ms: u32,
         /// A client that retires the broker after half of that time. Default: none.
         retired_by: Option<String>,
+    },
+    /// Suspends a broker's machine, while the following steps go on. It loses its connections and keeps its memory.
+    #[non_exhaustive]
+    Suspend {
+        /// The broker.
+        broker: String,
+        /// The time until it wakes, in milliseconds. A crash, a stop or a failover wakes it earlier.
+        ms: u32,
     },
     /// Retires a broker, like `enroute fleet retire`. If that is refused, the step has no effect.
     #[non_exhaustive]
@@ -491,6 +500,7 @@ impl StepExt {
             | StepExt::EditSet { broker, .. }
             | StepExt::SetArchive { broker, .. }
             | StepExt::Sleep { broker, .. }
+            | StepExt::Suspend { broker, .. }
             | StepExt::Retire { broker, .. }
             | StepExt::Restore { broker, .. }
             | StepExt::DamageLog { broker, .. }

@@ -22,6 +22,7 @@ pub(crate) struct Sleeper {
 impl World {
     /// Stops a broker cleanly. Its last messages have time to arrive before its links end.
     pub(crate) fn stop(&mut self, host: usize) {
+        self.wake_machine(host);
         self.oracle.disturb();
         self.feed_ext(host, InputExt::Stopping);
         let Some(core) = self.hosts[host].core.take() else { return };

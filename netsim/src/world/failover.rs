@@ -50,6 +50,7 @@ fn far_end(link: LinkId) -> LinkId {
 impl World {
     /// Deposes the leader of a replicated broker, and starts its successor.
     pub(crate) fn fail_over(&mut self, host: usize, failover: Failover) {
+        self.wake_machine(host);
         self.later(failover.election, Box::new(move |world| world.start(host)));
         let Some(core) = self.hosts[host].core.take() else { return };
         self.note_failover(host);

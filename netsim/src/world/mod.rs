@@ -20,6 +20,7 @@ pub(crate) mod restrictions;
 mod scheduler;
 mod shared_filters;
 pub(crate) mod storage;
+mod suspend;
 mod tombstones;
 mod warm_start;
 
@@ -141,6 +142,9 @@ pub(crate) struct Host {
     /// The copies that it had counted as dropped at the last convergence.
     pub(crate) dropped_copies: u64,
     pub(crate) cpu: Cpu,
+    suspension: Option<suspend::Suspension>,
+    /// The end of its machine's last suspension.
+    pub(crate) woke_at: Time,
     /// The time at which its timer fires.
     wake: Option<Time>,
 }
@@ -221,6 +225,8 @@ impl Host {
             waiting: BTreeSet::new(),
             dropped_copies: 0,
             cpu: Cpu::default(),
+            suspension: None,
+            woke_at: Time(0),
             wake: None,
         }
     }
@@ -364,6 +370,14 @@ impl World {
         {
             progress(at, self.oracle.publications());
         }
+        if !self.hold_back(event, at) {
+            self.handle(event, at);
+        }
+        true
+    }
+
+    /// Runs an event that was scheduled for a time.
+    fn handle(&mut self, event: SimEvent, at: Time) {
         match event {
             SimEvent::Wake { host, generation } => self.on_wake(host, generation, at),
             SimEvent::Arrival { connection, side, channel, idle: _ } => self.on_arrival(connection, side, channel),
@@ -388,7 +402,6 @@ impl World {
                 }
             }
         }
-        true
     }
 
     fn on_wake(&mut self, host: usize, generation: u64, at: Time) {
@@ -446,6 +459,9 @@ impl World {
 
     /// Gives a broker an input and executes its outputs.
     pub(crate) fn feed(&mut self, host: usize, input: Input) {
+        if self.is_suspended(host) {
+            return self.when_awake(host, move |world| world.feed(host, input));
+        }
         let timer = matches!(input, Input::Timer);
         match &input {
             Input::LinkUp { .. } | Input::LinkDown { .. } => self.trace(host, &input),
@@ -461,6 +477,9 @@ impl World {
 
     /// As [`World::feed`], for an extension input.
     pub(crate) fn feed_ext(&mut self, host: usize, input: InputExt) {
+        if self.is_suspended(host) {
+            return self.when_awake(host, move |world| world.feed_ext(host, input));
+        }
         self.trace(host, &input);
         self.drive(host, false, |core, now, outputs| core.process_ext(input, now, outputs));
     }

@@ -1,7 +1,8 @@
-//! Schedules with only ordinary faults: clean stops, crashes, cut links and failovers. Each feature and each setting is
+//! Schedules with only ordinary faults: clean stops, crashes, cut links, failovers, suspends and wrong clocks. Each feature and each setting is
 //! drawn independently, and the publishers never pause. No log loses anything, so no oracle has an excuse.
 
 use super::slow_links::one_of;
+use crate::world::storage::UNSET_CLOCK_S;
 use crate::{
     ClientPlan, LeafPlan, LinkPlan, LinkSettings, Random, ReaderKind, Scenario, Shape, Step, StepExt, Times, Topology,
     pick, seeded,
@@ -21,6 +22,10 @@ const FILTERS: [&str; 3] = ["topic = 't/0'", "topic IN ('t/0', 't/1')", "topic I
 const EXPIRING_TOPIC: &str = "t/expiring";
 /// The only retained topic. A repair of the map may repeat its message, so no reader subscribes to it.
 const RETAINED_TOPIC: &str = "retained";
+/// The errors of wrong clocks, in seconds.
+const CLOCK_OFFSETS: [i32; 6] = [UNSET_CLOCK_S, -7_200, -90, 0, 90, 7_200];
+/// It outlasts the margin of an audit, but not the two minutes for which a leaf keeps a clean session's order.
+const LONG_SUSPEND_MS: u32 = 100_000;
 const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
 
 /// Something that a schedule either has or lacks.
@@ -40,10 +45,12 @@ enum Feature {
     Crashes,
     Cuts,
     Failovers,
+    Suspends,
+    WrongClocks,
 }
 
 /// The features, each with the share of the schedules that have it.
-const FEATURES: [(Feature, f64); 19] = [
+const FEATURES: [(Feature, f64); 21] = [
     (Feature::Reader(ReaderKind::Durable), 0.7),
     (Feature::Reader(ReaderKind::Table), 0.4),
     (Feature::Reader(ReaderKind::Replay), 0.5),
@@ -63,6 +70,8 @@ const FEATURES: [(Feature, f64); 19] = [
     (Feature::Crashes, 0.6),
     (Feature::Cuts, 0.8),
     (Feature::Failovers, 0.3),
+    (Feature::Suspends, 0.4),
+    (Feature::WrongClocks, 0.4),
 ];
 
 /// Generates the schedule of a seed, on at least one broker.
@@ -92,7 +101,9 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     };
     let clients = draft.brokers.iter().flat_map(|broker| [0, 1].map(|number| client(broker, number))).collect();
     let name = format!("ordinary faults with seed {seed}");
-    Scenario { name, seed, topology, leaf_plans, links, times, clients, steps: draft.steps(), ..Scenario::default() }
+    // Only a signature lets a broker be accepted whose clock is more than a day ahead of another's.
+    let (signed, steps) = (draft.has(Feature::WrongClocks), draft.steps());
+    Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
 }
 
 /// A small core, and leaves whose uplinks are core brokers or earlier leaves.
@@ -209,6 +220,7 @@ impl Draft {
             let [wanted_retained, site_client_ids] = [wanted_retained, site_client_ids].map(|it| it && !legacy);
             self.push(StepExt::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
         }
+        self.change_clock(&broker);
         if is_offline {
             let after_ms = one_of(&mut self.random, &[5_000, 20_000, 60_000]);
             for link in self.links.clone().into_iter().filter(|[leaf, _]| *leaf == broker) {
@@ -293,19 +305,34 @@ impl Draft {
         let (broker, after_ms) = (self.broker(), one_of(&mut self.random, &[50, 1_000, 3_000, 7_000, 20_000, 45_000]));
         let restart = Step::Later { after_ms, step: Box::new(Step::Restart { broker: broker.clone() }) };
         self.burst();
-        match self.random.random_range(0..6) {
-            0 if self.has(Feature::Stops) => self.steps.extend([StepExt::Stop { broker }.into(), restart]),
-            1 if self.has(Feature::Crashes) => self.steps.extend([Step::Crash { broker }, restart]),
+        match self.random.random_range(0..7) {
+            0 if self.has(Feature::Stops) => {
+                self.steps.extend([StepExt::Stop { broker: broker.clone() }.into(), restart]);
+            }
+            1 if self.has(Feature::Crashes) => self.steps.extend([Step::Crash { broker: broker.clone() }, restart]),
             2 if self.has(Feature::Failovers) => {
                 let [election_ms, frozen_ms, runs_ms] = [(); 3].map(|()| one_of(&mut self.random, &[0, 300, 1_500]));
                 self.push(StepExt::FailOver { broker: self.brokers[0].clone(), election_ms, frozen_ms, runs_ms });
             }
-            3.. if self.has(Feature::Cuts) => {
+            3 if self.has(Feature::Suspends) => {
+                let ms = one_of(&mut self.random, &[after_ms as u32, after_ms as u32, LONG_SUSPEND_MS]);
+                self.push(StepExt::Suspend { broker: broker.clone(), ms });
+            }
+            4.. if self.has(Feature::Cuts) => {
                 if let Some(link) = pick(&mut self.random, &self.links) {
                     self.cut(link, after_ms);
                 }
             }
             _ => {}
+        }
+        self.change_clock(&broker);
+    }
+
+    /// Sometimes sets a wall clock. A broker that is down starts with it, and one that runs sees a step.
+    fn change_clock(&mut self, broker: &str) {
+        if self.sometimes(Feature::WrongClocks, 0.5) {
+            let offset_s = one_of(&mut self.random, &CLOCK_OFFSETS);
+            self.push(StepExt::SetClock { broker: broker.into(), offset_s });
         }
     }
 

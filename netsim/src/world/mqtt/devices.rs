@@ -117,7 +117,7 @@ impl World {
             device.wills.owed = Some((client.0, host));
             self.oracle.history.count("sessions_started_clean");
         } else {
-            self.check_site_opening(&name, home, began);
+            self.check_site_opening(&name, [host, home], began);
             self.check_opening(&name, [host, home], began, state);
         }
         self.test_fencing(&name, home);

@@ -82,10 +82,11 @@ impl World {
     }
 
     /// Checks the home of a session, and the duration of its claim at a site.
-    pub(super) fn check_site_opening(&mut self, device: &str, home: usize, began: Time) {
+    pub(super) fn check_site_opening(&mut self, device: &str, [host, home]: [usize; 2], began: Time) {
         let mut checked = require(self.mqtt.may_be_home(device, home), "got the session of another site");
         if let Some(site) = self.mqtt.scoped_id(device).and_then(|id| id.site) {
             self.oracle.history.count("sessions_opened_at_sites");
+            let began = began.max(self.hosts[site].woke_at).max(self.hosts[host].woke_at);
             let is_prompt = self.now.since(began) <= MAX_OPENING_TIME || self.hosts[site].disk.has_had_fault;
             checked = checked.and(require(is_prompt, "waited for a session of its own site"));
         }

@@ -98,8 +98,7 @@ impl World {
         if self.net.has_uplink(host) {
             return;
         }
-        let parent = self.net.edges[edge].hosts[1];
-        if self.net.edges[edge].cut || self.hosts[parent].core.is_none() {
+        if !self.can_connect(edge) {
             self.tried(host, edge);
             self.dial_uplink_later(host);
         } else {

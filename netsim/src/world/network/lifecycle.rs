@@ -6,6 +6,7 @@ use crate::oracle::requests::belongs_to_request;
 use crate::world::SimEvent;
 use crate::world::network::link::{Connection, End, EndState};
 use crate::world::network::signatures::MAC_PUBLIC_KEY;
+use crate::world::storage::is_clock_set;
 use enroute_broker::{Broker, Config, EventFrame, Identity, Input, Neighbour, Position, Role, Time, is_parcel};
 use rand::Rng;
 use std::collections::BTreeSet;
@@ -69,6 +70,7 @@ impl World {
             }
         }
         let wall_clock = self.wall_clock(host);
+        let has_set_clock = is_clock_set(self.hosts[host].disk.wall_us(self.now));
         let broker = &mut self.hosts[host];
         broker.generation += 1;
         broker.dials = 0;
@@ -79,7 +81,7 @@ impl World {
         let step = if broker.is_replicated { 1 } else { 2 + start_nonce % 999 };
         broker.incarnation = if milliseconds > known { milliseconds } else { known + step };
         broker.run.random = broker.disk.draw_run();
-        broker.run.is_clock_behind = milliseconds < broker.incarnation;
+        broker.run.is_clock_behind = milliseconds < broker.incarnation || !has_set_clock;
         broker.run.is_restored = broker.disk.log.has_unreported_tail();
         broker.superseded.extend(broker.regressed.take());
         if broker.used_incarnations.last() >= Some(&broker.incarnation) {
@@ -108,7 +110,9 @@ impl World {
             None => Broker::new(identity, config, self.now),
         };
         core.configure(self.config_of(host));
-        core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
+        if has_set_clock {
+            core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
+        }
         core.set_wall_clock(wall_clock, self.now);
         // A full node shares events between their recipients, and a small one does not.
         if host.is_multiple_of(2) {
@@ -157,7 +161,6 @@ impl World {
 
     pub(crate) fn on_dial(&mut self, edge: usize, side: usize, generation: u64) {
         let host = self.net.edges[edge].hosts[side];
-        let other = self.net.edges[edge].hosts[1 - side];
         if self.hosts[host].generation != generation || self.hosts[host].core.is_none() {
             return;
         }
@@ -171,7 +174,7 @@ impl World {
         }) {
             return;
         }
-        if self.net.edges[edge].cut || self.hosts[other].core.is_none() {
+        if !self.can_connect(edge) {
             self.tried(host, edge);
             return;
         }
@@ -183,10 +186,15 @@ impl World {
     pub fn dial_again(&mut self, link: usize, side: usize) {
         // A leaf's uplink never dials it.
         let side = if self.net.edges[link].uplink { 0 } else { side };
-        let up = self.net.edges[link].hosts.iter().all(|&host| self.hosts[host].core.is_some());
-        if up && !self.net.edges[link].cut {
+        if self.can_connect(link) {
             self.open(link, side);
         }
+    }
+
+    /// Whether a link is intact, and both its brokers run.
+    pub(crate) fn can_connect(&self, edge: usize) -> bool {
+        let runs = |&host: &usize| self.hosts[host].core.is_some() && !self.is_suspended(host);
+        !self.net.edges[edge].cut && self.net.edges[edge].hosts.iter().all(runs)
     }
 
     /// Like [`World::dial_again`], with the index of the dialling broker.
@@ -345,6 +353,19 @@ impl World {
         self.note_incident(link, "heal");
         self.net.edges[link].cut = false;
         self.note_cuts();
+        self.redial_link(link);
+    }
+
+    /// Lets all links of a broker that has become reachable be dialled again.
+    pub(crate) fn redial_links_of(&mut self, host: usize) {
+        for link in 0..self.net.edges.len() {
+            if self.net.edges[link].hosts.contains(&host) {
+                self.redial_link(link);
+            }
+        }
+    }
+
+    fn redial_link(&mut self, link: usize) {
         self.net.healed_at = self.now;
         self.wake_leaves();
         for side in 0..2 {
@@ -374,6 +395,7 @@ impl World {
 
     /// Crashes a broker, which loses its memory and its connections.
     pub fn crash(&mut self, host: usize) {
+        self.wake_machine(host);
         if self.hosts[host].core.take().is_some() {
             self.trace(host, &"crashes");
             self.lose_core(host, "crash");
@@ -400,10 +422,19 @@ impl World {
 
     pub(crate) fn lose_links(&mut self, host: usize) {
         let own = self.net.ends_of(host);
-        let numbers: BTreeSet<u64> = own.iter().map(|&(number, _)| number).collect();
-        for (number, side) in own {
+        for &(number, side) in &own {
             self.lose(number, side);
         }
+        self.break_ends(&own);
+    }
+
+    /// Breaks the connections of a broker that keeps its own ends.
+    pub(crate) fn break_links_of(&mut self, host: usize) {
+        self.break_ends(&self.net.ends_of(host));
+    }
+
+    fn break_ends(&mut self, ends: &[(u64, usize)]) {
+        let numbers: BTreeSet<u64> = ends.iter().map(|&(number, _)| number).collect();
         self.break_connections(|number, _| numbers.contains(&number));
     }
 

@@ -79,8 +79,17 @@ impl World {
             let is_unheard = |id| !self.oracle.reliable.has_heard(reader, id) && !has_uploaded(id);
             is_at_other_core_broker && source.profile.legacy && it.id.filter(has_ended).is_some_and(is_unheard)
         };
+        // A replay by time keeps wall time, and a source cannot tell a clock that was set forward from a long downtime.
+        let may_have_left_window = |it: &ReliableEvent| {
+            let mut jumps = self.oracle.replays.clock_jumps.iter();
+            matches!(plan.kind, ReaderKind::Replay | ReaderKind::Browser)
+                && !plan.from_start
+                && jumps.any(|jump| (jump.host == it.host || jump.has_archive) && jump.at >= it.time)
+                && !model.has_earlier_of_source(it)
+        };
         for (&number, event) in &self.oracle.reliable.publications {
             let is_promised = (event.is_durable || is_plain && !is_untraceable(event)) && !has_expired(event);
+            let is_promised = is_promised && !may_have_left_window(event);
             if is_promised && model.is_owed(number, event) && plan.filter.matches(&event.event) {
                 self.oracle.history.count("reader_deliveries_required");
                 let is_reported = is_plain && model.gaps.open_for(event).any(|gap| event.is_in(&gap));

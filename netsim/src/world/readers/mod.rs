@@ -110,6 +110,11 @@ impl World {
     }
 
     fn connect_reader(&mut self, name: &str) {
+        // No handshake succeeds with a suspended machine, so a replay's age is computed afterwards.
+        if let Some(host) = self.readers.by_name.get(name).map(|it| it.host).filter(|host| self.is_suspended(*host)) {
+            let name = name.to_owned();
+            return self.when_awake(host, move |world| world.connect_reader(&name));
+        }
         let Some(reader) = self.readers.by_name.get_mut(name).filter(|it| it.connection.id.is_none()) else { return };
         let (host, client) = (reader.host, self.clients.new_connection());
         let requests = reader.connect(client);

@@ -12,8 +12,8 @@ use enroute_broker::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A replay or table from the start reaches back this far before the start of the simulation.
-const HISTORY_MARGIN: Duration = Duration::from_secs(3_600);
+/// A replay or table from the start reaches back this far before the start of the simulation, whatever the clocks say.
+const HISTORY_MARGIN: Duration = Duration::from_hours(72);
 
 /// A reader, across all its connections.
 pub(super) struct Reader {

@@ -53,6 +53,14 @@ struct Written {
     wall_us: i64,
 }
 
+/// The error of a clock that starts in 1970, in seconds.
+pub(crate) const UNSET_CLOCK_S: i32 = -1_700_000_000;
+
+/// Whether a driver can believe a wall clock, which is in microseconds since the start of the simulation.
+pub(crate) fn is_clock_set(wall_us: i64) -> bool {
+    wall_us > i64::from(UNSET_CLOCK_S / 2) * 1_000_000
+}
+
 /// A simulated disk.
 #[derive(Debug)]
 pub(crate) struct Disk {
@@ -125,7 +133,8 @@ impl Disk {
         let (stored, ran) = (self.log.stored(), self.log.ran());
         self.began = (now, ran);
         self.has_failed = false;
-        let away_us = self.written.get(&stored).map_or(0, |written| self.wall_us(now) - written.wall_us);
+        let stopped = self.written.get(&stored).filter(|written| is_clock_set(written.wall_us));
+        let away_us = stopped.map_or(0, |written| self.wall_us(now) - written.wall_us);
         let (checkpoint, entries) = self.log.recovery();
         Recovered { checkpoint, entries, stored, ran, away: Duration::from_micros(away_us.max(0) as u64) }
     }

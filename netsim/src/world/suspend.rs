@@ -1,0 +1,88 @@
+//! A suspended machine. Its broker keeps its memory and loses its connections, and sees the time jump when it wakes.
+//!
+//! Its clients go on, like those on other machines. Their requests wait until it wakes.
+
+use super::SimEvent;
+use crate::{Order, World};
+use enroute_broker::Time;
+use std::time::Duration;
+
+/// The state of a suspended machine.
+pub(crate) struct Suspension {
+    since: Time,
+    until: Time,
+    /// The inputs of its broker and the events of its driver, in order.
+    waiting: Vec<Order>,
+}
+
+impl World {
+    /// Suspends the machine of a running broker for a while. The simulation goes on meanwhile.
+    pub(crate) fn suspend(&mut self, host: usize, span: Duration) {
+        if self.hosts[host].core.is_none() || self.is_suspended(host) {
+            return;
+        }
+        self.oracle.disturb();
+        self.trace(host, &"is suspended");
+        self.metrics.incidents.add(self.now, || format!("suspend {}", self.hosts[host].name));
+        let until = self.now + span;
+        self.hosts[host].suspension = Some(Suspension { since: self.now, until, waiting: Vec::new() });
+        self.break_links_of(host);
+        let wake = move |world: &mut World| {
+            if world.hosts[host].suspension.as_ref().is_some_and(|it| it.until == until) {
+                world.wake_machine(host);
+            }
+        };
+        self.scheduler.defer(until, Box::new(wake));
+    }
+
+    pub(crate) fn is_suspended(&self, host: usize) -> bool {
+        self.hosts[host].suspension.is_some()
+    }
+
+    /// Ends a machine's suspension, if it has one. Any other fault of the machine does that first.
+    pub(crate) fn wake_machine(&mut self, host: usize) {
+        let Some(Suspension { since, waiting, .. }) = self.hosts[host].suspension.take() else { return };
+        self.oracle.disturb();
+        self.trace(host, &"wakes");
+        self.hosts[host].woke_at = self.now;
+        if let Some(core) = &mut self.hosts[host].core {
+            core.note_suspend(self.now.since(since), self.now);
+        }
+        for order in waiting {
+            order(self);
+        }
+        self.redial_links_of(host);
+    }
+
+    /// Carries out an order now, or when a suspended machine wakes.
+    pub(super) fn when_awake(&mut self, host: usize, order: impl FnOnce(&mut World) + Send + 'static) {
+        match &mut self.hosts[host].suspension {
+            Some(suspension) => suspension.waiting.push(Box::new(order)),
+            None => order(self),
+        }
+    }
+
+    /// Holds back an event of a suspended machine's driver, and returns whether it did.
+    pub(super) fn hold_back(&mut self, event: SimEvent, at: Time) -> bool {
+        let host = match event {
+            SimEvent::Wake { host, .. }
+            | SimEvent::DialUplink { host, .. }
+            | SimEvent::Disk { host, .. }
+            | SimEvent::Retention { host, .. } => Some(host),
+            SimEvent::Down { connection, side } | SimEvent::Probe { connection, side } => {
+                self.net.connections.get(&connection).map(|it| self.net.edges[it.edge].hosts[side])
+            }
+            _ => None,
+        };
+        let Some(host) = host.filter(|host| self.is_suspended(*host)) else { return false };
+        self.when_awake(host, move |world| match event {
+            // The machine needs its usual time to notice that a link is dead.
+            SimEvent::Down { .. } => {
+                let detected_at = world.after(world.settings.link.detection_us);
+                world.schedule(detected_at, event);
+            }
+            _ => world.handle(event, at),
+        });
+        true
+    }
+}
