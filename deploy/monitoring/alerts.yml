@@ -68,6 +68,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is near a limit on memory; enroute_memory_used_bytes shows the owners."
 
+      - alert: EnrouteSiteInvitationExpiring
+        expr: enroute_problem{kind="site_invitation_expiring"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Invitations of sites of {{ $labels.instance }} expire within 14 days, or have expired."
+
+      - alert: EnrouteSitesRefused
+        expr: enroute_fleet_sites{standing="refused"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lists {{ $value }} refused sites; enroute fleet list gives the reasons."
+
       - alert: EnrouteConsumerLagging
         expr: enroute_durable_oldest_age_seconds > 300 and enroute_durable_consumers > 0
         for: 5m
@@ -95,7 +109,7 @@ groups:
             kind!~"broker_unreachable|peer_unreachable|no_uplink",
             kind!~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link",
             kind!~"disk_full|storage_failed|retention_failed|log_damaged|log_unreadable|log_full",
-            kind!~"memory_full|memory_low"
+            kind!~"memory_full|memory_low|site_invitation_expiring"
           } == 1
         for: 5m
         labels: {severity: warning}

@@ -118,6 +118,32 @@ tests:
           - exp_labels: {severity: warning, instance: a, kind: memory_low}
             exp_annotations: {summary: "a is near a limit on memory; enroute_memory_used_bytes shows the owners."}
 
+  - name: EnrouteSiteInvitationExpiring
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="site_invitation_expiring"}', values: 1x5}
+    alert_rule_test:
+      - {alertname: EnrouteSiteInvitationExpiring, eval_time: 4m}
+      - {alertname: EnrouteDegraded, eval_time: 5m}
+      - alertname: EnrouteSiteInvitationExpiring
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: site_invitation_expiring}
+            exp_annotations: {summary: "Invitations of sites of a expire within 14 days, or have expired."}
+
+  - name: EnrouteSitesRefused
+    interval: 1m
+    input_series:
+      - {series: 'enroute_fleet_sites{instance="a", standing="refused"}', values: 2x15}
+      - {series: 'enroute_fleet_sites{instance="a", standing="revoked"}', values: 1x15}
+    alert_rule_test:
+      - {alertname: EnrouteSitesRefused, eval_time: 14m}
+      - alertname: EnrouteSitesRefused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, standing: refused}
+            exp_annotations: {summary: "a lists 2 refused sites; enroute fleet list gives the reasons."}
+
   - name: EnrouteConsumerLagging
     interval: 1m
     input_series:

@@ -40,6 +40,8 @@ pub(crate) enum Capability {
     BriefFeeds = 10,
     /// Feed requests in which new filters have their own starts.
     FeedStarts = 11,
+    /// A leaf's reports of its backlog, and the bounds that precede its gaps.
+    Profiles = 12,
     /// Feeds and relays that keep positions in the hubs' archives.
     Bookmarks = 17,
     /// A leaf's questions about the sources that were unreachable, and the rechecks of its audits. Such a leaf also

@@ -163,6 +163,7 @@ impl Broker {
             | Timer::DropReadAhead(..)
             | Timer::RecordContacts
             | Timer::SendRoster(..)
+            | Timer::ReportBacklog
             | Timer::PromptFollower(_)
             | Timer::SettleArchive
             | Timer::StandIn
@@ -265,6 +266,7 @@ impl Broker {
             }
             InputExt::LeafBound { link, bound } => net.interest.leaves.set_bound(link, bound),
             InputExt::KeepForbiddenLocal(bound) => net.interest.keep_forbidden_local(bound),
+            InputExt::Membership(change) => streams.on_membership(*change, net),
             InputExt::RetentionDue { .. } if retained.holds_back_retention(streams, &net.cx) => {}
             InputExt::RetentionDue { upto, is_over_size } => streams.on_retention_due(upto, is_over_size, net),
             InputExt::LogGap { after, until } => {

@@ -230,4 +230,35 @@ pub enum InputExt {
     /// them as a reader's trail: it records a gap for whatever its own log lacks, and ignores repetitions. This needs
     /// [`LOG_FORMAT`](crate::LOG_FORMAT).
     LogCopy(Vec<Position>),
+    /// A fact for the roster. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Membership(Box<Membership>),
+}
+
+/// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and
+/// it may change.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Membership {
+    /// The driver sends this after the [`Input::LinkUp`](crate::Input::LinkUp) of a leaf and before any of its
+    /// messages, and again if the leaf gets another invitation. It must drop the events that the invitation forbids.
+    Admitted { link: LinkId, invitation: Option<LeafInvitation> },
+    /// A leaf was refused. The invitation is given only if this network has issued it to that peer.
+    Refused { peer_id: String, name: String, invitation: Option<LeafInvitation>, reason: String },
+    /// A peer's invitations up to this time are revoked. The driver repeats this after each start.
+    Revoked { peer_id: String, at: u64 },
+    /// The renewed invitations that the driver now has for leaves, each with its peer id.
+    Renewals(Vec<(String, LeafInvitation)>),
+}
+
+/// The invitation of a leaf, with `None` for a filter that permits everything. Only this project's drivers use it, and
+/// it may change.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct LeafInvitation {
+    pub issued_at: u64,
+    pub expires_at: u64,
+    pub team: Option<String>,
+    pub publish: Option<Filter>,
+    pub subscribe: Option<Filter>,
 }

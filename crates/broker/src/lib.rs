@@ -127,6 +127,8 @@ pub use envelope::{
 pub use extension::{
     ArchiveConfig, ClientIds, ConfigExt, InputExt, RetainedConfig, RetentionPolicy, RunConfig, StoredMemory,
 };
+#[doc(hidden)]
+pub use extension::{LeafInvitation, Membership};
 
 pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Recovered};

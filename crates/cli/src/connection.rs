@@ -139,7 +139,6 @@ impl BrokerOption {
     }
 
     /// Whether the command line names brokers other than those of `ENROUTE_BROKER` or the default.
-    #[cfg(feature = "replicas")]
     pub(crate) fn is_given(&self) -> bool {
         let implied = std::env::var("ENROUTE_BROKER").unwrap_or_else(|_| DEFAULT_LISTEN.to_owned());
         !implied.split(',').map(values::address).eq(self.broker.iter().cloned().map(Ok))

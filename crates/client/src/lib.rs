@@ -56,7 +56,7 @@ pub use enroute_session::{
     Subscribe, Subscribed, Subscription, SubscriptionTrace, Task, Trace, Verdict, WaitingEvent, WhenFull, chain_digest,
 };
 pub use enroute_session::{DiskUsage, KEEP_ALIVE_RANGE, LinkTraffic, MemoryUsage, Resources};
-pub use enroute_session::{FleetBroker, FleetStatus, Presence};
+pub use enroute_session::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use enroute_session::{KeyedReceipt, ReplicaRole, ReplicaSetStatus, ReplicaStatus, TraceContext};
 pub use enroute_session::{consumer, filter_set, live};
 pub use enroute_transport::{AddressError, parse_address, parse_peer_id};

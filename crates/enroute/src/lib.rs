@@ -146,7 +146,7 @@ pub mod producer {
 #[cfg(feature = "client")]
 pub mod admin {
     pub use enroute_client::{DurableHandle, DurableInfo, DurableListing, DurableOptions, StartPosition, WaitingEvent};
-    pub use enroute_client::{FleetBroker, FleetStatus, Presence};
+    pub use enroute_client::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 }
 
 /// A client's identity, the state of its connection, and the details of a [`ClientError`].

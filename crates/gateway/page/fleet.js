@@ -1,4 +1,12 @@
-// The brokers of the network that are online, asleep or overdue.
+// The brokers of the network that are online, asleep or overdue, and whether the hubs admit them.
+
+/**
+ * @typedef {object} FleetInvitation
+ * @property {number} expires_at
+ * @property {number | null} renewed_until
+ * @property {string | null} publish
+ * @property {string | null} subscribe
+ */
 
 /**
  * @typedef {object} FleetBroker
@@ -9,7 +17,67 @@
  * @property {number | null} absent_seconds
  * @property {boolean} is_drained
  * @property {boolean} has_duplicate_key
+ * @property {string | null} [peer_id]
+ * @property {string | null} [standing]
+ * @property {FleetInvitation | null} [invitation]
+ * @property {{ at: number, reason: string } | null} [last_refusal]
+ * @property {number | null} [backlog]
  */
+
+/**
+ * @typedef {object} Fleet
+ * @property {number} online
+ * @property {number} asleep
+ * @property {number} overdue
+ * @property {number} [expiring]
+ * @property {number} [expired]
+ * @property {number} [revoked]
+ * @property {number} [refused]
+ * @property {FleetBroker[]} brokers
+ */
+
+const FLEET_CELLS = ["", "ids", "", "", "number", "number", "short", "lines", "lines"];
+const NOT_ADMITTED = ["expired", "revoked", "refused"];
+
+/**
+ * @param {number} seconds since 1970
+ * @returns {string} the time in UTC, to the minute
+ */
+function fleetTime(seconds) {
+  const date = new Date(seconds * 1000);
+  return Number.isNaN(date.getTime()) ? "–" : date.toISOString().replace(/T(..:..).*/, " $1 UTC");
+}
+
+/**
+ * @param {FleetBroker} broker
+ * @returns {string}
+ */
+function fleetInvitation({ standing, invitation }) {
+  if (!invitation) return "–";
+  const verb = invitation.expires_at * 1000 < Date.now() ? "expired" : standing === "expiring" ? "expires soon," : "until";
+  const renewal = invitation.renewed_until ? "\na renewal is waiting" : "";
+  return `${verb} ${fleetTime(invitation.expires_at).split(" ")[0]}${renewal}`;
+}
+
+/**
+ * @param {FleetInvitation} invitation
+ * @returns {string}
+ */
+function fleetRights({ publish, subscribe }) {
+  return publish === subscribe ? (publish ?? "all") : `publish ${publish ?? "all"}\nsubscribe ${subscribe ?? "all"}`;
+}
+
+/**
+ * @param {FleetBroker} broker
+ * @returns {string}
+ */
+function fleetNote({ state, last_refusal: refusal, has_duplicate_key, is_drained }) {
+  const notes = [
+    has_duplicate_key ? "duplicate key" : is_drained ? "drained" : "",
+    refusal && state !== "online" ? `Refused ${fleetTime(refusal.at)}: ${refusal.reason}` : "",
+  ];
+  return notes.filter(Boolean).join("\n");
+}
 
 /**
  * @param {Element} row
@@ -17,30 +85,51 @@
  * @returns {void}
  */
 function fillFleetRow(row, broker) {
-  const absence = broker.absent_seconds == null ? "–" : duration(broker.absent_seconds);
-  const note = broker.has_duplicate_key ? "duplicate key" : broker.is_drained ? "drained" : "";
-  const texts = [broker.name || "–", broker.id, broker.hub ? "leaf" : "core", broker.state, absence, note];
+  const isShutOut = NOT_ADMITTED.includes(broker.standing ?? "");
+  const texts = [
+    broker.name || "–",
+    [broker.id, broker.peer_id].filter(Boolean).join("\n"),
+    broker.hub || broker.last_refusal ? "leaf" : "core",
+    isShutOut ? `${broker.standing}` : broker.state,
+    broker.absent_seconds == null ? "–" : duration(broker.absent_seconds),
+    broker.backlog == null ? "–" : number(broker.backlog),
+    fleetInvitation(broker),
+    broker.invitation ? fleetRights(broker.invitation) : "–",
+    fleetNote(broker),
+  ];
   texts.forEach((text, column) => setText(row.children[column], text));
-  row.classList.toggle("bad", broker.state === "overdue" || broker.has_duplicate_key);
+  const isBad = isShutOut || broker.state === "overdue" || broker.has_duplicate_key;
+  for (const column of [0, 3]) row.children[column].classList.toggle("bad", isBad);
+  row.children[6].classList.toggle("bad", broker.standing === "expiring" || broker.standing === "expired");
 }
 
 /**
- * @param {{ online: number, asleep: number, overdue: number, brokers: FleetBroker[] } | undefined} fleet
+ * @param {Fleet} fleet
+ * @returns {string}
+ */
+function fleetSummary({ online, asleep, overdue, expiring, expired, revoked, refused, brokers }) {
+  const standings = Object.entries({ expiring, expired, revoked, refused }).filter(([, count]) => count);
+  return [
+    `${number(online)} online, ${number(asleep)} asleep, ${number(overdue)} overdue.`,
+    standings.length ? `Of these, ${standings.map(([name, count]) => `${number(count ?? 0)} ${name}`).join(", ")}.` : "",
+    online + asleep + overdue > brokers.length ? "Run “enroute fleet list” to see them all." : "",
+  ].filter(Boolean).join(" ");
+}
+
+/**
+ * @param {Fleet | undefined} fleet
  * @returns {void}
  */
 function showFleet(fleet) {
   // The map already shows a network that has only reachable core brokers.
   byId("fleet").hidden = !fleet?.brokers.some((broker) => broker.hub || broker.state !== "online");
   if (!fleet) return;
-  const { online, asleep, overdue, brokers } = fleet;
-  const rest = online + asleep + overdue > brokers.length ? " Run “enroute fleet list” to see them all." : "";
-  const counts = `${number(online)} online, ${number(asleep)} asleep, ${number(overdue)} overdue.`;
-  setText(byId("fleet-summary"), counts + rest);
+  setText(byId("fleet-summary"), fleetSummary(fleet));
+  const { brokers } = fleet;
   const body = byId("fleet-rows");
   while (body.children.length > brokers.length) body.lastElementChild?.remove();
   while (body.children.length < brokers.length) {
-    const cells = ["", "", "", "", "number", ""].map((name) => html("td", { class: name }));
-    body.append(html("tr", {}, cells));
+    body.append(html("tr", {}, FLEET_CELLS.map((name) => html("td", { class: name }))));
   }
   brokers.forEach((broker, index) => fillFleetRow(body.children[index], broker));
 }

@@ -11,8 +11,8 @@ use crate::links::acceptors::Acceptors;
 use crate::links::swarm::SwarmTask;
 use crate::links::transport::{self, Behaviour};
 use crate::local::LocalBroker;
-use crate::membership::expiry;
 use crate::membership::file::Membership;
+use crate::membership::{expiry, roster};
 use crate::neighbours::{self, peers};
 use crate::node::StopReason;
 use crate::open_files::{MAX_COUNTED_FILES, raise_open_file_limit};
@@ -353,6 +353,11 @@ impl NodeBuilder {
                 expiry::watch(local.clone(), handles.admission.clone(), handles.problems.clone(), handles.core.clone());
             tasks.spawn_until_stopped(watch);
             if FULL_FEATURED && !local.config.listen.is_empty() {
+                tasks.spawn_until_stopped(roster::follow(
+                    handles.core.clone(),
+                    handles.admission.clone(),
+                    handles.renewals.clone(),
+                ));
                 tasks.spawn_until_stopped(handles.renewals.clone().follow());
             }
         } else if FULL_FEATURED

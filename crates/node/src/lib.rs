@@ -92,7 +92,7 @@ pub use enroute_broker::{
     BrokerId, ClientIds, Denial, EventId, Gap, Interested, Mode, Problem, Receipt, Refusal, Rejection, RejectionKind,
     RetentionPolicy, Right, StatusExt,
 };
-pub use enroute_broker::{FleetBroker, FleetStatus, Presence};
+pub use enroute_broker::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use enroute_filter::{
     self as filter, ConvertError, Event, EventBuilder, EventError, Filter, FilterBuilder, JsonError, Limits,
     ParseError, Timestamp, Value, ValueRef,

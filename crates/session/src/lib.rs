@@ -85,7 +85,7 @@ pub use enroute_protocol::{
     BrokerTrace, ConsumerLimits, Gap, MemberOptions, Mode, Portion, Sharing, SubscriptionTrace, Trace, Verdict,
 };
 pub use enroute_protocol::{DurableInfo, DurableOptions, StartPosition};
-pub use enroute_protocol::{FleetBroker, FleetStatus, Presence};
+pub use enroute_protocol::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use enroute_protocol::{
     OpenMode, OpenSession, SessionChange, SessionEntry, SessionInfo, SessionPage, SessionState,
 };

@@ -20,6 +20,8 @@ pub(crate) enum Waiter {
     Stored,
     /// One durable subscription.
     Subscription(Arc<str>),
+    /// The durable subscriptions that a source's bound has selected. The log records the end of their delay.
+    Selected,
     Client(ClientId),
     /// The superseded sessions, which wait for the whole network.
     Transfers,

@@ -126,6 +126,7 @@ impl Context {
                 .with(Capability::Inquiries)
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)
+                .with(Capability::Profiles)
                 .with(Capability::Bookmarks)
                 .with(Capability::BriefFeeds)
         } else {

@@ -83,6 +83,8 @@ pub(crate) enum Timer {
     RecordContacts,
     /// A neighbour gets the changes of the roster.
     SendRoster(BrokerId),
+    /// This leaf reports its backlog to its hub.
+    ReportBacklog,
     /// A hub that follows the archive is asked for its position.
     PromptFollower(BrokerId),
     /// The archive checks whether it has caught up with the other hubs.

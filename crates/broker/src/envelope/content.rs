@@ -14,5 +14,11 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    Some(bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()?.0)
+    Some(decode_first(bytes)?.0)
+}
+
+/// Decodes the value at the start of `bytes`, and returns the rest with it.
+pub(super) fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Option<(T, &[u8])> {
+    let (value, used) = bincode::serde::decode_from_slice(bytes, CONFIGURATION).ok()?;
+    Some((value, &bytes[used..]))
 }

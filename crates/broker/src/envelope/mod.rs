@@ -13,6 +13,7 @@ mod lookup;
 mod marker;
 mod numbers;
 mod position;
+mod profile;
 mod reply;
 pub(crate) mod reserved;
 mod retained;
@@ -40,6 +41,7 @@ pub(crate) use marker::{
 };
 pub(crate) use numbers::{LeaseRequest, Pushes, barrier, is_barrier, is_core_owner, is_intake};
 pub(crate) use position::PositionKind;
+pub(crate) use profile::{Credentials, InvitationTerms, LastRefusal, Profile, PublishBound, Stamped};
 pub use reply::is_about_request;
 pub(crate) use reply::{ReplyKind, ReplyMessage, ResponderCount};
 pub use retained::without_retained;

@@ -1,7 +1,7 @@
 //! The entries of the roster, and the messages about them. A message is a [signal](super::Signal) whose content is in
 //! bincode. The log stores entries too, so their encoding never changes.
 
-use super::{Stream, is_same_run};
+use super::{Profile, PublishBound, Stream, content, is_same_run};
 use crate::{BrokerId, Position};
 
 use serde::{Deserialize, Serialize};
@@ -109,9 +109,40 @@ pub(crate) enum RosterMessage {
     /// The answer of that incarnation.
     DuplicateKey,
     /// Entries for another core broker.
-    Entries { batch: u64, entries: Vec<RosterEntry> },
+    Entries {
+        batch: u64,
+        entries: Vec<RosterEntry>,
+        /// They follow the message, where releases before 0.1.4 ignore them.
+        #[serde(skip)]
+        profiles: Vec<(BrokerId, Profile)>,
+    },
     /// Acknowledges entries. Batch 0 only shows that the sender keeps a roster.
     Ack { batch: u64 },
     /// Asks a leaf to release the sessions of a retired broker, which may have been below it.
     Release(BrokerId),
+    /// A leaf has at least this many events to send. This kind and the next need the capability `Profiles`.
+    Backlog(u64),
+    /// The bound that applies to the following gaps of a source, for a leaf.
+    Bound { source: BrokerId, bound: Option<PublishBound> },
+}
+
+impl RosterMessage {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = content::encode(self);
+        if let RosterMessage::Entries { profiles, .. } = self
+            && !profiles.is_empty()
+        {
+            bytes.extend(content::encode(profiles));
+        }
+        bytes
+    }
+
+    /// Unreadable profiles count as missing, so that the entries still arrive.
+    pub(super) fn read(bytes: &[u8]) -> Option<RosterMessage> {
+        let (mut message, rest) = content::decode_first(bytes)?;
+        if let RosterMessage::Entries { profiles, .. } = &mut message {
+            *profiles = content::decode(rest).unwrap_or_default();
+        }
+        Some(message)
+    }
 }

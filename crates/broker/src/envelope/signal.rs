@@ -29,7 +29,7 @@ use super::stream::{FeedRequest, FeedStart, Numbers, Origin, Stream, micros};
 use super::{ArchiveMessage, content};
 use super::{RosterMessage, RunScope, Verdict, Witness};
 use crate::capabilities::Capabilities;
-use crate::{BrokerId, Position};
+use crate::{BrokerId, EventId, Gap, Position};
 use smallvec::{SmallVec, smallvec};
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,11 @@ impl Missed {
     /// The report of a source that is unreachable.
     pub(crate) fn unreachable(source: BrokerId) -> Missed {
         Missed { source, after: Position::default(), until: Missed::NO_END, first: None, age: Duration::ZERO }
+    }
+
+    pub(crate) fn to_gap(self) -> Gap {
+        let id = |at: Position| EventId { origin: self.source, incarnation: at.incarnation, sequence: at.number };
+        Gap { after: id(self.after), until: id(self.until) }
     }
 
     fn numbers(self) -> impl Iterator<Item = u64> {
@@ -278,7 +283,7 @@ impl Signal {
             },
             WITNESS => Signal::Witness(Witness::read(&mut numbers)?),
             VERDICT => Signal::Verdict(Verdict::read(&mut numbers)?),
-            ROSTER => Signal::Roster(content::decode(&numbers.rest)?),
+            ROSTER => Signal::Roster(Box::new(RosterMessage::read(&numbers.rest)?)),
             ARCHIVE => Signal::Archive(content::decode(&numbers.rest)?),
             STANDBY => Signal::Standby(Some(numbers.number()?).filter(|number| *number != UNASKED)),
             QUERY => Signal::Query(Request::read(&mut numbers)?),

@@ -469,7 +469,7 @@ impl StreamMessage {
                 let (kind, numbers) = signal.numbers();
                 let rest = match signal {
                     Signal::Missed(_, scope) => RunScope::write(scope.as_deref()),
-                    Signal::Roster(message) => content::encode(message),
+                    Signal::Roster(message) => message.to_bytes(),
                     Signal::Archive(message) => content::encode(message),
                     Signal::Recheck(request) => FeedStart::write_all(&request.starts),
                     Signal::Audit(request) => for_request(&request.filter).to_bytes().to_vec(),

@@ -4,12 +4,15 @@
 //!    dispatcher ends it when that reader has caught up. Both reach a client as a gap, but that of a delay has no end.
 //! 2. A gap counts only if it has an audience. The broker's own subsystems get their gaps, but are no audience.
 //! 3. The outage of a source counts once, however many readers it delays.
+//! 4. The [bound](super::roster) of a source keeps its gaps from the readers whose filters cannot match its events.
 
-use super::journal::{DelayChange, Journal, LogRecord, OnCommit, is_table};
+use super::journal::{DelayChange, GapFilter, Journal, LogRecord, OnCommit, PartialOutage, is_table};
 use crate::context::{Context, Crossing, Outage, Received, Receiver, Waiter};
 use crate::envelope::Stream;
 use crate::output::Output;
 use crate::{ClientId, Gap};
+use enroute_covering::{filter_covers, filter_overlaps};
+use enroute_filter::Filter;
 use std::collections::BTreeSet;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
@@ -70,6 +73,10 @@ impl Audience<'_> {
         self.receivers.extend(clients.into_iter().map(Receiver::of));
     }
 
+    pub(crate) fn has_all_subscriptions(&self) -> bool {
+        matches!(self.stored, Some((Subscriptions::All, _)))
+    }
+
     fn waiters(&self) -> Vec<Waiter> {
         let mut waiters: Vec<_> = self.receivers.iter().filter_map(|it| it.client()).map(Waiter::Client).collect();
         match &self.stored {
@@ -79,6 +86,41 @@ impl Audience<'_> {
         }
         waiters.extend(self.has_sessions.then_some(Waiter::Stored));
         waiters
+    }
+}
+
+/// Selects the readers that get a gap without an end, which may be reported more than once.
+pub(crate) struct OutageSelection {
+    gap: Gap,
+    events: GapFilter,
+    /// The readers that overlap this filter have the gap already.
+    reported: Option<Arc<Filter>>,
+}
+
+impl OutageSelection {
+    pub(crate) fn new(gap: Gap, reported: Option<Arc<Filter>>, journal: &Journal) -> OutageSelection {
+        OutageSelection { gap, events: journal.gap_filter(gap), reported }
+    }
+
+    pub(crate) fn wants(&self, reader: &Filter) -> bool {
+        self.events.concerns(reader) && !self.reported.as_ref().is_some_and(|it| filter_overlaps(it, reader))
+    }
+
+    /// Records that only the selected durable subscriptions have the gap, so that a restart continues their delay
+    /// instead of repeating the gap.
+    pub(crate) fn record(self, stream: Stream, journal: &mut Journal, cx: &mut Context) {
+        let filter = match (self.events.0, self.reported) {
+            (None, None) => return,
+            (None, Some(reported)) if *reported == Filter::always() => return,
+            (Some(filter), Some(reported)) if filter_covers(&reported, &filter) => return,
+            (None, Some(_)) => Arc::new(Filter::always()),
+            (Some(filter), _) => filter,
+        };
+        if !journal.ledger().subscriptions.is_empty() {
+            let (origin, after) = ((self.gap.after.origin, stream), self.gap.after.into());
+            journal.set_partial_outage(origin, Some(PartialOutage { after, filter, is_lost: false }), cx);
+            cx.begin_delay(Waiter::Selected, origin, after);
+        }
     }
 }
 

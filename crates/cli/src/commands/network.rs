@@ -1,5 +1,6 @@
 //! `enroute network` and `enroute invite`: closed networks, which admit brokers by invitation.
 
+mod names;
 pub(super) mod records;
 mod renew;
 
@@ -30,11 +31,16 @@ pub(crate) enum NetworkCommand {
     },
     /// Revoke the invitations of a broker or client. Prints an event to pipe to `enroute pub`
     Revoke {
+        /// The name of a site. Unless the network key's directory records it, the hub of --broker is asked
+        #[arg(value_name = "NAME", value_parser = values::name, required_unless_present = "peer", conflicts_with = "peer")]
+        name: Option<String>,
         /// The peer id to revoke
         #[arg(long, value_name = "PEER_ID", value_parser = values::peer_id)]
-        peer: PeerId,
+        peer: Option<PeerId>,
         #[command(flatten)]
         key: NetworkKey,
+        #[command(flatten)]
+        broker: BrokerOption,
     },
     /// Renew all invitations that are not revoked, with the same rights. Hubs hand the result to their sites
     Renew(renew::RenewOptions),
@@ -135,8 +141,18 @@ pub(crate) fn run(command: NetworkCommand) -> Result<(), Failure> {
             }
             output.line(format_args!("network {network}"))?;
         }
-        NetworkCommand::Revoke { peer, key } => {
-            let line = revoke(&key.read()?, peer, unix_seconds()).map_err(Failure::new)?;
+        NetworkCommand::Revoke { name, peer, key, broker } => {
+            let signer = key.read()?;
+            let peer = match (peer, name) {
+                (Some(_), _) if broker.is_given() => {
+                    return Err(Failure::usage("--broker only looks up a name: pass it to `enroute pub` instead"));
+                }
+                (Some(peer), _) => peer,
+                (None, Some(name)) => names::peer_named(&name, &key.dir, &broker)
+                    .inspect(|peer| tell(format_args!("revoking '{}', whose peer id is {peer}", printable(&name))))?,
+                (None, None) => return Err(Failure::usage("a name or --peer is required")),
+            };
+            let line = revoke(&signer, peer, unix_seconds()).map_err(Failure::new)?;
             warn_if_unrecorded(records::add_revocation(&key.dir, &line), "would renew this peer's invitation");
             // The revocation covers the whole current second, and must not cover an invitation that is issued next.
             await_next_second();

@@ -178,7 +178,7 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
 }
 
 /// The roster. A leaf broker has none, and therefore no series.
-fn of_fleet(fleet: &FleetStatus) -> [Family; 2] {
+fn of_fleet(fleet: &FleetStatus) -> [Family; 5] {
     let counts =
         [("online", fleet.online), ("asleep", fleet.asleep), ("overdue", fleet.overdue), ("retired", fleet.retired)];
     let counts = counts.into_iter().filter(|_| fleet.online > 0).map(|(state, n)| (label("state", state), n as f64));
@@ -187,9 +187,31 @@ fn of_fleet(fleet: &FleetStatus) -> [Family; 2] {
         Some((labels.join(","), it.absent_seconds? as f64))
     });
     let (counts, absences) = (BTreeMap::from_iter(counts), BTreeMap::from_iter(absences));
+    let standings = [
+        ("expiring", fleet.expiring),
+        ("expired", fleet.expired),
+        ("revoked", fleet.revoked),
+        ("refused", fleet.refused),
+    ];
+    let standings = standings.into_iter().filter(|_| fleet.online > 0);
+    let standings = standings.map(|(standing, n)| (label("standing", standing), n as f64)).collect::<BTreeMap<_, _>>();
+    let gauge = |name, help, value: Option<u64>| {
+        Family::new(name, help, false, BTreeMap::from_iter(value.map(|value| (String::new(), value as f64))))
+    };
     [
         Family::new("fleet_brokers", "Brokers in the roster, by state.", false, counts),
         Family::new("fleet_absent_seconds", "The time since the last contact with an absent broker.", false, absences),
+        Family::new("fleet_sites", "Sites that are not admitted, or soon will not be, by standing.", false, standings),
+        gauge(
+            "fleet_next_expiry_time_seconds",
+            "Unix time at which the first invitation of a site expires.",
+            fleet.next_expiry,
+        ),
+        gauge(
+            "fleet_backlog",
+            "The sum of the last known backlogs of all sites.",
+            (fleet.online > 0).then_some(fleet.backlog),
+        ),
     ]
 }
 

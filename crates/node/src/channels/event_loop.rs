@@ -4,8 +4,8 @@ use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
 use enroute_broker::{
-    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, LinkState, Message,
-    Purpose, RequestId, StatusExt, StoredMemory, Trace,
+    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, LinkState, Membership,
+    Message, Purpose, RequestId, StatusExt, StoredMemory, Trace,
 };
 use enroute_filter::{Event, Filter};
 use enroute_session::NodeStatus;
@@ -63,6 +63,8 @@ pub(crate) enum ControlInput {
     DropLink(BrokerId),
     /// The invitation of a broker or client was revoked or has expired.
     Evict(PeerId),
+    /// A leaf was admitted, refused, revoked or renewed.
+    Membership(Box<Membership>),
     ClientConnected(Arc<ClientEntry>),
     PeersTried,
     /// Asks for the status without the clients, which take long to list when there are many.

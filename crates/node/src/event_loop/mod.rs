@@ -330,6 +330,7 @@ impl EventLoop {
             }
             ControlInput::DropLink(neighbour) => self.drop_link(neighbour, SURPLUS_LINK_REASON),
             ControlInput::Evict(peer) => self.evict(&peer.to_string()),
+            ControlInput::Membership(change) => self.handle_ext(InputExt::Membership(change)),
             ControlInput::Message { link, message } => self.on_message(link, message),
             ControlInput::Outsider(broker) => self.handle(Input::Outsider(broker)),
             ControlInput::Bound((broker, bound)) => self.handle(Input::Bound { broker, bound }),

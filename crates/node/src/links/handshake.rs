@@ -9,6 +9,7 @@ use crate::channels::swarm::DialFailure;
 use crate::config::links::Signatures;
 use crate::frames::{FramedReader, ReadError, send_and_close, write};
 use crate::links::{LinkContext, renewal};
+use crate::membership::roster;
 use bytes::{Bytes, BytesMut};
 use enroute_broker::{BrokerId, Neighbour, Role};
 use enroute_wire::{
@@ -256,6 +257,9 @@ pub(crate) async fn accept(
         Err(error) => return Err(send_refusal(&mut control, error, None).await),
     };
     if let Err(error) = check_hello(context, peer, &hello) {
+        if let HandshakeError::RefusedLocally(refusal) = &error {
+            roster::refused(&context.core, &context.admission, peer, &hello, refusal).await;
+        }
         let renewal = renewal::for_refused(context, peer, &hello).await;
         return Err(send_refusal(&mut control, error, renewal).await);
     }

@@ -24,6 +24,7 @@ use crate::links::event_writer::write_events;
 use crate::links::handshake::{Established, FramedStream};
 use crate::local::LocalBroker;
 use crate::membership::renewals::Renewals;
+use crate::membership::roster;
 use crate::neighbours::link_limits;
 use crate::queues::batches::{BatchSizer, MAX_PENDING_BATCHES, new_batch};
 use crate::queues::control_queue::ControlQueue;
@@ -146,6 +147,9 @@ pub(crate) async fn run(
             return;
         }
         let (role, neighbour) = (link.neighbour.role, link.neighbour.broker);
+        if role == Role::Leaf {
+            roster::admitted(&context.core, link.id, presented.as_ref()).await;
+        }
         let report_round_trip = |took| context.core.control.send(ControlInput::RoundTrip { neighbour, took });
         let _ = report_round_trip(round_trip).await;
         let core_links = usize::from(role == Role::Core);

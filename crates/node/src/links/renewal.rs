@@ -12,6 +12,7 @@ use crate::endpoints::link::Link;
 use crate::invitation::{Invitation, SignedInvitation};
 use crate::links::LinkContext;
 use crate::membership::own_invitation::store_renewal;
+use crate::membership::roster;
 use bytes::Bytes;
 use enroute_broker::Role;
 use enroute_wire::{Goodbye, Hello, LinkFeatures, LinkFrame, ShortText};
@@ -61,6 +62,7 @@ async fn send_to_leaf(context: &LinkContext, link: &Link, mut presented: Invitat
         {
             tracing::info!(peer = %presented.peer, "the leaf has stored its renewed invitation");
             presented = stored.invitation;
+            roster::admitted(&context.core, link.id, Some(&presented)).await;
         }
         if let Some(renewal) = context.renewals.of(&presented).filter(|it| sent.as_ref() != Some(it)) {
             link.control.push_link_frame(&LinkFrame::Renewal(renewal.bytes.clone()));

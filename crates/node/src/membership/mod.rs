@@ -5,3 +5,4 @@ pub(crate) mod file;
 pub(crate) mod own_invitation;
 pub(crate) mod renewals;
 pub(crate) mod revocations;
+pub(crate) mod roster;

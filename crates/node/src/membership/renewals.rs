@@ -62,6 +62,13 @@ impl Renewals {
         valid.max_by_key(|it| (it.invitation.since, it.invitation.until)).cloned()
     }
 
+    /// All renewals that a leaf could be given.
+    pub(crate) fn of_brokers(&self) -> Vec<Invitation> {
+        let by_peer = self.by_peer.borrow();
+        let all = by_peer.values().flatten().map(|it| &it.invitation);
+        all.filter(|it| it.role != crate::Invited::Client).cloned().collect()
+    }
+
     /// Returns a receiver that is notified when the file has changed.
     pub(crate) fn subscribe(&self) -> watch::Receiver<impl Sized + use<>> {
         self.by_peer.subscribe()

@@ -123,6 +123,7 @@ impl Revocations {
 
     async fn disconnect(&self, revoked: Vec<PeerId>) {
         for peer in revoked {
+            super::roster::revoked(&self.core, &self.admission, peer).await;
             if peer == self.peer {
                 tracing::warn!("the network has revoked this broker's earlier invitations");
             } else if self.admission.must_disconnect(&peer) {

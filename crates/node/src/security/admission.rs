@@ -224,7 +224,7 @@ impl Admission {
         Some(invitation)
     }
 
-    fn revoked_at(&self, peer: &PeerId) -> Option<u64> {
+    pub(crate) fn revoked_at(&self, peer: &PeerId) -> Option<u64> {
         self.revoked.lock().get(peer)?.values().map(|revoked| revoked.at).max()
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod resources;
 use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::channels::swarm::{DialStatus, SwarmCommand};
 use crate::local::LocalBroker;
+use crate::membership::roster::ExpiryLog;
 use crate::memory::Memory;
 use crate::problems::Problems;
 use crate::security::access::Access;
@@ -112,9 +113,11 @@ impl StatusReporter {
 
     /// Samples the loss counters until the node stops.
     pub(crate) async fn sample_periodically(self: Arc<Self>) {
+        let mut expiry_log = ExpiryLog::default();
         while let Some(status) = self.core.query(ControlInput::Status).await
             && let Some(extension) = self.status_ext().await
         {
+            expiry_log.review(&extension.problems);
             self.health.sample(status, extension);
             tokio::time::sleep(SAMPLE_INTERVAL).await; // sleep: the sampling interval
         }

@@ -33,7 +33,7 @@ pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
 pub use filter_set::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};
-pub use fleet::{FleetBroker, FleetStatus, Presence};
+pub use fleet::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use producer::{ProducerClaim, ProducerInfo, chain_digest};

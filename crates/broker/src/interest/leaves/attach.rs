@@ -33,6 +33,8 @@ impl Leaves {
                 incarnation: neighbour.incarnation,
                 capabilities: Capabilities::of_start(neighbour.start_nonce),
                 stated: Capabilities::NONE,
+                readable: Vec::new(),
+                stated_bounds: Default::default(),
                 epoch: None,
                 has_never_moved: false,
                 table: 0,

@@ -36,6 +36,10 @@ struct Leaf {
     capabilities: Capabilities,
     /// The capabilities that it has stated on this link.
     stated: Capabilities,
+    /// The filters that an event must all match for the leaf to read it.
+    readable: Vec<Filter>,
+    /// The sources whose bounds it has been sent on this link.
+    stated_bounds: BTreeSet<BrokerId>,
     /// The number of its attachment, or `None` before it has attached.
     epoch: Option<u64>,
     /// Whether this is its first parent in its current incarnation.
@@ -59,8 +63,6 @@ struct Leaf {
 /// All links to leaves.
 #[derive(Debug, Default)]
 pub(crate) struct Leaves {
-    /// The links whose leaves may read only some events.
-    restricted: std::collections::BTreeSet<LinkId>,
     by_link: BTreeMap<LinkId, Leaf>,
     attached: BTreeMap<BrokerId, LinkId>,
     moved: BTreeSet<LinkId>,
@@ -216,12 +218,30 @@ impl Leaves {
     }
 
     pub(crate) fn note_rights(&mut self, link: LinkId, readable: &[Filter]) {
-        self.restricted.retain(|other| *other != link && self.by_link.contains_key(other));
-        self.restricted.extend(readable.iter().any(|right| *right != Filter::always()).then_some(link));
+        if let Some(leaf) = self.by_link.get_mut(&link) {
+            leaf.readable = readable.iter().filter(|right| **right != Filter::always()).cloned().collect();
+        }
+    }
+
+    /// The filters that an event must all match to pass a link.
+    pub(crate) fn readable(&self, link: LinkId) -> &[Filter] {
+        self.by_link.get(&link).map_or(&[], |leaf| &leaf.readable)
     }
 
     pub(crate) fn may_read_all(&self, link: LinkId) -> bool {
-        !self.restricted.contains(&link)
+        self.readable(link).is_empty()
+    }
+
+    pub(crate) fn peer_id_on(&self, link: LinkId) -> Option<&str> {
+        Some(&self.by_link.get(&link)?.peer_id)
+    }
+
+    /// Records whether a leaf is sent a bound for a source. Returns false if there is none to state or to withdraw.
+    pub(crate) fn note_stated_bound(&mut self, link: LinkId, source: BrokerId, has_bound: bool) -> bool {
+        let Some(Leaf { stated_bounds, .. }) = self.by_link.get_mut(&link) else { return false };
+        let had_bound = stated_bounds.remove(&source);
+        stated_bounds.extend(has_bound.then_some(source));
+        had_bound || has_bound
     }
 
     pub(crate) fn set_bound(&mut self, link: LinkId, bound: Arc<Bound>) {

@@ -204,7 +204,7 @@ impl Archive {
     /// Appends an entry that continues its source's stream, unless the archive has it.
     pub(super) fn append(
         &mut self,
-        mut entry: ArchiveEntry,
+        entry: ArchiveEntry,
         event: Option<Event>,
         journal: &mut Journal,
         cx: &mut Context,
@@ -215,11 +215,22 @@ impl Archive {
             EntryKind::Unreachable => (!head.is_given_up, head.at),
             EntryKind::Diverged => (!head.has_diverged, head.at),
         };
-        if !is_new || !self.is_active {
-            return;
+        if is_new && self.is_active {
+            self.store(ArchiveEntry { previous: head.at, at, ..entry }, event, journal, cx);
         }
-        (entry.previous, entry.at) = (head.at, at);
-        self.stored_heads.entry(entry.source).or_insert(head.at);
+    }
+
+    /// Records again that a source is given up, for the readers that have skipped the first record.
+    pub(super) fn repeat_absence(&mut self, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
+        let head = journal.archive().head(source);
+        if head.is_given_up && self.is_active {
+            let entry = ArchiveEntry::new(source, head.at, EntryKind::Unreachable, Age::default());
+            self.store(ArchiveEntry { previous: head.at, ..entry }, None, journal, cx);
+        }
+    }
+
+    fn store(&mut self, entry: ArchiveEntry, event: Option<Event>, journal: &mut Journal, cx: &mut Context) {
+        self.stored_heads.entry(entry.source).or_insert(entry.previous);
         let (stored, bytes) = (cx.uptime(), event.as_ref().map_or(0, |event| event.as_bytes().len()));
 
         let record = LogRecord::Archived { entry: Box::new(entry), stored };

@@ -10,6 +10,7 @@ use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::RESPONSE_SILENCE;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::{Cursor, Readers};
+use crate::streams::roster::state_bound;
 use crate::streams::shared::{before, gap_of};
 use crate::streams::signals::transit_margin;
 use crate::{Position, Time};
@@ -119,16 +120,17 @@ impl Auditor {
         let is_paced =
             [fetch.origin.0, base.readers.proxy_or_source(fetch.origin)].iter().any(|it| base.pacer.is_paced(*it));
         let deadline = if is_paced { fetch.deadline + CONGESTION_TIME } else { fetch.deadline };
-        let may_lack_ended_run =
-            fetch.scanned.is_unset() && cursor.is_some_and(|it| it.has_ended_run_since(fetch.audit.start()));
-        if loss_during(&fetch, base.readers).is_some() || may_lack_ended_run || is_reachable && net.cx.now >= deadline {
+        let could_match = |until| fetch.audit.concerns(fetch.origin.0, [fetch.scanned, until], base.journal, net);
+        let may_lack_ended_run = fetch.scanned.is_unset()
+            && cursor.is_some_and(|it| it.has_ended_run_since(fetch.audit.start()) && could_match(it.offset()));
+        if loss_during(&fetch, base, net).is_some() || may_lack_ended_run || is_reachable && net.cx.now >= deadline {
             self.report_missed(number, None, base, net);
             return None;
         }
         let is_absent =
             |it: &&Cursor| it.is_awaited() || it.is_final() || it.is_given_up() && fetch.audit.reports_delays;
         if let Some(cursor) = cursor.filter(|_| !is_reachable).filter(is_absent) {
-            if fetch.scanned >= cursor.offset() {
+            if fetch.scanned >= cursor.offset() || !could_match(Missed::NO_END) {
                 self.close_audit_fetch(number, base.pacer, net);
                 return None;
             } else if cursor.is_final() || fetch.audit.age(&net.cx) >= MAX_AWAITED_AGE {
@@ -182,9 +184,10 @@ impl Auditor {
             None => fetch.audit.filter.may_match(&event),
         });
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
+        let gap = gap_of(fetch.origin.0, [part.previous, part.at], part.lost);
+        let lost = [gap.after, gap.until].map(Position::from);
         match part.status {
-            FetchStatus::Gap if is_recent => {
-                let gap = gap_of(fetch.origin.0, [part.previous, part.at], part.lost);
+            FetchStatus::Gap if is_recent && fetch.audit.concerns(fetch.origin.0, lost, base.journal, net) => {
                 fetch.after = fetch.after.min(gap.after.into()).min(part.at);
                 fetch.lost_until = gap.until.into();
                 self.report_missed(number, None, base, net);
@@ -207,7 +210,7 @@ impl Auditor {
             FetchStatus::Continues if is_match && is_recent => self.report_missed(number, Some(part.at), base, net),
             FetchStatus::Continues | FetchStatus::Gap => {}
             FetchStatus::HasMore => self.repeat_audit_fetch(number, base, net),
-            FetchStatus::CaughtUp if loss_during(&self.fetches[&number], base.readers).is_some() => {
+            FetchStatus::CaughtUp if loss_during(&self.fetches[&number], base, net).is_some() => {
                 self.report_missed(number, None, base, net)
             }
             FetchStatus::CaughtUp => self.close_audit_fetch(number, base.pacer, net),
@@ -252,7 +255,7 @@ impl Auditor {
     /// knows where they end. Any other reports the rest of the source's incarnation.
     pub(super) fn report_missed(&mut self, number: u64, first: Option<Position>, base: &mut Base, net: &mut Network) {
         let Some(fetch) = self.fetches.get(&number) else { return };
-        let (&AuditFetch { origin, after, lost_until, .. }, loss) = (fetch, loss_during(fetch, base.readers));
+        let (&AuditFetch { origin, after, lost_until, .. }, loss) = (fetch, loss_during(fetch, base, net));
         let Audit { leaf, requested_at, .. } = *fetch.audit;
         let first = first.filter(|_| loss.is_none());
         let after = match first {
@@ -274,6 +277,9 @@ impl Auditor {
             Some(_) => Signal::NarrowMissed(missed),
             None => Signal::Missed(missed, scope::of_finding(leaf, origin, missed, base, net).map(Arc::new)),
         };
+        if first.is_none() {
+            state_bound(leaf, origin, base.journal, net);
+        }
         base.pacer.send_signal(leaf, (leaf, origin.1), signal, net);
         base.readers.cancel_fetch(origin, number, base.sources, base.pacer, net);
         self.close_audit_fetch(number, base.pacer, net);
@@ -297,10 +303,12 @@ impl Fetcher for Auditor {
     }
 }
 
-/// The end of the gaps that this broker has had in a fetch's stream since the leaf's outage began.
-fn loss_during(fetch: &AuditFetch, readers: &Readers) -> Option<Position> {
-    let (cursor, start) = (readers.cursors().get(&fetch.origin)?, fetch.audit.start());
-    cursor
-        .lost_since(start)
-        .or((cursor.is_given_up_since(start) && !fetch.audit.reports_delays).then_some(Missed::NO_END))
+/// The end of the gaps that this broker has had in a fetch's stream since the leaf's outage began, if they concern it.
+fn loss_during(fetch: &AuditFetch, base: &Base, net: &Network) -> Option<Position> {
+    let (cursor, start) = (base.readers.cursors().get(&fetch.origin)?, fetch.audit.start());
+    let concerns = |after, until| fetch.audit.concerns(fetch.origin.0, [after, until], base.journal, net);
+    let is_given_up =
+        || cursor.is_given_up_since(start) && !fetch.audit.reports_delays && concerns(cursor.offset(), Missed::NO_END);
+    let lost = cursor.lost_since(start).filter(|until| concerns(Position::default(), *until));
+    lost.or_else(|| is_given_up().then_some(Missed::NO_END))
 }

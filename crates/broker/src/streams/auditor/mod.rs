@@ -12,6 +12,7 @@
 //!    It is a gap if the leaf cannot learn of the end of a delay.
 //! 8. A reliable run that has ended cannot be searched. It is a gap if it lasted into the outage and the leaf names no
 //!    position in its source.
+//! 9. No rule reports a gap in events that the leaf could not have received, by the bound of their source.
 
 mod fetch;
 mod invariants;
@@ -26,10 +27,12 @@ pub(super) use partition::announce_partition;
 use super::archive::Archive;
 use super::base::Base;
 use super::fetch::RESPONSE_SILENCE;
+use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Cursor;
 use super::replay::Finding;
-use super::shared::{FOREVER, before};
+use super::roster::{concerns, gap_filter_on, state_bound};
+use super::shared::{FOREVER, before, event_id};
 use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::common::PeerFilter;
@@ -109,6 +112,12 @@ impl Audit {
     fn age(&self, cx: &Context) -> Duration {
         self.since + cx.now.since(self.requested_at)
     }
+
+    /// Whether the leaf could have received an event of a source between two positions.
+    fn concerns(&self, source: BrokerId, [after, until]: [Position; 2], journal: &Journal, net: &Network) -> bool {
+        let gap = Gap { after: event_id(source, after), until: event_id(source, until) };
+        concerns(gap, Some(self.leaf), &self.filter.requested, journal, net)
+    }
 }
 
 impl Auditor {
@@ -183,7 +192,9 @@ impl Auditor {
             },
         );
         for origin in origins.iter().filter(|it| cursors.get(it).is_some_and(|it| it.is_given_up_since(start))) {
-            report_delay(&audit, *origin, base.pacer, net);
+            if audit.concerns(origin.0, [cursors[origin].offset(), Missed::NO_END], base.journal, net) {
+                report_delay(&audit, *origin, base.pacer, base.journal, net);
+            }
         }
         let register =
             |origin| self.register_audit_fetch(AuditFetch::new(&audit, origin, base.readers, &net.cx), base.readers);
@@ -341,30 +352,44 @@ impl Auditor {
     }
 
     /// Sends this broker's new gaps to its leaves.
-    pub(super) fn send_gaps_to_leaves(&mut self, sources: &Sources, net: &mut Network) {
+    pub(super) fn send_gaps_to_leaves(&mut self, sources: &Sources, journal: &Journal, net: &mut Network) {
         for (stream, gap, latest) in std::mem::take(&mut self.gaps) {
             let (source, after, until) = (gap.until.origin, gap.after.into(), gap.until.into());
             let missed = Missed { source, after, until, first: None, age: net.cx.now.since(latest) };
-            send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), net);
+            send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), journal, net);
         }
     }
 }
 
 /// Repeats the gap of a source that was given up, if rule 7 makes that a delay.
-fn report_delay(audit: &Audit, (source, stream): Origin, pacer: &mut Pacer, net: &mut Network) {
+fn report_delay(audit: &Audit, (source, stream): Origin, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
     if audit.reports_delays {
+        state_bound(audit.leaf, (source, stream), journal, net);
         pacer.send_signal(audit.leaf, (audit.leaf, stream), Signal::Missed(Missed::unreachable(source), None), net);
     }
 }
 
-/// Sends a gap to all leaves with subscriptions. Those with restricted rights do not learn what others advertise.
-pub(super) fn send_to_leaves(stream: Stream, missed: Missed, scope: Option<&Arc<RunScope>>, net: &mut Network) {
+/// Sends a gap to the leaves whose subscriptions could have received its events. Those with restricted rights do not
+/// learn what others advertise.
+pub(super) fn send_to_leaves(
+    stream: Stream,
+    missed: Missed,
+    scope: Option<&Arc<RunScope>>,
+    journal: &Journal,
+    net: &mut Network,
+) {
     let leaves = &net.interest.leaves;
-    for (link, _, filters) in leaves.interests() {
-        if leaves.capabilities(link).supports(Capability::Signals) && filters.iter().next().is_some() {
-            let signal = Signal::Missed(missed, scope.filter(|_| leaves.may_read_all(link)).cloned());
-            let body = StreamMessage::Signal(signal).to_bytes(stream, None);
-            leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
-        }
+    let concerned = leaves.interests().filter(|(link, _, filters)| {
+        leaves.capabilities(*link).supports(Capability::Signals)
+            && filters.iter().next().is_some()
+            && gap_filter_on(*link, missed.to_gap(), journal, net)
+                .concerns_any(filters.iter().map(|(it, _)| it.or_always()))
+    });
+    for (link, leaf) in concerned.map(|(link, leaf, _)| (link, leaf)).collect::<Vec<_>>() {
+        state_bound(leaf, (missed.source, stream), journal, net);
+        let leaves = &net.interest.leaves;
+        let signal = Signal::Missed(missed, scope.filter(|_| leaves.may_read_all(link)).cloned());
+        let body = StreamMessage::Signal(signal).to_bytes(stream, None);
+        leaves.send_to_child(link, net.cx.next_control_id(), body, &mut net.cx);
     }
 }

@@ -8,7 +8,9 @@ use crate::streams::base::base;
 use crate::streams::journal::OnCommit;
 use crate::streams::readers::GivenUp;
 use crate::streams::roster::{Listing, release_sessions};
-use crate::{BrokerId, ClientId, LinkId, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
+use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
+use enroute_filter::Filter;
+use std::sync::Arc;
 
 impl Streams {
     pub(super) fn listing<'a>(&'a self, net: &'a Network) -> Listing<'a> {
@@ -25,6 +27,11 @@ impl Streams {
         status.problems.extend(net.cx.delays.problem(net.cx.now));
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
+        status.problems.extend(self.listing(net).expiry_problem());
+    }
+
+    pub(crate) fn on_membership(&mut self, change: Membership, net: &mut Network) {
+        self.roster.on_membership(change, &mut self.journal, net);
     }
 
     /// Handles the end of the start phase.
@@ -43,6 +50,7 @@ impl Streams {
             heads: Stream::ALL.map(|stream| self.sources.head(net.cx.own_stream(stream))),
             durable_subscriptions: self.journal.ledger().subscriptions.len() as u64,
         };
+        self.roster.backlog.on_stopping(&self.sources, &mut self.pacer, net);
         self.roster.say_goodbye(goodbye, &mut self.pacer, &mut self.journal, net);
     }
 
@@ -72,6 +80,7 @@ impl Streams {
             self.readers.forget_broker(broker);
             self.journal.forget_broker(broker);
         }
+        self.journal.forget_unlisted_profiles(net);
     }
 
     /// Retires an absent broker, and replies when that is stored.
@@ -100,6 +109,9 @@ impl Streams {
     }
 
     pub(super) fn apply_roster_changes(&mut self, local: &Recipients, net: &mut Network) {
+        for (leaf, earlier) in self.roster.take_grown_bounds(&self.journal) {
+            self.on_bound_grown(leaf, earlier, local, net);
+        }
         for (broker, before) in self.roster.take_changes() {
             let Some(record) = self.journal.roster_record(broker) else { continue };
             let (state, is_leaf, incarnation) = (record.entry.state, record.entry.is_leaf(), record.entry.incarnation);
@@ -145,6 +157,25 @@ impl Streams {
         }
     }
 
+    /// Reports a leaf that is given up to the readers that its earlier bound has spared.
+    fn on_bound_grown(&mut self, leaf: BrokerId, earlier: Arc<Filter>, local: &Recipients, net: &mut Network) {
+        self.replays.forget_reports_to_feeds(leaf);
+        for origin in Stream::ALL.map(|stream| (leaf, stream)) {
+            let offset = match self.readers.cursors().get(&origin) {
+                Some(cursor) if cursor.is_given_up() => cursor.offset(),
+                None if origin.1 == Stream::Durable
+                    && self.journal.is_retired(leaf)
+                    && !self.readers.has_drained(leaf, &self.journal, &net.cx) =>
+                {
+                    Position::default()
+                }
+                _ => continue,
+            };
+            self.report_outage(origin, GivenUp { offset, is_from_log: false }, Some(earlier.clone()), local, net);
+        }
+        self.replays.archive.repeat_absence(leaf, &mut self.journal, &mut net.cx);
+    }
+
     /// Releases a retired broker's names, and reports its events now or later.
     fn on_retired(&mut self, broker: BrokerId, was_listed: bool, local: &Recipients, net: &mut Network) {
         release_sessions(broker, &mut self.journal, net);
@@ -166,14 +197,16 @@ impl Streams {
         let is_drained = self.readers.has_drained(broker, &self.journal, &net.cx);
         let absence = self.listing(net).absence(broker).unwrap_or_default();
         if let Some(goodbye) = self.journal.goodbye_of(broker).filter(|_| is_drained) {
-            self.replays.retire_drained_source(broker, &goodbye, absence, net);
+            self.replays.retire_drained_source(broker, &goodbye, absence, &self.journal, net);
         } else if is_reported {
-            self.replays.retire_given_up_source(broker, absence, net);
+            self.replays.retire_given_up_source(broker, absence, &self.journal, net);
         } else if was_listed {
             // It may have begun a stream of which this broker has never heard.
             let unknown = GivenUp { offset: Position::default(), is_from_log: false };
             self.report_given_up((broker, Stream::Durable), unknown, local, net);
         }
+        // A relay's gap must precede the end of that relay, because the next one does not repeat it.
+        self.replays.send_unsent(&mut self.pacer, net);
         self.replays.renew_relays_that_lack(broker, &mut self.pacer, net);
         self.durables.review_backfills(lower!(self), net);
     }

@@ -26,6 +26,7 @@ impl Streams {
         self.sources.forget_path(&mut self.pacer, &net.cx);
         self.leaf_streams.drop_feed_requests(net);
         self.leaf_streams.inquiries = Default::default();
+        self.journal.forget_bounds_from_parent();
         self.journal.announce_lost_scope(net);
         state_capabilities(net);
         self.sources.send_streams_upstream(outlets!(self), net);
@@ -109,7 +110,7 @@ impl Streams {
                 );
             }
             StreamMessage::Signal(Signal::Missed(missed, scope)) if named.is_none() => {
-                send_to_leaves(stream, missed, scope.as_ref(), net);
+                send_to_leaves(stream, missed, scope.as_ref(), &self.journal, net);
                 self.sources.run_scopes.learn((missed.source, stream), scope, &net.cx);
                 self.on_gap_from_parent(stream, missed, local, net);
             }
@@ -157,7 +158,8 @@ impl Streams {
         }
         self.retrieval.on_missed(missed.source, missed.first, gap.is_unreachable(), &mut net.cx);
         let is_retrievable = missed.first.is_some() || gap.is_unreachable();
-        let clients = local.clients.subscribed_by(latest, |_| true).into_iter();
+        let lost = self.journal.gap_filter(gap);
+        let clients = local.clients.subscribed_by(latest, |it| lost.concerns(it)).into_iter();
         let (retrieving, mut others): (Vec<_>, Vec<_>) =
             clients.partition(|client| is_retrievable && local.clients.retrieves_all(*client));
         if concerned == Concerned::Any
@@ -183,10 +185,12 @@ impl Streams {
         else {
             return;
         };
-        let (cause, cx) = (Cause::of(gap, stream), &mut net.cx);
+        let (cause, lost, cx) = (Cause::of(gap, stream), self.journal.gap_filter(gap), &mut net.cx);
         match stream {
             Stream::Reliable => self.report_reliable_gap(gap, cause, latest, local, cx),
-            Stream::Durable => report(gap, cause, Audience::of(local.clients.subscribed_by(latest, |_| true)), cx),
+            Stream::Durable => {
+                report(gap, cause, Audience::of(local.clients.subscribed_by(latest, |it| lost.concerns(it))), cx)
+            }
         }
     }
 
@@ -278,6 +282,8 @@ impl Streams {
             StreamMessage::FetchResponse(part) => self.sources.on_leaf_delay(origin, part.at, part.age),
             StreamMessage::ReplayResponse(part) if named == Some(net.cx.identity.id) => {
                 self.replays.note_answer(leaf);
+                self.roster.on_leaf_response(leaf, &part, &mut self.journal, net);
+                self.roster.send_urgent_profiles(&mut self.pacer, &self.journal, net);
                 self.sources.on_leaf_response(origin, frame.id.incarnation, part, outlets!(self), net)
             }
             StreamMessage::Feed(request) => self.replays.feed_leaf(leaf, request, base!(self), net),

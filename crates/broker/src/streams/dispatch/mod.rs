@@ -139,6 +139,7 @@ impl Streams {
             Timer::CheckReplays => self.replays.on_replays_due(base!(self), net),
             Timer::SourceUnreachable(origin) => self.on_unreachable_due(origin, local, net),
             Timer::SendRoster(to) => self.roster.exchange.on_send_due(to, &mut self.pacer, &self.journal, net),
+            Timer::ReportBacklog => self.roster.backlog.on_due(&self.sources, &mut self.pacer, net),
             Timer::PromptFollower(hub) => self.replays.archive.prompt_follower(hub, &mut self.pacer, net),
             Timer::SettleArchive => self.replays.on_settle_due(base!(self), net),
             Timer::CheckDelays | Timer::CheckIdleDelays => self.check_delays(local, net),
@@ -273,6 +274,7 @@ impl Streams {
                 }
                 if is_leaf {
                     self.publish_queued(local, net);
+                    self.roster.backlog.review(&self.sources, &mut self.pacer, net);
                 }
             }
             Signal::Query(Request::Relay(feed)) if is_from_leaf => {
@@ -327,6 +329,7 @@ impl Streams {
                 on_statement_from_core(from, capabilities, net);
                 self.leaf_streams.on_path_statement(net);
                 say_hello(&mut self.pacer, &self.journal, net);
+                self.roster.backlog.on_hello(&self.sources, &mut self.pacer, net);
             }
             Signal::Capabilities { capabilities, .. } => {
                 on_statement_from_peer(from, capabilities, &mut self.pacer, net);
@@ -397,12 +400,13 @@ impl Streams {
         if !self.has_loopback() {
             return false;
         }
+        self.roster.send_urgent_profiles(&mut self.pacer, &self.journal, net);
         self.replays.fill_archive(base!(self), net);
         for (leaf, finding) in self.replays.take_findings() {
             self.auditor.on_finding(leaf, finding, &self.replays.archive, base!(self), net);
         }
         self.replays.send_unsent(&mut self.pacer, net);
-        self.auditor.send_gaps_to_leaves(&self.sources, net);
+        self.auditor.send_gaps_to_leaves(&self.sources, &self.journal, net);
         for (id, body) in self.pacer.take_own_messages() {
             if let Some(message) = StreamMessage::read(&body) {
                 self.on_message(id, message, local, net);

@@ -9,7 +9,7 @@ use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::Arrival;
-use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::gaps::{Audience, Cause, OutageSelection, report};
 use crate::streams::journal::CURSOR_STORE_INTERVAL;
 use crate::streams::readers::{FollowUp, GivenUp, HeldPrompt, Moved, Prompted, Skipped};
 use crate::streams::shared::{event_id, gap_of};
@@ -18,6 +18,7 @@ use crate::subscribers::Passage;
 use crate::{BrokerId, EventId, Gap, Notice, Position, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest wait for a restarted source's roster entry. It is short, because new reliable events wait too.
@@ -271,23 +272,38 @@ impl Streams {
     }
 
     /// Reports a gap without an end.
-    pub(super) fn report_given_up(
+    pub(super) fn report_given_up(&mut self, origin: Origin, given_up: GivenUp, local: &Recipients, net: &mut Network) {
+        let stored =
+            self.journal.partial_outage(origin).filter(|it| given_up.is_from_log && it.after == given_up.offset);
+        self.report_outage(origin, given_up, stored.map(|it| it.filter.clone()), local, net);
+    }
+
+    /// Reports that gap, except to the subscriptions that overlap `reported` and therefore have it already.
+    pub(super) fn report_outage(
         &mut self,
         origin: Origin,
         GivenUp { offset, is_from_log }: GivenUp,
+        reported: Option<Arc<Filter>>,
         local: &Recipients,
         net: &mut Network,
     ) {
         let (gap, now) = (Gap::unreachable(event_id(origin.0, offset)), net.cx.now);
-        let has_others = origin.1 == Stream::Durable && self.replays.report_given_up(origin.0, offset, net);
+        let has_others =
+            origin.1 == Stream::Durable && self.replays.report_given_up(origin.0, offset, &self.journal, net);
         let is_news = !(is_from_log && self.journal.log_history().was_unreachable(gap.after));
-        let mut audience = self.durables.audience(gap, |_, _| is_news, &mut self.journal, &mut net.cx);
+        let selection = OutageSelection::new(gap, reported, &self.journal);
+        let wants = |filter: &Filter| is_news && selection.wants(filter);
+        let mut audience = self.durables.audience(gap, |filter, _| wants(filter), &mut self.journal, &mut net.cx);
+        let is_partial = is_news && !audience.has_all_subscriptions();
         if !is_from_log {
             self.auditor.queue_gap(origin.1, gap, now);
-            audience.add(local.clients.subscribed_by(now, |_| true));
-            audience.add(self.replays.begun_by(now, |_| origin.1 == Stream::Reliable));
+            audience.add(local.clients.subscribed_by(now, wants));
+            audience.add(self.replays.begun_by(now, |filter| origin.1 == Stream::Reliable && wants(filter)));
         }
         report(gap, Cause::Outage(origin.1), Audience { has_others, ..audience }, &mut net.cx);
+        if is_partial {
+            selection.record(origin.1, &mut self.journal, &mut net.cx);
+        }
         self.store_cursors_after_gap(&mut net.cx);
     }
 
@@ -358,11 +374,12 @@ impl Streams {
         }
         let prompt = self.readers.offer_of(origin).map_or_else(Position::default, |(_, prompt)| prompt);
         self.durables.note_rewind(origin, between, prompt, &mut self.journal, cx);
+        let events = self.journal.gap_filter(gap);
         let mut audience = match self.journal.is_only_history(latest, cx) {
-            true => self.durables.audience_of_history(lost.is_none(), &mut self.journal),
-            false => self.durables.audience(gap, |_, _| true, &mut self.journal, cx),
+            true => self.durables.audience_of_history(gap, lost.is_none(), &mut self.journal),
+            false => self.durables.audience(gap, |filter, _| events.concerns(filter), &mut self.journal, cx),
         };
-        audience.add(local.clients.subscribed_by(latest, |_| true));
+        audience.add(local.clients.subscribed_by(latest, |filter| events.concerns(filter)));
         audience.has_others = self.replays.archive.covers(origin);
         report(gap, Cause::Loss, audience, cx);
         self.store_cursors_after_gap(cx);
@@ -378,7 +395,9 @@ impl Streams {
         cx: &mut Context,
     ) {
         let scope = self.sources.run_scopes.of_gap(Stream::Reliable, gap);
-        let may_match = |filter: &Filter| scope.as_ref().is_none_or(|scope| scope.overlaps(filter));
+        let events = self.journal.gap_filter(gap);
+        let may_match =
+            |filter: &Filter| events.concerns(filter) && scope.as_ref().is_none_or(|scope| scope.overlaps(filter));
         // A history has no reliable events.
         let is_history = self.journal.is_only_history(latest, cx);
         let wants = |filter: &Filter, created| !is_history && created <= Some(latest) && may_match(filter);

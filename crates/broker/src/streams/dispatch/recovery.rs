@@ -10,12 +10,13 @@ use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
-use crate::streams::journal::DelayChange;
+use crate::streams::journal::{DelayChange, PartialOutage};
 use crate::streams::readers::Supply;
 use crate::streams::replay::{Key, Namespace};
 use crate::streams::shared::core_of;
 use crate::streams::shared::event_id;
 use crate::{BrokerId, ClientId, EventId, Position, Refusal, Reply, ReplyExt, RequestId};
+use enroute_covering::filter_overlaps;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ impl Streams {
         self.leaf_streams.inquiries.begin_check(&std::mem::take(&mut net.cx.delays.renewed));
         for (waiter, origin, delay) in net.cx.delays.begin_check(net.cx.now) {
             let supply = match &waiter {
-                Waiter::Stored => self.supply_of_stored(origin, net),
+                Waiter::Stored | Waiter::Selected => self.supply_of_stored(origin, net),
                 Waiter::Subscription(name) => self.supply_of_subscription(name, origin, net),
                 Waiter::Client(client) => self.supply_of_client(*client, origin, delay, local, net),
                 Waiter::Transfers => self.supply_of_network(None, delay, net),
@@ -60,6 +61,10 @@ impl Streams {
             Waiter::Stored => self.journal.record_delay(origin, DelayChange::Ended, cx),
             Waiter::Subscription(ref name) if is_lost => {
                 self.durables.lose_delayed_events(name, event_id(source, delay.after), &mut self.journal, cx)
+            }
+            Waiter::Selected => {
+                let lost = self.journal.partial_outage(origin).filter(|_| is_lost).cloned();
+                self.journal.set_partial_outage(origin, lost.map(|it| PartialOutage { is_lost, ..it }), cx);
             }
             Waiter::Subscription(_) | Waiter::Transfers => {}
             Waiter::Client(client) if is_lost => _ = cx.delays.lost.entry(client).or_default().insert(source),
@@ -231,6 +236,13 @@ impl Streams {
     pub(super) fn restore_delays(&self, net: &mut Network) {
         for origin in self.journal.log_history().delays() {
             net.cx.begin_delay(Waiter::Stored, origin, Position::default());
+        }
+        let ledger = self.journal.ledger();
+        for (&origin, outage) in ledger.notes.partial_outages.iter().filter(|(_, it)| !it.is_lost) {
+            let selected = ledger.subscriptions.iter().filter(|(_, it)| filter_overlaps(&outage.filter, &it.filter));
+            for waiter in selected.map(|(name, _)| Waiter::Subscription(name.clone())).chain([Waiter::Selected]) {
+                net.cx.begin_delay(waiter, origin, outage.after);
+            }
         }
     }
 }

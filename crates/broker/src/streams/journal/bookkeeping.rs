@@ -13,7 +13,9 @@ impl LogEntry {
     /// Whether these are the bytes of an entry without data of clients. Only this project's driver uses it.
     #[doc(hidden)]
     pub fn is_bookkeeping(bytes: &Bytes) -> bool {
-        let Some((record, None)) = read_entry(bytes) else { return false };
+        let (Some((record, None)) | Some((record @ LogRecord::Cursors(_), _))) = read_entry(bytes) else {
+            return false;
+        };
         matches!(
             record,
             LogRecord::Started { .. }

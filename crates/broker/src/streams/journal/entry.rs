@@ -45,7 +45,7 @@ pub(crate) enum LogRecord {
         /// Matching subscriptions that do not get it, because they are newer or get it from a backfill.
         excluded: Vec<Arc<str>>,
     },
-    /// The streams of other brokers have been read up to these positions.
+    /// The streams of other brokers have been read up to these positions. With an event, this is a [note](super::notes).
     Cursors(Vec<(Origin, Position)>),
     /// Events that any durable subscription may have wanted are lost.
     GapForAll(Gap),

@@ -12,6 +12,7 @@ use super::filter_table::FilterTable;
 use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
+use super::notes::Notes;
 use super::pieces::Pieces;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
@@ -287,6 +288,8 @@ pub(crate) struct Ledger {
     #[serde(skip)]
     pub(crate) roster: BTreeMap<BrokerId, RosterRecord>,
     #[serde(skip)]
+    pub(crate) notes: Notes,
+    #[serde(skip)]
     pub(super) archive: ArchiveIndex,
     /// See [`LogRecord::Dispensable`].
     #[serde(skip)]
@@ -367,6 +370,7 @@ impl Ledger {
                 _ => return None,
             }
         }
+        ledger.notes = blocks.next().and_then(Notes::from_block).unwrap_or_default();
         Some(ledger)
     }
 
@@ -456,6 +460,7 @@ impl Ledger {
                     self.offsets.insert((id.origin, *stream), (*id).into());
                 }
             }
+            LogRecord::Cursors(_) if let Some(note) = event => self.notes.apply(note),
             LogRecord::Cursors(positions) => self.offsets.extend(positions.iter().copied()),
             LogRecord::GapForAll(gap) => {
                 self.history.note_missing(*gap);

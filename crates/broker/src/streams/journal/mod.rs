@@ -23,8 +23,10 @@ mod invariants;
 mod keys;
 mod ledger;
 mod lineage;
+mod notes;
 mod pieces;
 mod producers;
+mod profiles;
 mod read_filter;
 mod reads;
 mod reliable_scope;
@@ -54,7 +56,9 @@ pub(crate) use filter_table::{FilterTable, row_size};
 pub(crate) use keys::KeyRecord;
 pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};
 pub(crate) use lineage::{Branch, Loss};
+pub(crate) use notes::PartialOutage;
 pub(crate) use producers::{Claim, Claimant, ProducerRecord};
+pub(crate) use profiles::GapFilter;
 pub(crate) use read_filter::MAX_TESTED_FILTERS;
 pub(crate) use reads::ReadOwner;
 pub(crate) use retained::{
@@ -69,8 +73,8 @@ pub use summary::{BlockFilter, SummaryBuilder};
 
 use super::shared::FOREVER;
 use crate::context::{Context, Timer};
-use crate::envelope::Origin;
 use crate::envelope::Stream;
+use crate::envelope::{Origin, PublishBound};
 use crate::output::Output;
 use crate::{BrokerId, Fetched, Gap, Notice, Position, Refusal, Time};
 use enroute_filter::Event;
@@ -126,6 +130,10 @@ pub(crate) struct Journal {
     unrecorded_sources: BTreeSet<BrokerId>,
     /// The brokers whose entries in the roster are not in the log yet.
     unrecorded_roster: BTreeSet<BrokerId>,
+    /// The same for their profiles.
+    unrecorded_profiles: BTreeSet<BrokerId>,
+    /// At a leaf, the bounds that its parent has stated on the current path. They are not stored.
+    bounds_from_parent: BTreeMap<BrokerId, PublishBound>,
     space: Space,
     /// Whether a loss has been appended since the scope was last announced.
     has_new_loss: bool,
@@ -237,10 +245,11 @@ impl Journal {
         self.ledger.offsets.extend(offsets);
         self.ledger.archive.entries.note_checkpoint(self.ledger.evicted_upto);
         self.ledger.lineage.published.note_checkpoint(self.ledger.evicted_upto);
-        // A checkpoint of format 1 must not have the spans or the roster.
+        // A checkpoint of format 1 must not have the spans, the roster or the notes.
         self.ledger.spans = if self.log_format < LOG_FORMAT { Vec::new() } else { self.spans_with_unstored() };
         let withheld = (self.log_format < LOG_FORMAT).then(|| std::mem::take(&mut self.ledger.roster));
-        let checkpoint = self.ledger.to_checkpoint();
+        let mut checkpoint = self.ledger.to_checkpoint();
+        checkpoint.blocks.extend(self.ledger.notes.to_block().filter(|_| self.has_newest_format()));
         // A replica set sends a checkpoint of format 1 as one piece.
         let is_whole = !self.has_newest_format() && checkpoint.blocks.is_empty();
         cx.out.push(Output::Checkpoint(if is_whole { checkpoint.to_bytes().into() } else { checkpoint }));

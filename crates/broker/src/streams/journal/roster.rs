@@ -5,6 +5,7 @@ use super::commit::OnCommit;
 use super::contacts::{CONTACT_INTERVAL, RETIREMENT_TIME};
 use super::entry::LogRecord;
 use super::ledger::Ledger;
+use super::notes::Note;
 use crate::context::{Context, Timer};
 use crate::envelope::{Goodbye, PositionKind, RosterEntry, RosterState, Stream};
 use crate::interest::Network;
@@ -88,6 +89,7 @@ impl Journal {
             let Some(oldest) = absent.max_by_key(|it| it.age(cx)).map(|it| it.entry.id) else { return false };
             roster.remove(&oldest);
             self.unrecorded_roster.remove(&oldest);
+            self.ledger.notes.profiles.remove(&oldest);
         }
         cx.timers.start(Timer::RecordContacts, cx.now + CONTACT_INTERVAL);
         // An empty log takes no space, and neither core brokers nor leaves without a log are a reason to begin it.
@@ -110,8 +112,15 @@ impl Journal {
         }
     }
 
-    /// Appends the entries that the log lacks, if its format allows that.
+    /// Appends the profiles and entries that the log lacks, if its format allows that.
     pub(crate) fn record_roster(&mut self, cx: &mut Context) {
+        while self.records_lineage(cx)
+            && let Some(leaf) = self.unrecorded_profiles.pop_first()
+        {
+            if let Some(profile) = self.profile(leaf) {
+                self.append_note(&Note::Profile(leaf, Box::new(profile.clone())), cx);
+            }
+        }
         while self.records_lineage(cx)
             && let Some(broker) = self.unrecorded_roster.pop_first()
         {
@@ -141,6 +150,8 @@ impl Journal {
     pub(crate) fn forget_broker(&mut self, broker: BrokerId) {
         self.unrecorded_roster.remove(&broker);
         self.ledger.roster.remove(&broker);
+        self.ledger.notes.profiles.remove(&broker);
+        self.ledger.notes.partial_outages.remove(&(broker, Stream::Reliable));
         self.ledger.offsets.remove(&(broker, Stream::Reliable));
         let map = &mut self.ledger.retained;
         map.forget_peer(broker);

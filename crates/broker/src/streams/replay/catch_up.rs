@@ -64,7 +64,7 @@ impl Replays {
         let missing: Vec<BrokerId> = missing.map(|(source, _)| *source).collect();
         self.mark_absent_sources(key, base.journal);
         for source in missing {
-            self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);
+            self.report_unreachable(key, source, base.readers.cause_of_absence(source), base.journal, net);
         }
         if let Some(replay) = self.replays.get_mut(key) {
             replay.is_caught_up = true;

@@ -9,6 +9,7 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::base::Base;
 use crate::streams::gaps::Cause;
+use crate::streams::journal::Journal;
 use crate::streams::pacing::{Outgoing, Pacer};
 use crate::streams::shared::{drop_starts, event_id};
 use crate::{BrokerId, EventId, LinkId, Position};
@@ -98,6 +99,7 @@ impl Replays {
         source: BrokerId,
         goodbye: &Goodbye,
         absence: Duration,
+        journal: &Journal,
         net: &mut Network,
     ) {
         let head = goodbye.heads[Stream::Durable as usize];
@@ -110,7 +112,7 @@ impl Replays {
             match progress.is_live {
                 true if target.is_feed() => self.send_position(&key, event_id(source, head)),
                 false if !goodbye.is_reached(Stream::Durable, progress.offset) => {
-                    self.report_unreachable(&key, source, Cause::Absence, net);
+                    self.report_unreachable(&key, source, Cause::Absence, journal, net);
                 }
                 _ => {}
             }
@@ -118,7 +120,13 @@ impl Replays {
     }
 
     /// Handles the retirement of a source that was given up. The replays that have begun since then still wait for it.
-    pub(crate) fn retire_given_up_source(&mut self, source: BrokerId, absence: Duration, net: &mut Network) {
+    pub(crate) fn retire_given_up_source(
+        &mut self,
+        source: BrokerId,
+        absence: Duration,
+        journal: &Journal,
+        net: &mut Network,
+    ) {
         let lacks = |replay: &Replay| {
             replay.sources.get(&source).is_some_and(|it| !it.is_live)
                 && replay.asks(source, &self.archive)
@@ -127,7 +135,14 @@ impl Replays {
         let keys: Vec<Key> =
             self.behind.iter().filter(|key| self.replays.get(key).is_some_and(lacks)).cloned().collect();
         for key in keys {
-            self.report_unreachable(&key, source, Cause::Absence, net);
+            self.report_unreachable(&key, source, Cause::Absence, journal, net);
+        }
+    }
+
+    /// Lets the feeds report an unreachable source again, for the subscriptions that their leaves have spared.
+    pub(crate) fn forget_reports_to_feeds(&mut self, source: BrokerId) {
+        for feed in self.replays.values_mut().filter(|it| matches!(it.target, Target::Feed(..))) {
+            feed.sources.entry(source).and_modify(|progress| progress.is_reported = false);
         }
     }
 

@@ -5,11 +5,14 @@ use super::{Barrier, Fetching, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FeedItem, FetchResponse, FetchStatus, PositionKind, Request, Signal, Stream, barrier};
+use crate::envelope::{
+    Age, FeedGap, FeedItem, FetchResponse, FetchStatus, PositionKind, Request, Signal, Stream, barrier,
+};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::{Fetch, Step};
 use crate::streams::gaps::Cause;
+use crate::streams::journal::Journal;
 use crate::streams::readers::Cursor;
 use crate::streams::shared::{event_id, gap_of};
 use crate::streams::signals::{Margin, transit_margin};
@@ -33,7 +36,7 @@ impl Replays {
     }
 
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
-    fn expire_barrier(&mut self, key: &Key, source: BrokerId, net: &mut Network) {
+    fn expire_barrier(&mut self, key: &Key, source: BrokerId, journal: &Journal, net: &mut Network) {
         let is_overdue = self.is_overdue(source, &net.cx);
         // A replay that has caught up has reported the source already, and sends no further barrier.
         let replay = self.replays.get_mut(key).filter(|it| it.target != Target::RollCall && !it.is_caught_up);
@@ -44,7 +47,7 @@ impl Replays {
             if !is_overdue {
                 self.overdue.insert(source, net.cx.now);
             }
-            self.report_unreachable(key, source, Cause::Absence, net);
+            self.report_unreachable(key, source, Cause::Absence, journal, net);
         }
     }
 
@@ -182,7 +185,7 @@ impl Replays {
                 // A former proxy reports its end only to a reader of the stream.
                 base.readers.confirm_proxy(origin, base.pacer, base.journal, net);
             }
-            self.expire_barrier(&key, source, net);
+            self.expire_barrier(&key, source, base.journal, net);
             self.fetch_for_replay(&key, source, base, net);
             self.check_caught_up(&key, base, net);
         }
@@ -260,7 +263,12 @@ impl Replays {
                 // The event or the loss precedes the window.
             } else if part.status == FetchStatus::Gap && !is_known_loss {
                 progress.last_gap = Some(gap_of(source, [before, part.at], part.lost));
-                self.report_gap(&key, before, id, part.lost, part.age, net);
+                self.report_gap(
+                    &key,
+                    FeedGap { after: before, until: id, age: part.age, lost: part.lost },
+                    base.journal,
+                    net,
+                );
             } else if part.event.is_empty() {
                 if !is_dispensable {
                     self.send_position(&key, id);
@@ -345,7 +353,8 @@ impl Replays {
         // The source has gone back to a lower position, and these replays already follow its new log. It cannot tell
         // them of the loss, because it knows their positions.
         for (key, offset) in ahead {
-            self.report_gap(&key, read, event_id(source, until), None, Duration::ZERO, net);
+            let gap = FeedGap { after: read, until: event_id(source, until), age: Duration::ZERO, lost: None };
+            self.report_gap(&key, gap, base.journal, net);
             self.send_position(&key, event_id(source, offset.max(until)));
         }
         self.suspend_live_replays(source, read);

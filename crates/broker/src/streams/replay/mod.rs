@@ -40,14 +40,16 @@ use super::archive::Archive;
 use super::base::Base;
 use super::fetch::Fetch;
 use super::gaps::{Audience, Cause, report};
+use super::journal::Journal;
 use super::pacing::{Flow, Outgoing};
+use super::roster::{concerns, state_bound};
 use super::shared::{event_id, gap_of};
 use super::signals::Margin;
 use crate::capabilities::Capability;
 use crate::common::{Backoff, FilterIndex, PeerFilter, Window};
 use crate::context::{Context, Crossing, Received, Receiver, Timer};
 use crate::envelope::{
-    Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, LostRange, PositionKind, Stream, StreamMessage, Trail,
+    Age, ArchiveEntry, EntryKind, FeedGap, FeedItem, FeedKind, PositionKind, Stream, StreamMessage, Trail,
 };
 use crate::interest::Network;
 use crate::output::Output;
@@ -183,6 +185,16 @@ impl Replay {
     /// older release or has reached its limit of work.
     pub(super) fn accepts(&self, event: &Event) -> bool {
         self.leaf_filter.as_ref().map_or_else(|| self.filter.matches(event), |filter| filter.may_match(event))
+    }
+
+    /// Whether the receiver could have received an event of a gap.
+    fn is_concerned(&self, gap: Gap, journal: &Journal, net: &Network) -> bool {
+        let leaf = match self.target {
+            Target::Feed(leaf, _) | Target::Relay(leaf, _) | Target::Audit(leaf) => Some(leaf),
+            Target::Local(_) => None,
+            Target::Archive | Target::RollCall => return true,
+        };
+        concerns(gap, leaf, &self.filter, journal, net)
     }
 
     /// Whether its fetches from leaves have to begin with a barrier.
@@ -412,11 +424,17 @@ impl Replays {
     }
 
     /// Reports a source that is given up to all replays that do not know yet. Returns whether a client or a leaf lacks it.
-    pub(super) fn report_given_up(&mut self, source: BrokerId, read: Position, net: &mut Network) -> bool {
+    pub(super) fn report_given_up(
+        &mut self,
+        source: BrokerId,
+        read: Position,
+        journal: &Journal,
+        net: &mut Network,
+    ) -> bool {
         // The source's next response ends the outage.
         self.suspend_live_replays(source, read);
         for key in self.askers_of(source) {
-            self.report_unreachable(&key, source, Cause::Outage(Stream::Durable), net);
+            self.report_unreachable(&key, source, Cause::Outage(Stream::Durable), journal, net);
         }
         let mut external =
             self.replays.values().filter(|it| it.target.leaf().is_some() || it.target.client().is_some());
@@ -424,14 +442,20 @@ impl Replays {
     }
 
     /// Reports an unreachable source to a replay, once per outage.
-    fn report_unreachable(&mut self, key: &Key, source: BrokerId, cause: Cause, net: &mut Network) {
+    fn report_unreachable(&mut self, key: &Key, source: BrokerId, cause: Cause, journal: &Journal, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let Some(progress) = replay.sources.get_mut(&source).filter(|it| !it.is_reported) else { return };
-        progress.is_reported = true;
-        let offset = progress.offset;
+        let Some(offset) = replay.sources.get(&source).filter(|it| !it.is_reported).map(|it| it.offset) else { return };
+        let gap = Gap::unreachable(event_id(source, offset));
+        if !replay.is_concerned(gap, journal, net) {
+            return;
+        }
+        replay.sources.entry(source).and_modify(|progress| progress.is_reported = true);
+        if let Target::Feed(leaf, _) = replay.target {
+            state_bound(leaf, (source, Stream::Durable), journal, net);
+        }
         match replay.target {
             Target::Local(receiver) => {
-                report(Gap::unreachable(event_id(source, offset)), cause, Audience::only(receiver), &mut net.cx);
+                report(gap, cause, Audience::only(receiver), &mut net.cx);
             }
             Target::Archive | Target::Audit(_) | Target::RollCall => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
@@ -444,10 +468,8 @@ impl Replays {
     fn report_gap(
         &mut self,
         key: &Key,
-        after: Position,
-        until: EventId,
-        lost: Option<LostRange>,
-        mut age: Duration,
+        FeedGap { after, until, mut age, lost }: FeedGap,
+        journal: &Journal,
         net: &mut Network,
     ) {
         let Some(replay) = self.replays.get(key).filter(|it| it.target != Target::RollCall) else { return };
@@ -462,13 +484,16 @@ impl Replays {
         }
         if let Some((leaf, _)) = replay.target.leaf() {
             let lost = lost.filter(|_| net.supports(leaf, Capability::Lineage));
+            // The leaf has to move its position, so it selects the audience itself.
+            state_bound(leaf, (until.origin, Stream::Durable), journal, net);
             return self.send_item(key, FeedItem::Gap(FeedGap { after, until, age, lost }));
         }
-        if let Some(receiver) = replay.target.receiver() {
+        let gap = gap_of(until.origin, [after, until.into()], lost);
+        if let Some(receiver) = replay.target.receiver().filter(|_| replay.is_concerned(gap, journal, net)) {
             let crossing =
                 Crossing { resume: until, latest: net.cx.latest_publish_time(age), is_damage: lost.is_some() };
             let audience = Audience { crossing: Some(crossing), ..Audience::only(receiver) };
-            report(gap_of(until.origin, [after, until.into()], lost), Cause::Loss, audience, &mut net.cx);
+            report(gap, Cause::Loss, audience, &mut net.cx);
         }
     }
 

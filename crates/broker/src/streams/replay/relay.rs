@@ -17,6 +17,7 @@ use crate::envelope::{
 use crate::interest::Network;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::journal::Journal;
 use crate::streams::numbered::{FlowProgress, NumberedReceiver};
 use crate::streams::pacing::Pacer;
 use crate::streams::shared::{FOREVER, core_of, event_id};
@@ -324,7 +325,7 @@ impl Replays {
         }
         relay.held = Held::default();
         match message {
-            Relayed::Item(item) => self.on_relayed_item(&key, item, window, net),
+            Relayed::Item(item) => self.on_relayed_item(&key, item, window, base.journal, net),
             Relayed::Status { is_caught_up } => {
                 if is_caught_up {
                     (relay.state, relay.is_done, relay.margin) = (RelayState::CaughtUp, true, Duration::ZERO);
@@ -336,7 +337,7 @@ impl Replays {
     }
 
     /// Handles the next item of a relay, whose replay has a time window of this length.
-    fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, net: &mut Network) {
+    fn on_relayed_item(&mut self, key: &Key, item: FeedItem, window: Duration, journal: &Journal, net: &mut Network) {
         let Some(options) = self.replays.get(key).map(|replay| replay.options) else { return };
         let Some(relay) = self.relay(key) else { return };
         relay.messages.note(&item);
@@ -360,11 +361,11 @@ impl Replays {
                 let gap = relay.unreachable(source);
                 self.report_absences(key, [gap], &mut net.cx);
             }
-            FeedItem::Gap(FeedGap { after, until, age, lost }) => {
+            FeedItem::Gap(gap @ FeedGap { after, until, .. }) => {
                 if !is_bookmark(after) {
                     relay.offset.insert(until.origin, until.into());
                 }
-                self.report_gap(key, after, until, lost, age, net);
+                self.report_gap(key, gap, journal, net);
             }
             // Only a feed has these.
             FeedItem::Dispensable(_) | FeedItem::Required(_) | FeedItem::CaughtUp => {}

@@ -43,7 +43,7 @@ fn a_replay_delivers_the_past_and_then_each_new_event_once() {
 fn an_unreachable_source_is_reported_once_before_the_replay_catches_up() {
     let (mut lower, net) = (OwnedBase::default(), &mut network());
     let mut replays = replay(CLIENT, "n > 1", vec![event_id(PEER, at(5))], base!(lower), net);
-    replays.report_given_up(PEER, at(5), net);
+    replays.report_given_up(PEER, at(5), &lower.journal, net);
     assert_eq!(take_outputs(net), ["gap after 5", "caught up"]);
 }
 
@@ -53,7 +53,12 @@ fn a_subsystem_gets_its_results_in_its_queue_and_is_no_audience_of_a_gap() {
     let receiver = Receiver::Internal(Subsystem::Retrieval);
     let mut replays = replay(receiver, "n > 1", Vec::new(), base!(lower), net);
     let (key, resume) = ((Namespace::of(receiver), "history".into()), event_id(PEER, at(5)));
-    replays.report_gap(&key, at(2), resume, None, Duration::ZERO, net);
+    replays.report_gap(
+        &key,
+        FeedGap { after: at(2), until: resume, age: Duration::ZERO, lost: None },
+        &lower.journal,
+        net,
+    );
     let [.., Received::CaughtUp, Received::Gap(gap, Some(crossing))] = net.cx.queues.retrieval[..] else {
         panic!("{:?}", net.cx.queues)
     };

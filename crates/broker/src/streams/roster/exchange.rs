@@ -7,7 +7,7 @@ use super::{is_kept, send};
 use crate::capabilities::{Capabilities, Capability};
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
-use crate::envelope::{RosterEntry, RosterMessage};
+use crate::envelope::{Profile, RosterEntry, RosterMessage};
 use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::Pacer;
@@ -68,10 +68,17 @@ fn current_entries(brokers: &[BrokerId], journal: &Journal, net: &Network) -> Ve
     aged.map(|(record, age)| RosterEntry { age, ..record.entry.clone() }).collect()
 }
 
+/// The profiles for a neighbour. A restricted one does not learn the rights of others.
+fn profiles_for(to: BrokerId, brokers: &[BrokerId], journal: &Journal, net: &Network) -> Vec<(BrokerId, Profile)> {
+    let brokers = brokers.iter().filter(|_| !net.interest.is_restricted(to));
+    brokers.filter_map(|id| Some((*id, journal.profile(*id)?.clone()))).collect()
+}
+
 impl Exchange {
     /// Starts afresh with the broker at the other end of a new link.
     pub(crate) fn on_link_up(&mut self, id: BrokerId, journal: &Journal, cx: &mut Context) {
-        let unsent: BTreeSet<BrokerId> = journal.ledger().roster.keys().copied().collect();
+        let ledger = journal.ledger();
+        let unsent: BTreeSet<BrokerId> = ledger.roster.keys().chain(ledger.notes.profiles.keys()).copied().collect();
         if is_kept(cx) && !unsent.is_empty() {
             cx.timers.set(Timer::SendRoster(id), Some(cx.now + BATCH_DELAY));
             self.neighbours.insert(id, Neighbour { unsent, ..Neighbour::default() });
@@ -123,7 +130,8 @@ impl Exchange {
                 neighbour.in_flight = Batch { number: self.last_batch, brokers: next.collect() };
             }
             let entries = current_entries(&neighbour.in_flight.brokers, journal, net);
-            send(to, RosterMessage::Entries { batch: neighbour.in_flight.number, entries }, pacer, net);
+            let profiles = profiles_for(to, &neighbour.in_flight.brokers, journal, net);
+            send(to, RosterMessage::Entries { batch: neighbour.in_flight.number, entries, profiles }, pacer, net);
         } else {
             neighbour.statements += 1;
             state_to_peer(to, pacer, net);
@@ -140,11 +148,21 @@ impl Exchange {
         };
         for to in net.router.topology().reachable().filter(has_roster).collect::<Vec<_>>() {
             let unsent: Vec<_> = self.neighbours.get(&to).into_iter().flat_map(|it| &it.unsent).copied().collect();
-            let mut entries = current_entries(&unsent, journal, net);
-            entries.push(own.clone());
-            for entries in entries.chunks(BATCH_SIZE) {
-                send(to, RosterMessage::Entries { batch: UNNUMBERED, entries: entries.to_vec() }, pacer, net);
+            for brokers in unsent.chunks(BATCH_SIZE) {
+                let (entries, profiles) =
+                    (current_entries(brokers, journal, net), profiles_for(to, brokers, journal, net));
+                send(to, RosterMessage::Entries { batch: UNNUMBERED, entries, profiles }, pacer, net);
             }
+            let last = RosterMessage::Entries { batch: UNNUMBERED, entries: vec![own.clone()], profiles: Vec::new() };
+            send(to, last, pacer, net);
+        }
+    }
+
+    /// Sends a profile ahead of its batch, which repeats it.
+    pub(super) fn send_profile(&self, leaf: BrokerId, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        for (&to, _) in self.neighbours.iter().filter(|(_, it)| it.has_roster) {
+            let profiles = profiles_for(to, &[leaf], journal, net);
+            send(to, RosterMessage::Entries { batch: UNNUMBERED, entries: Vec::new(), profiles }, pacer, net);
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::interest::Network;
 use crate::streams::journal::Journal;
 use crate::streams::readers::Readers;
 use crate::streams::sources::Sources;
-use crate::{BrokerId, FleetBroker, FleetStatus, Presence, Refusal, RejectionKind};
+use crate::{BrokerId, FleetBroker, FleetStatus, Presence, Refusal, RejectionKind, Standing};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -34,10 +34,17 @@ impl Listing<'_> {
         let ledger = self.journal.ledger();
         let stored = ledger.roster.keys().chain(ledger.sources.keys()).chain(ledger.homes.keys());
         let stored = stored.chain(ledger.remote_homes.keys()).copied().chain(self.journal.directory().homes());
-        Ok(stored.chain(self.net.router.topology().brokers()).chain([self.net.cx.identity.id]).collect())
+        let refused = ledger.notes.profiles.iter().filter(|(_, it)| it.refusal.is_some()).map(|(id, _)| *id);
+        Ok(stored.chain(refused).chain(self.net.router.topology().brokers()).chain([self.net.cx.identity.id]).collect())
     }
 
-    fn presence(&self, id: BrokerId) -> Presence {
+    /// The name of a broker, or an empty string.
+    pub(super) fn name(&self, id: BrokerId) -> &str {
+        let listed = self.journal.roster_record(id).map(|it| &it.entry.name).filter(|it| !it.is_empty());
+        listed.or_else(|| Some(&self.journal.profile(id)?.refusal.as_ref()?.value.name)).map_or("", |it| it)
+    }
+
+    pub(super) fn presence(&self, id: BrokerId) -> Presence {
         let Listing { roster, readers, sources, journal, net } = self;
         let is_linked =
             id == net.cx.identity.id || net.router.topology().route(id).is_some() || roster.leaves.contains_key(&id);
@@ -65,9 +72,9 @@ impl Listing<'_> {
         let mut broker = FleetBroker::default();
         (broker.id, broker.state) = (id.to_string(), self.presence(id));
         broker.has_duplicate_key = self.roster.has_duplicate_key(id, self.journal, self.net);
-        if let Some(entry) = self.journal.roster_record(id).map(|it| &it.entry) {
-            (broker.name, broker.hub) = (entry.name.clone(), entry.is_leaf().then(|| entry.hub.to_string()));
-        }
+        broker.name = self.name(id).to_owned();
+        broker.hub = self.journal.roster_record(id).filter(|it| it.entry.is_leaf()).map(|it| it.entry.hub.to_string());
+        self.add_profile(id, &mut broker);
         if broker.state != Presence::Online {
             broker.absent_seconds = self.absence(id).map(|it| it.as_secs());
             broker.durable_subscriptions = self.journal.goodbye_of(id).map(|it| it.durable_subscriptions);
@@ -92,7 +99,13 @@ impl Listing<'_> {
         let mut status = FleetStatus::default();
         [status.overdue, status.asleep, status.online] = listed.map(|state| with(state).count() as u64);
         status.retired = with(Presence::Retired).count() as u64;
-        status.brokers = listed.into_iter().flat_map(with).take(PAGE_SIZE).map(|id| self.describe(id)).collect();
+        self.add_totals(&all, &mut status);
+        for state in listed {
+            let mut ids: Vec<BrokerId> = with(state).collect();
+            ids.sort_by_cached_key(|id| matches!(self.standing(*id, state), None | Some(Standing::Valid)));
+            let room = PAGE_SIZE - status.brokers.len();
+            status.brokers.extend(ids.into_iter().take(room).map(|id| self.describe(id)));
+        }
         status
     }
 
@@ -100,7 +113,7 @@ impl Listing<'_> {
     pub(crate) fn find_absent(&self, text: &str) -> Result<BrokerId, Refusal> {
         let all = self.brokers()?;
         let id = parse_id(text).unwrap_or_else(|| BrokerId::of_peer(text));
-        let has_name = |it: &BrokerId| self.journal.roster_record(*it).is_some_and(|it| it.entry.name == text);
+        let has_name = |it: &BrokerId| self.name(*it) == text;
         let found: Vec<BrokerId> = match all.contains(&id) {
             true => vec![id],
             false => all.into_iter().filter(|it| !text.is_empty() && has_name(it)).collect(),

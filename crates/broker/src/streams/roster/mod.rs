@@ -7,13 +7,19 @@
 //! 4. A clean stop sends a **goodbye** with the final positions. It is not acknowledged: without it, the broker is
 //!    merely overdue.
 //! 5. A leaf has a duplicate key if it still answers after another incarnation has used that key.
+//! 6. The [profile](profiles) of a leaf travels with its entry.
 //!
 //! The [readers](super::readers) decide from the entries whether an absence is a gap.
 
+mod backlog;
+mod bounds;
 mod exchange;
 mod invariants;
 mod listing;
+mod profiles;
+mod standing;
 
+pub(crate) use bounds::{concerns, gap_filter_on, state_bound};
 pub(crate) use listing::Listing;
 
 use super::archive::is_archiving;
@@ -23,13 +29,15 @@ use super::shared::core_of;
 use crate::capabilities::Capability;
 use crate::context::Context;
 use crate::envelope::{
-    Goodbye, PositionKind, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream, StreamMessage,
+    Goodbye, PositionKind, Profile, PublishBound, Revision, RosterEntry, RosterMessage, RosterState, Signal, Stream,
+    StreamMessage,
 };
 use crate::interest::Network;
 use crate::output::Output;
-use crate::{BrokerId, LinkId, Problem, Time};
+use crate::{BrokerId, LinkId, Position, Problem, Time};
+use backlog::BacklogReport;
 use exchange::Exchange;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The most characters of a name.
@@ -47,6 +55,15 @@ pub(crate) struct Roster {
     pub(super) exchange: Exchange,
     /// The brokers whose entries have changed during the current input, each with its previous entry.
     changes: Vec<(BrokerId, Option<RosterEntry>)>,
+    /// The bounds that brokers had before the current input changed their entries or profiles.
+    earlier_bounds: BTreeMap<BrokerId, PublishBound>,
+    /// The leaves whose profiles the neighbours get at the end of the current input.
+    urgent: BTreeSet<BrokerId>,
+    /// The time of each broker's latest revocation, in seconds since 1970. The driver stores revocations and renewals.
+    revoked: BTreeMap<BrokerId, u64>,
+    /// The expiry of the renewed invitation that the driver has for each leaf.
+    renewed: BTreeMap<BrokerId, u64>,
+    pub(super) backlog: BacklogReport,
 }
 
 /// Whether this broker keeps a roster.
@@ -140,6 +157,7 @@ impl Roster {
     /// Stores an entry, and passes it on to the neighbours but the one that it came from.
     fn put(&mut self, entry: RosterEntry, from: Option<BrokerId>, journal: &mut Journal, net: &mut Network) {
         let (id, before) = (entry.id, journal.roster_record(entry.id).map(|it| it.entry.clone()));
+        self.remember_bound(id, journal);
         if journal.put_roster_entry(entry, &mut net.cx) {
             self.changes.push((id, before));
             self.exchange.queue(id, from, net);
@@ -148,7 +166,13 @@ impl Roster {
 
     #[inline]
     pub(super) fn has_changes(&self) -> bool {
-        !self.changes.is_empty()
+        !(self.changes.is_empty() && self.earlier_bounds.is_empty() && self.urgent.is_empty())
+    }
+
+    pub(super) fn send_urgent_profiles(&mut self, pacer: &mut Pacer, journal: &Journal, net: &mut Network) {
+        for leaf in std::mem::take(&mut self.urgent) {
+            self.exchange.send_profile(leaf, pacer, journal, net);
+        }
     }
 
     pub(super) fn take_changes(&mut self) -> Vec<(BrokerId, Option<RosterEntry>)> {
@@ -267,6 +291,7 @@ impl Roster {
                 self.note_duplicate(net.cx.identity.id, &mut net.cx);
                 send_to_hub(RosterMessage::DuplicateKey, pacer, net);
             }
+            RosterMessage::Bound { source, bound } => journal.set_bound_from_parent(source, bound, &net.cx),
             RosterMessage::Release(home) if link_towards(home, net).is_none() => release_sessions(home, journal, net),
             _ => {}
         }
@@ -290,9 +315,14 @@ impl Roster {
                 if is_first || (&entry.name, entry.is_transient) != (&name, is_transient) {
                     self.put(RosterEntry { hub, name, is_transient, ..entry }, None, journal, net);
                 }
+                if net.supports(leaf, Capability::Profiles) && journal.profile(leaf).is_some() {
+                    self.set_backlog(leaf, 0, journal, net);
+                }
             }
+            RosterMessage::Backlog(events) => self.set_backlog(leaf, events, journal, net),
             RosterMessage::Goodbye(goodbye) if goodbye.incarnation >= incarnation => {
                 self.leaves.remove(&leaf);
+                self.confirm_bound(leaf, Position::start_of(goodbye.incarnation.saturating_add(1)), journal, net);
                 let entry = revise(leaf, RosterState::Stopped, Some(goodbye.incarnation), journal, &net.cx);
                 let head = goodbye.heads[Stream::Reliable as usize];
                 let reliable_end = if head.is_entry() { head } else { entry.reliable_end };
@@ -318,16 +348,32 @@ impl Roster {
         net: &mut Network,
     ) {
         match message {
-            RosterMessage::Entries { batch, entries } if is_kept(&net.cx) => {
+            RosterMessage::Entries { batch, entries, mut profiles } if is_kept(&net.cx) => {
                 if batch != exchange::UNNUMBERED {
                     send(from, RosterMessage::Ack { batch }, pacer, net);
                 }
+                // A restricted broker could narrow the bounds of others.
+                profiles.retain(|_| !net.interest.is_restricted(from));
+                for profile in &mut profiles {
+                    profiles::sanitise(&mut profile.1);
+                    self.merge_profile(from, profile, journal, net);
+                }
                 for entry in entries {
+                    let profile = profiles.iter().find(|(id, _)| *id == entry.id).map(|(_, profile)| profile);
+                    self.note_if_known(from, &entry, profile, journal);
                     self.merge(from, RosterEntry { name: printable(&entry.name), ..entry }, journal, net);
                 }
             }
             RosterMessage::Ack { batch } => self.exchange.on_ack(from, batch, &mut net.cx),
             _ => net.cx.counters.strays += 1,
+        }
+    }
+
+    /// Spares a neighbour an entry and a profile that it has sent itself.
+    fn note_if_known(&mut self, by: BrokerId, entry: &RosterEntry, profile: Option<&Profile>, journal: &Journal) {
+        let revision = journal.roster_record(entry.id).map(|it| it.entry.revision);
+        if revision == Some(entry.revision) && journal.profile(entry.id) == profile {
+            self.exchange.note_known(by, entry.id);
         }
     }
 
@@ -338,9 +384,6 @@ impl Roster {
         let is_senders =
             hub == from && state != RosterState::Retired && (id == from || topology.link_state(id).is_none());
         let known = journal.roster_record(id).map(|it| it.entry.revision);
-        if known == Some(revision) {
-            self.exchange.note_known(from, id);
-        }
         if known >= Some(revision) || net.interest.is_restricted(from) && !is_senders {
             return;
         }

@@ -95,6 +95,14 @@ pub(super) fn withholds_retained(net: &Network) -> bool {
     net.cx.withholds_retained() && net.parent_supports(Capability::RetainedMessages)
 }
 
+/// The events that wait for a leaf's uplink.
+pub(crate) struct Unsent {
+    /// Their least number. It omits those that only the log has, until a reader fetches them.
+    pub(crate) events: u64,
+    /// Whether one has waited for [`BACKLOG_ALERT_DELAY`].
+    pub(crate) is_late: bool,
+}
+
 /// Whether two prompts for a leaf's stream follow from one offer.
 pub(crate) fn is_same_offer(one: Position, other: Position) -> bool {
     one.incarnation == other.incarnation && one.number.abs_diff(other.number) < 1 << (OFFER_SHIFT - 1)
@@ -140,9 +148,8 @@ impl Sources {
         }
     }
 
-    /// Reports the reliable and durable events that wait at this leaf, unless they are only briefly queued.
-    pub(crate) fn backlog_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
-        net.interest.uplink.as_ref()?;
+    /// Counts the reliable and durable events that wait at this leaf.
+    pub(crate) fn unsent(&self, pacer: &Pacer, net: &Network) -> Unsent {
         let (mut events, mut is_late) = (0, false);
         for stream in Stream::ALL {
             let source = &self.streams[net.cx.own_stream(stream)];
@@ -156,6 +163,13 @@ impl Sources {
             let in_outbox = outbox.and_then(|outbox| outbox.waiting_since()).map(|since| net.cx.now.since(since));
             is_late |= evicted > 0 || waited.max(in_outbox).is_some_and(|waited| waited >= BACKLOG_ALERT_DELAY);
         }
+        Unsent { events, is_late }
+    }
+
+    /// Reports those events, unless they are only briefly queued.
+    pub(crate) fn backlog_problem(&self, pacer: &Pacer, net: &Network) -> Option<Problem> {
+        net.interest.uplink.as_ref()?;
+        let Unsent { events, is_late } = self.unsent(pacer, net);
         (is_late || events > 0 && !net.interest.has_path_to_core()).then(|| {
             Problem::new(
                 "uplink_backlog",

@@ -17,6 +17,7 @@ mod keys;
 mod leaf_outages;
 mod leaves;
 mod producers;
+mod profiles;
 mod reliable;
 mod replay;
 mod replay_gaps;

@@ -254,6 +254,11 @@ impl World {
         self.connect(leaf, parent, 1, [Role::Leaf, Role::Parent]);
     }
 
+    /// The link of the latest connection, at the broker that was dialled.
+    pub(crate) fn newest_link(&self) -> LinkId {
+        LinkId(self.last_link)
+    }
+
     fn connect(&mut self, from: BrokerId, to: BrokerId, cost: u32, roles: [Role; 2]) {
         self.dials += 1;
         self.last_link += 2;

@@ -184,6 +184,7 @@ impl Backfills {
                 || has_pending_gap(name, source, lower.journal)
                 || is_retired_since_request(name, source, lower.journal, &net.cx))
             && !has_left_before_start(name, source, lower.journal, &net.cx)
+            && could_match(name, event_id(source, at), lower.journal)
         {
             let gap = Gap { after: event_id(source, at), until: event_id(source, owed.upto) };
             consumers.record_gap(name, gap, lower.journal, &mut net.cx);
@@ -234,6 +235,12 @@ fn is_delayed_table(name: &Arc<str>, net: &Network) -> bool {
 fn has_pending_gap(name: &str, source: BrokerId, journal: &Journal) -> bool {
     let mut gaps = journal.ledger().subscriptions.get(name).into_iter().flat_map(|it| &it.details.pending_gaps);
     gaps.rfind(|gap| gap.until.origin == source).is_some_and(|gap| gap.is_unreachable())
+}
+
+/// Whether the bound of an absent source permits a later event that a subscription matches.
+fn could_match(name: &str, after: EventId, journal: &Journal) -> bool {
+    let events = journal.gap_filter(Gap::unreachable(after));
+    journal.ledger().subscriptions.get(name).is_some_and(|it| events.concerns(&it.filter))
 }
 
 fn is_retired_since_request(name: &str, source: BrokerId, journal: &Journal, cx: &Context) -> bool {

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::envelope::{FeedGap, FeedItem, Stream, is_bookmark};
 use crate::interest::Network;
 use crate::streams::durable::lower::{Lower, decode_position};
-use crate::streams::gaps::{Cause, report};
+use crate::streams::gaps::{Cause, OutageSelection, report};
 use crate::streams::journal::Journal;
 use crate::streams::leaf::{FeedOrder, Wanted};
 use crate::streams::shared::{event_id, gap_of};
@@ -96,7 +96,15 @@ impl Durables {
         let gap = Gap::unreachable(event_id(source, offset.unwrap_or_default()));
         // Every new feed repeats the report.
         if self.has_durable_subscriptions() && !lower.journal.log_history().was_unreachable(gap.after) {
-            self.record_gap_for_all(gap, lower.journal, cx);
+            let stored =
+                lower.journal.partial_outage((source, Stream::Durable)).filter(|it| it.after == gap.after.into());
+            let selection = OutageSelection::new(gap, stored.map(|it| it.filter.clone()), lower.journal);
+            let audience = self.audience(gap, |filter, _| selection.wants(filter), lower.journal, cx);
+            let is_partial = !audience.has_all_subscriptions();
+            report(gap, Cause::Outage(Stream::Durable), audience, cx);
+            if is_partial {
+                selection.record(Stream::Durable, lower.journal, cx);
+            }
             lower.readers.store_cursors(lower.journal, cx);
         }
     }
@@ -116,9 +124,11 @@ impl Durables {
         if is_new && self.has_durable_subscriptions() {
             let gap = gap_of(source, [after, resume], lost);
             if decode_position(after).is_none() && lower.journal.is_only_history(cx.latest_publish_time(age), cx) {
-                report(gap, Cause::Loss, self.audience_of_history(lost.is_none(), lower.journal), cx);
+                report(gap, Cause::Loss, self.audience_of_history(gap, lost.is_none(), lower.journal), cx);
             } else {
-                self.record_gap_for_all(gap, lower.journal, cx);
+                let events = lower.journal.gap_filter(gap);
+                let audience = self.audience(gap, |filter, _| events.concerns(filter), lower.journal, cx);
+                report(gap, Cause::of(gap, Stream::Durable), audience, cx);
             }
             lower.readers.store_cursors(lower.journal, cx);
         }

@@ -61,8 +61,15 @@ impl Durables {
     }
 
     /// The audience of a gap from before this run.
-    pub(crate) fn audience_of_history<'a>(&self, is_retention: bool, journal: &'a mut Journal) -> Audience<'a> {
-        self.consumers.audience_named(self.subscriptions.missing_history(is_retention), journal)
+    pub(crate) fn audience_of_history<'a>(
+        &self,
+        gap: Gap,
+        is_retention: bool,
+        journal: &'a mut Journal,
+    ) -> Audience<'a> {
+        let (events, mut names) = (journal.gap_filter(gap), self.subscriptions.missing_history(is_retention));
+        names.retain(|name| journal.ledger().subscriptions.get(name).is_none_or(|it| events.concerns(&it.filter)));
+        self.consumers.audience_named(names, journal)
     }
 
     /// Records the branch that another copy of this log has taken, if there is one.

@@ -18,12 +18,12 @@ pub(crate) use audit::Finding;
 
 use super::{Key, Progress, Replay, Replays, Target};
 use crate::common::is_expired;
-use crate::envelope::{ArchiveEntry, EntryKind, LostRange, PositionKind, Stream, is_same_run};
+use crate::envelope::{ArchiveEntry, EntryKind, FeedGap, LostRange, PositionKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
-use crate::streams::shared::event_id;
-use crate::{BrokerId, Position};
+use crate::streams::shared::{event_id, gap_of};
+use crate::{BrokerId, Gap, Position};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A position in the archive of each hub.
@@ -68,6 +68,16 @@ pub(super) enum Detachment {
     Deleted,
     /// The source is only faster, so its absence is no loss.
     Shortcut,
+}
+
+/// The events that the archive lacks according to an entry.
+fn gap_in(ArchiveEntry { source, previous, at, kind, .. }: ArchiveEntry) -> Option<Gap> {
+    match kind {
+        EntryKind::Gap(lost) => Some(gap_of(source, [previous, at], lost)),
+        EntryKind::Missing => Some(gap_of(source, [previous, at], None)),
+        EntryKind::Unreachable => Some(Gap::unreachable(event_id(source, at))),
+        EntryKind::Step | EntryKind::Diverged => None,
+    }
 }
 
 impl Reading {
@@ -197,6 +207,10 @@ impl Replays {
         if !is_wanted || replay.target.leaf().is_some_and(|(leaf, _)| leaf == source) {
             return;
         }
+        let is_detached = replay.reading.as_ref().is_some_and(|it| it.detached.contains_key(&source));
+        if !is_detached && gap_in(item.entry).is_some_and(|gap| !replay.is_concerned(gap, base.journal, net)) {
+            return;
+        }
         let (age, is_feed) = (item.age(base.journal, &net.cx), replay.target.is_feed());
         if let Target::Audit(leaf) = replay.target {
             let elapsed = net.cx.now.since(replay.created);
@@ -253,7 +267,6 @@ impl Replays {
             return self.check_replay_soon(key, &mut net.cx);
         }
         // A client gets what the archive has left of an absent source, and a feed waits for all of it.
-        let is_detached = reading.detached.contains_key(&source);
         let has_hole = is_detached && progress.offset < previous;
         let is_awaited = if is_feed || has_hole && reading.detached[&source] == Detachment::Shortcut {
             !base.journal.is_retired(source)
@@ -269,7 +282,8 @@ impl Replays {
             // A subscription from the start ignores a source's retention, but this source may still have the events.
             let may_remain = detachment == Some(Detachment::Incomplete) && !base.journal.is_retired(source);
             let lost = may_remain.then_some(LostRange { after: progress.offset, until: previous });
-            self.report_gap(key, progress.offset, event_id(source, previous), lost, age.running, net);
+            let gap = FeedGap { after: progress.offset, until: event_id(source, previous), age: age.running, lost };
+            self.report_gap(key, gap, base.journal, net);
         }
         let (before, id) = (progress.offset.max(previous), event_id(source, at));
         (progress.offset, progress.is_before_window) = (at, false);
@@ -278,10 +292,12 @@ impl Replays {
             replay.sources.insert(source, progress);
         }
         match (kind, &item.event) {
-            (EntryKind::Gap(lost), _) => self.report_gap(key, before, id, lost, age.running, net),
+            (EntryKind::Gap(lost), _) => {
+                self.report_gap(key, FeedGap { after: before, until: id, age: age.running, lost }, base.journal, net)
+            }
             (EntryKind::Unreachable, _) => {
                 self.send_position(key, id);
-                self.report_unreachable(key, source, base.readers.cause_of_absence(source), net);
+                self.report_unreachable(key, source, base.readers.cause_of_absence(source), base.journal, net);
             }
             (_, Some(event)) if !is_expired(event, age.total()) => self.deliver(key, id, event, true, age, net),
             _ => {}

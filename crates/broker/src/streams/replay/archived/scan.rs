@@ -2,7 +2,7 @@
 
 use super::{Detachment, Finding, Phase};
 use crate::common::PeerFilter;
-use crate::envelope::{PositionKind, Stream, to_bookmark};
+use crate::envelope::{FeedGap, PositionKind, Stream, to_bookmark};
 use crate::interest::Network;
 use crate::streams::archive::Item;
 use crate::streams::base::Base;
@@ -173,14 +173,8 @@ impl Replays {
         let Some(Replay { reading: Some(reading), sources, target, .. }) = self.replays.get_mut(key) else { return };
         let (own, after) = (net.cx.identity.id, reading.at.unwrap_or_default());
         if reading.relies_on_bookmark {
-            return self.report_gap(
-                key,
-                to_bookmark(own, after).into(),
-                to_bookmark(own, until),
-                None,
-                Duration::ZERO,
-                net,
-            );
+            let (after, until) = (to_bookmark(own, after).into(), to_bookmark(own, until));
+            return self.report_gap(key, FeedGap { after, until, age: Duration::ZERO, lost: None }, base.journal, net);
         }
         for (&source, head) in
             base.journal.archive().heads.iter().filter(|(_, it)| it.first <= until && after < it.last)
