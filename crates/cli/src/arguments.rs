@@ -68,7 +68,7 @@ pub(crate) enum Command {
     /// Edit and inspect filter sets: durable subscriptions with many named filters
     #[command(subcommand)]
     Set(crate::commands::set::SetCommand),
-    /// List the brokers of the network, or retire one
+    /// Set up a fleet of hubs and sites, list its brokers, or retire one
     #[command(subcommand)]
     Fleet(crate::commands::fleet::FleetCommand),
     /// Show or delete the producer id of an idempotent producer

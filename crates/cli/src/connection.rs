@@ -27,6 +27,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// The default listen address, which is also the default `--broker` of the other commands.
 pub(crate) const DEFAULT_LISTEN: &str = "/ip4/127.0.0.1/tcp/7440";
 
+/// The file in a client's identity directory that holds its invitation.
+pub(crate) const IDENTITY_INVITATION: &str = "identity.invitation";
+
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The limit on unconfirmed filters. Each confirmation takes a round trip to the other brokers.
@@ -55,7 +58,8 @@ pub(crate) struct BrokerOption {
     /// Present this invitation from `enroute invite`. It must have been issued for the key of --identity
     #[arg(long, value_name = "LINE", env = "ENROUTE_INVITATION")]
     invitation: Option<String>,
-    /// Present the invitation in this file, unless --invitation gives one
+    /// Present the invitation in this file, unless --invitation gives one [default: identity.invitation in the
+    /// directory of --identity, if it exists]
     #[arg(long, value_name = "FILE", env = "ENROUTE_INVITATION_FILE")]
     invitation_file: Option<PathBuf>,
     /// Trust the certificates in this PEM file for wss:// addresses, instead of the system's
@@ -176,7 +180,8 @@ impl BrokerOption {
         if let Some(file) = &self.ca_file {
             builder = builder.ca_file(file);
         }
-        let invitation = match (&self.invitation, &self.invitation_file) {
+        let beside_key = self.identity.as_ref().map(|dir| dir.join(IDENTITY_INVITATION)).filter(|file| file.exists());
+        let invitation = match (&self.invitation, self.invitation_file.as_ref().or(beside_key.as_ref())) {
             (None, Some(file)) => Some(read_text(file)?.trim().to_owned()),
             (line, _) => line.clone(),
         };

@@ -34,6 +34,12 @@ fn parameter(text: &str) -> Result<(String, Vec<Value>), String> {
 }
 
 impl Parameters {
+    /// Binds one parameter to a string.
+    #[cfg(feature = "gateway")]
+    pub(crate) fn one(name: &str, text: &str) -> Parameters {
+        Parameters { values: vec![(name.to_owned(), vec![text.into()])] }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.values.is_empty()
     }

@@ -1,10 +1,9 @@
 //! `enroute fleet`: the roster of a network's brokers.
 
 use crate::clock::unix_seconds;
-use crate::connection::{BrokerOption, close_session};
+use crate::connection::BrokerOption;
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
-use crate::runtime::{Interrupts, current_thread};
 use crate::table::{Table, count, counted, span};
 use clap::Subcommand;
 use enroute_client::{Client, FleetBroker, FleetInvitation, Presence};
@@ -13,6 +12,9 @@ use std::collections::BTreeMap;
 
 #[derive(Subcommand)]
 pub(crate) enum FleetCommand {
+    #[cfg(feature = "gateway")]
+    #[command(flatten)]
+    Provision(super::provision::ProvisionCommand),
     /// List all brokers: whether each is online, and a site's invitation, last refusal and backlog
     List {
         /// Print one JSON object
@@ -32,17 +34,12 @@ pub(crate) enum FleetCommand {
 }
 
 pub(crate) fn run(command: &FleetCommand) -> Result<(), Failure> {
-    let (FleetCommand::List { broker, .. } | FleetCommand::Retire { broker, .. }) = command;
-    let work = async {
-        let client = broker.connect().await?;
-        let result = match command {
-            FleetCommand::List { json, .. } => list(&client, *json).await,
-            FleetCommand::Retire { absent, .. } => retire(&client, absent).await,
-        };
-        close_session(&client).await;
-        result
-    };
-    current_thread(async { Interrupts::new()?.interruptible(work).await })
+    match command {
+        #[cfg(feature = "gateway")]
+        FleetCommand::Provision(command) => super::provision::run(command),
+        FleetCommand::List { json, broker } => broker.with_client(async |client| list(client, *json).await),
+        FleetCommand::Retire { absent, broker } => broker.with_client(async |client| retire(client, absent).await),
+    }
 }
 
 async fn list(client: &Client, json: bool) -> Result<(), Failure> {

@@ -16,6 +16,8 @@ pub(crate) mod log;
 pub(crate) mod network;
 pub(crate) mod pages;
 pub(crate) mod producer;
+#[cfg(feature = "gateway")]
+pub(crate) mod provision;
 pub(crate) mod publish;
 pub(crate) mod replicas;
 pub(crate) mod request;

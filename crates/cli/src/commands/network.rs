@@ -230,7 +230,12 @@ pub(crate) fn invite(options: &InviteOptions) -> Result<(), Failure> {
 }
 
 impl NetworkKey {
-    fn read(&self) -> Result<Keypair, Failure> {
+    #[cfg(feature = "gateway")]
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub(super) fn read(&self) -> Result<Keypair, Failure> {
         let key = read_keypair(&self.dir).context("cannot read the network key")?;
         key.ok_or_else(|| {
             Failure::new(format!("there is no network key in {}", self.dir.display()))

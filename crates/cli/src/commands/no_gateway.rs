@@ -36,6 +36,10 @@ impl Config {
         std::iter::empty()
     }
 
+    pub(crate) fn anonymous_addresses(&self) -> Vec<SocketAddr> {
+        Vec::new()
+    }
+
     pub(crate) fn serves_mqtt(&self) -> bool {
         false
     }

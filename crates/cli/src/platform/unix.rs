@@ -79,6 +79,14 @@ pub(crate) async fn reader_gone() {
     std::future::pending().await
 }
 
+/// Options that create a directory that only its owner can access.
+#[cfg(feature = "gateway")]
+pub(crate) fn private_directory() -> std::fs::DirBuilder {
+    let mut builder = std::fs::DirBuilder::new();
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder
+}
+
 /// Denies other users access to standard output, if it is a file. A shell makes the target of `>` readable by everybody.
 #[cfg(feature = "replicas")]
 pub(crate) fn make_output_private() -> io::Result<()> {

@@ -77,6 +77,12 @@ pub(crate) async fn reader_gone() {
     pending().await
 }
 
+/// A directory inherits its access rights from its parent.
+#[cfg(feature = "gateway")]
+pub(crate) fn private_directory() -> std::fs::DirBuilder {
+    std::fs::DirBuilder::new()
+}
+
 /// A file inherits its access rights from its directory.
 #[cfg(feature = "replicas")]
 pub(crate) fn make_output_private() -> io::Result<()> {

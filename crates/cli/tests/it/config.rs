@@ -53,6 +53,15 @@ fn the_check_says_where_a_relative_data_directory_is() {
 }
 
 #[test]
+fn a_data_directory_relative_to_the_file_needs_a_path() {
+    let scratch = TempDir::new("relative");
+    let check = |text| run(&["config", "check", &scratch.write("enroute.toml", text)], "");
+    assert_eq!(check("data_dir = 'state'\ndata_dir_relative_to = 'file'").succeeds().stderr, "");
+    check("data_dir_relative_to = 'file'").fails("needs a configuration file and `data_dir`");
+    check("data_dir_relative_to = 'home'").fails("`working_directory` or `file`");
+}
+
+#[test]
 fn the_check_refuses_the_identities_that_run_refuses() {
     let scratch = TempDir::new("identities");
     for name in ["invited", "other", "damaged"] {

@@ -31,6 +31,8 @@ mod manual;
 mod mesh;
 mod mosquitto;
 mod network;
+#[cfg(feature = "gateway")]
+mod provision;
 #[cfg(feature = "websocket")]
 mod proxy;
 #[cfg(unix)]

@@ -103,6 +103,13 @@ mod transcripts {
             follow(MQTT);
         }
     }
+
+    #[test]
+    fn the_fleet_guide_works_from_top_to_bottom() {
+        if find_program(&["mosquitto_sub"]).is_some() {
+            follow("operations/fleet.md");
+        }
+    }
 }
 
 /// Checks the independent examples of a reference page, which show only excerpts of their output.

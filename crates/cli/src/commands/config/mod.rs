@@ -3,6 +3,7 @@
 mod environment;
 #[cfg(feature = "gateway")]
 mod import;
+mod open_access;
 #[cfg(feature = "gateway")]
 mod password;
 mod secrets;
@@ -74,6 +75,9 @@ pub(crate) fn run(command: ConfigCommand) -> Result<(), Failure> {
                 true => replicas::check(&configuration)?,
                 false => configuration.check_membership()?,
             }
+            for warning in configuration.open_access_warnings() {
+                tell(format_args!("warning: {warning}"));
+            }
             print(format_args!("{sources}: ok"))
         }
         ConfigCommand::Example => print(EXAMPLE.trim_end()),
@@ -112,7 +116,7 @@ impl Configuration {
         {
             tell(format_args!(
                 "warning: data_dir is relative to the working directory of `enroute run`, and is {} from here; \
-                 use an absolute path",
+                 use an absolute path, or set data_dir_relative_to = \"file\"",
                 whole.display()
             ));
         }
@@ -215,23 +219,40 @@ pub(crate) fn socket_address(address: &str) -> Option<SocketAddr> {
     if protocol == "tcp" { Some(SocketAddr::new(ip.parse().ok()?, port.parse().ok()?)) } else { None }
 }
 
-/// The setting that moves the access rules to a separate file.
+/// The settings that need the location of the configuration file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct AccessFileSetting {
+struct PathSettings {
+    /// A separate file with the access rules.
     access_file: Option<PathBuf>,
+    data_dir_relative_to: Base,
+}
+
+/// The directory at which a relative `data_dir` starts.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Base {
+    #[default]
+    WorkingDirectory,
+    File,
 }
 
 /// Reads a configuration file in UTF-8 or UTF-16, if there is one, and applies the variables to it.
 pub(crate) fn load(file: Option<&Path>, environment: &Environment) -> Result<Configuration, Failure> {
     let text = file.map(read_text).transpose()?.unwrap_or_default();
-    let (mut configuration, rules_file) = combine(file, &text, environment)?;
+    let (mut configuration, paths) = combine(file, &text, environment)?;
     // Relative paths are resolved against the configuration file's directory.
     let directory = file.and_then(Path::parent).unwrap_or(Path::new(""));
     configuration.gateway.resolve_paths(directory);
     configuration.settings.ca_file = configuration.settings.ca_file.map(|file| directory.join(file));
     configuration.replicas.file = configuration.replicas.file.map(|file| directory.join(file));
-    if let Some(other) = rules_file.access_file {
+    if paths.data_dir_relative_to == Base::File {
+        let (Some(_), Some(data_dir)) = (file, &mut configuration.node.data_dir) else {
+            return Err(Failure::new("`data_dir_relative_to = \"file\"` needs a configuration file and `data_dir`"));
+        };
+        *data_dir = std::path::absolute(directory.join(&*data_dir)).context("cannot resolve `data_dir`")?;
+    }
+    if let Some(other) = paths.access_file {
         let other = directory.join(other);
         let text = read_text(&other)?;
         configuration.access =
@@ -245,7 +266,7 @@ fn combine(
     file: Option<&Path>,
     text: &str,
     environment: &Environment,
-) -> Result<(Configuration, AccessFileSetting), Failure> {
+) -> Result<(Configuration, PathSettings), Failure> {
     let in_file = |error| parse_failure(file.unwrap_or(Path::new("")).display(), secrets::hide(error, text));
     let Some(table) = text.parse::<toml::Table>().ok().filter(|_| !environment.is_empty()) else {
         return parse(text).map_err(in_file);
@@ -276,22 +297,22 @@ fn parse_failure(source: impl Display, error: String) -> Failure {
     Failure::new(format!("in {source}")).showing(error).hint(hint)
 }
 
-fn parse(text: &str) -> Result<(Configuration, AccessFileSetting), String> {
+fn parse(text: &str) -> Result<(Configuration, PathSettings), String> {
     let (text, gateway) = table::split_off(text, "gateway");
     let (text, access) = table::split_off(&text, "access");
-    let (text, rules_file) = table::split_off(&text, "access_file");
+    let (text, paths) = table::split_off_all(&text, &["access_file", "data_dir_relative_to"]);
     let (text, tables) = table::split_off(&text, "table");
     let (text, replicas) = table::split_off_all(&text, replicas::SETTINGS);
     let (node, settings) = Settings::from_toml(&text).map_err(|error| error.to_string())?;
     let warnings = filter_warnings(&access);
     let access = AccessRules::from_toml(&access).map_err(|error| error.to_string())?;
-    let rules_file: AccessFileSetting = toml::from_str(&rules_file).map_err(|error| error.to_string())?;
-    if access.count() > 0 && rules_file.access_file.is_some() {
+    let paths: PathSettings = toml::from_str(&paths).map_err(|error| error.to_string())?;
+    if access.count() > 0 && paths.access_file.is_some() {
         return Err("the file has both access rules and an access_file: put all rules in one place".into());
     }
     let (gateway, tables) = (gateway::Config::read(&gateway)?, tables::Config::read(&tables)?);
     let replicas = toml::from_str(&replicas).map_err(|error| error.to_string())?;
-    Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings }, rules_file))
+    Ok((Configuration { node, settings, gateway, access, tables, replicas, warnings }, paths))
 }
 
 /// Returns a warning for each filter in the access rules that is unlikely to match.

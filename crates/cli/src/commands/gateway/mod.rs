@@ -6,7 +6,7 @@ pub(crate) mod standby;
 use crate::failure::{Context, Failure};
 use crate::output::tell;
 use clap::Args;
-use enroute_gateway::{Behalf, Gateway, GatewayConfig, GatewayError, parse_address, parse_mqtt_address};
+use enroute_gateway::{Behalf, Gateway, GatewayConfig, GatewayError, Listener, parse_address, parse_mqtt_address};
 use enroute_node::Node;
 use enroute_session::{Client, ClientError, Options};
 use futures::future::BoxFuture;
@@ -93,6 +93,20 @@ impl Config {
     /// Returns each listen address with the name of its setting.
     pub(crate) fn listen_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         self.main_addresses().chain(self.gateway.listeners.iter().map(|listener| ("listeners", listener.address)))
+    }
+
+    /// The addresses that serve clients without credentials, and without an ACL file that restricts them.
+    pub(crate) fn anonymous_addresses(&self) -> Vec<SocketAddr> {
+        let gateway = &self.gateway;
+        let has_users = !gateway.users.is_empty() || !gateway.issuers.is_empty() || gateway.password_file.is_some();
+        let is_anonymous = |listener: &Listener| {
+            let needs_certificate = listener.client_ca.is_some() && !listener.client_certificate_optional;
+            let by_default = gateway.anonymous || !(has_users || listener.password_file.is_some());
+            let has_acl = listener.acl_file.is_some() || gateway.acl_file.is_some();
+            listener.anonymous.unwrap_or(by_default) && !needs_certificate && !has_acl
+        };
+        let main = self.main_addresses().map(|(_, address)| Listener::new(address));
+        main.chain(gateway.listeners.iter().cloned()).filter(is_anonymous).map(|listener| listener.address).collect()
     }
 
     fn main_addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {

@@ -26,12 +26,13 @@ const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Each of these ports is replaced by a reserved one, in commands, files and output. Variables replace the default port
 /// of brokers and clients, but a page must spell out the port of a gateway.
-const PORTS: [&str; 5] = ["7440", "7441", "7442", "7480", "1883"];
+const PORTS: [&str; 6] = ["7440", "7441", "7442", "7480", "1883", "1884"];
 
 /// These commands change nothing, and report a state that settles a moment after its cause. A reader is slow enough
 /// not to notice that, and the test repeats them until they print what the page shows.
-const QUERIES: [&str; 6] = [
+const QUERIES: [&str; 7] = [
     "enroute status",
+    "enroute fleet list",
     "enroute trace",
     "enroute durable list",
     "enroute durable show",
@@ -47,7 +48,7 @@ const QUERIES: [&str; 6] = [
 /// If the page has no command, or a command fails or prints something else. The message names the line of the page.
 pub fn follow(page: &str, program: &Path) {
     let mut reader = Reader::new(program);
-    let mut page = page.replace("$ enroute run ", "$ ENROUTE_RUN_LISTEN=127.0.0.1:7440 enroute run ");
+    let mut page: String = page.split_inclusive('\n').map(with_default_port).collect();
     for (shown, reserved) in &reader.ports {
         page = replace_number(&page, shown, reserved);
     }
@@ -59,6 +60,14 @@ pub fn follow(page: &str, program: &Path) {
         if let Err(error) = reader.perform(step, may_fail) {
             panic!("line {} of the page: {error}", step.line);
         }
+    }
+}
+
+/// Spells out the default port of a broker, so that it is replaced. The files of a fleet name their own ports.
+fn with_default_port(line: &str) -> String {
+    match line.contains("/enroute.toml") {
+        true => line.to_owned(),
+        false => line.replace("$ enroute run ", "$ ENROUTE_RUN_LISTEN=127.0.0.1:7440 enroute run "),
     }
 }
 

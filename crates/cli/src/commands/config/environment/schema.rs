@@ -3,7 +3,7 @@
 //! A derived `Deserialize` tells its deserializer the field names of a struct and the type that it wants for each
 //! field. [`Probe`] records that and aborts. No second list exists that a new setting could be missing from.
 
-use super::super::AccessFileSetting;
+use super::super::PathSettings;
 use enroute_node::{NodeConfig, Settings};
 use serde::de::value::MapDeserializer;
 use serde::de::{DeserializeOwned, Deserializer, Error, IntoDeserializer, Visitor};
@@ -34,7 +34,7 @@ pub(super) fn settings() -> Vec<Setting> {
     let mut settings = vec![Setting { path: vec!["access", "rule"], value_type: Type::List }];
     collect::<NodeConfig>(Vec::new(), &mut settings);
     collect::<Settings>(Vec::new(), &mut settings);
-    collect::<AccessFileSetting>(Vec::new(), &mut settings);
+    collect::<PathSettings>(Vec::new(), &mut settings);
     collect::<crate::commands::tables::Config>(Vec::new(), &mut settings);
     collect::<crate::commands::replicas::Config>(Vec::new(), &mut settings);
     #[cfg(feature = "gateway")]

@@ -47,6 +47,7 @@ fn every_setting_has_a_variable() {
         "gateway.",
         "access.",
         "access_file.",
+        "data_dir_relative_to.",
         "replicas.",
         "replica_listen.",
         "replica_http.",
