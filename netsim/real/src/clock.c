@@ -1,5 +1,6 @@
 /* The wall clock of one process, as many seconds off as the file says that ENROUTE_CLOCK names: eight bytes, in the machine's
-   order, which whoever started the process may change at any time. Times that measure (CLOCK_MONOTONIC) stay as they are. */
+   order, which whoever started the process may change at any time. The next eight bytes are the seconds for which the machine has
+   been suspended. They add to the wall clock and to CLOCK_BOOTTIME, while CLOCK_MONOTONIC stays as it is. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -18,7 +19,7 @@ __attribute__((constructor)) static void prepare(void) {
   int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
   ask = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
   if (file >= 0) {
-    void *page = mmap(0, sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
+    void *page = mmap(0, 2 * sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
     if (page != MAP_FAILED) shift = page;
     close(file);
   }
@@ -28,9 +29,12 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
   if (!ask) prepare();
   int result = ask(clock, now);
   if (result == 0 && shift && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE)) {
-    now->tv_sec += *shift;
+    now->tv_sec += shift[0] + shift[1];
     if (now->tv_sec < 0) now->tv_sec = 0;
   }
+#ifdef CLOCK_BOOTTIME
+  if (result == 0 && shift && clock == CLOCK_BOOTTIME) now->tv_sec += shift[1];
+#endif
   return result;
 }
 

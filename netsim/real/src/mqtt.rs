@@ -37,6 +37,13 @@ pub(crate) fn connect(client_id: &str, is_clean: bool) -> Vec<u8> {
     packet(CONNECT, &[&string("MQTT"), &[4, u8::from(is_clean) << 1, 0, 0], &string(client_id)])
 }
 
+/// As [`connect`] for a persistent session, with a gateway user's token as the password.
+pub(crate) fn connect_with_token(client_id: &str, token: &str) -> Vec<u8> {
+    const USER_AND_PASSWORD: u8 = 0xc0;
+    let header = [4, USER_AND_PASSWORD, 0, 0];
+    packet(CONNECT, &[&string("MQTT"), &header, &string(client_id), &string(client_id), &string(token)])
+}
+
 pub(crate) fn string(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }

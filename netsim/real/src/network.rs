@@ -128,6 +128,7 @@ impl Network {
                 clock: None,
                 disk_full: false,
                 settings: toml::Table::new(),
+                is_provisioned: false,
             };
             let front = Proxy::start(Namespace::loopback().outside, Wire::default()).await?;
             let id = String::new();

@@ -1,6 +1,6 @@
 //! Small C libraries that intercept a process's calls to the C library, and the numbers that control them.
 
-use std::io::{self, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -21,6 +21,12 @@ pub(crate) fn compile(folder: &Path, name: &str, code: &str) -> io::Result<PathB
 
 /// Writes a number in place, because a process may have mapped the file.
 pub(crate) fn set(path: &Path, number: i64) -> io::Result<()> {
+    set_nth(path, 0, number)
+}
+
+/// As [`set`], for a file with several numbers.
+pub(crate) fn set_nth(path: &Path, index: u64, number: i64) -> io::Result<()> {
     let mut file = std::fs::File::options().create(true).truncate(false).write(true).open(path)?;
+    file.seek(SeekFrom::Start(index * size_of::<i64>() as u64))?;
     file.write_all(&number.to_ne_bytes())
 }

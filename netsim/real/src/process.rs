@@ -45,6 +45,9 @@ pub(crate) struct ProcessConfig {
     pub(crate) disk_full: bool,
     /// Further settings. A `gateway` among them must serve MQTT.
     pub(crate) settings: toml::Table,
+    /// Whether `folder` comes from `enroute fleet`. Its configuration file, which has a gateway, then stays unchanged,
+    /// and the settings above reach the broker as environment variables.
+    pub(crate) is_provisioned: bool,
 }
 
 /// A running broker. Dropping it kills the process.
@@ -74,13 +77,18 @@ impl Process {
     pub(crate) async fn start(program: &Path, plan: &ProcessConfig) -> Result<Process, RealError> {
         let failed = |reason: String| RealError::Start { broker: plan.name.clone(), reason };
         let config = plan.folder.join("enroute.toml");
-        std::fs::create_dir_all(&plan.folder)
-            .and_then(|()| std::fs::write(&config, plan.config()))
-            .map_err(|error| failed(error.to_string()))?;
+        if !plan.is_provisioned {
+            std::fs::create_dir_all(&plan.folder)
+                .and_then(|()| std::fs::write(&config, plan.config().to_string()))
+                .map_err(|error| failed(error.to_string()))?;
+        }
         let limit = if plan.disk_full { "; ulimit -S -f 0" } else { "" };
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{IGNORE_XFSZ}{limit}; exec \"$@\"")).arg("sh").args(&plan.within).arg(program);
         command.arg("run").arg("--config").arg(&config).env_remove("ENROUTE_BROKER");
+        if plan.is_provisioned {
+            command.envs(plan.variables());
+        }
         if let Some(clock) = &plan.clock {
             command.envs(clock.environment());
         }
@@ -90,7 +98,7 @@ impl Process {
             child.stdout.take().zip(child.stderr.take()).ok_or_else(|| failed("no output".into()))?;
         let log = Log::keep(stderr, &plan.folder.join("log")).map_err(|error| failed(error.to_string()))?;
         let mut stdout = BufReader::new(stdout);
-        let has_gateway = plan.settings.contains_key("gateway");
+        let has_gateway = plan.is_provisioned || plan.settings.contains_key("gateway");
         let greeting = timeout(START_TIMEOUT, greeting(&mut stdout, has_gateway)).await.ok().flatten();
         let Some((id, address, gateway)) = greeting else {
             // The log is complete only after the process has exited.
@@ -151,8 +159,19 @@ impl Process {
 }
 
 impl ProcessConfig {
-    /// The text of the configuration file.
-    fn config(&self) -> String {
+    /// The variables that override a provisioned file. They leave out the data directory, which that file names.
+    fn variables(&self) -> impl Iterator<Item = (String, String)> {
+        let text = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        self.config().into_iter().filter(|(name, _)| name != "data_dir").map(move |(name, value)| {
+            let value = value
+                .as_array()
+                .map_or_else(|| text(&value), |list| list.iter().map(text).collect::<Vec<_>>().join(","));
+            (format!("ENROUTE_RUN_{}", name.to_ascii_uppercase()), value)
+        })
+    }
+
+    /// The contents of the configuration file.
+    fn config(&self) -> toml::Table {
         let peers = self.peers.iter().map(|&peer| toml::Value::from(multiaddress(peer).to_string()));
         let listen = multiaddress(SocketAddr::new(self.host, 0)).to_string();
         let data = self.folder.join("data").to_string_lossy().into_owned();
@@ -168,7 +187,7 @@ impl ProcessConfig {
         if let Some(queue) = self.queue {
             table.insert("link_queue_bytes".into(), i64::try_from(queue).unwrap_or(i64::MAX).into());
         }
-        table.to_string()
+        table
     }
 }
 
@@ -237,8 +256,9 @@ mod tests {
             clock: None,
             disk_full: false,
             settings: toml::Table::new(),
+            is_provisioned: false,
         };
-        let config: toml::Table = plan.config().parse().expect("TOML");
+        let config = plan.config();
         assert_eq!(config["peers"][0].as_str(), Some("/ip4/127.0.0.1/tcp/5"));
         assert_eq!(config["listen"][0].as_str(), Some("/ip4/127.0.0.1/tcp/0"));
         assert_eq!(config["mesh"].as_bool(), Some(false));

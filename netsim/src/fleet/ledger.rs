@@ -4,17 +4,23 @@
 //! 2. It must reach each session that had subscribed to it before, unless that session is lost with a disk.
 //! 3. It reaches a session once, intact and in its publisher's order. Only a flagged redelivery may repeat it.
 //! 4. A retained state from before the subscription arrives at most once, but may follow the messages of other topics.
+//! 5. No site receives a message of another site, whether live or retained, even if it subscribes to all topics.
+//! 6. A broker reports at most one loss for each disk that a hub has lost, because nobody knows how that log ended.
+//! 7. A confined site reports no delay before a hub has stopped, because only the events of hubs can reach it.
 
-use super::{HUBS, Measurement, Outcome, Plan, name};
+use super::{HUBS, Measurement, Outcome, Plan, Topics, name};
 use crate::{Random, seeded};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_VIOLATIONS: usize = 20;
 
-/// The topic filter of a client.
-pub fn subscription(client: usize) -> String {
-    if client < HUBS { "up/#".into() } else { format!("down/{}/#", name(client)) }
+/// The gaps that a broker has counted since its start.
+#[derive(Clone, Copy, Debug)]
+pub struct Gaps {
+    pub all: u64,
+    /// Those that reported an unreachable source. The others are losses.
+    pub delays: u64,
 }
 
 /// An MQTT message.
@@ -30,6 +36,9 @@ pub struct Publication {
 #[derive(Debug)]
 pub struct Ledger {
     random: Random,
+    topics: Topics,
+    has_hub_stopped: bool,
+    lost_disks: u64,
     payload_bytes: usize,
     clients: Vec<Client>,
     /// The number of messages so far, by publisher and site.
@@ -53,13 +62,16 @@ impl MessageId {
         self.publisher == self.site && self.number == 1
     }
 
-    fn recipients(self) -> std::ops::Range<usize> {
-        if self.publisher < HUBS { self.site..self.site + 1 } else { 0..HUBS }
+    fn recipients(self, topics: Topics) -> impl Iterator<Item = usize> {
+        let is_command = self.publisher < HUBS;
+        let hubs = (0..HUBS).filter(move |_| !is_command);
+        hubs.chain((is_command || topics.is_prying(self.site)).then_some(self.site))
     }
 }
 
 #[derive(Debug, Default)]
 struct Client {
+    /// Whether its broker runs, and is not suspended.
     is_running: bool,
     is_connected: bool,
     is_subscribed: bool,
@@ -82,6 +94,9 @@ impl Ledger {
     pub fn new(plan: &Plan) -> Ledger {
         Ledger {
             random: seeded(plan.seed, "payloads"),
+            topics: Topics::of(plan),
+            has_hub_stopped: false,
+            lost_disks: 0,
             payload_bytes: plan.fleet.payload_bytes.into(),
             clients: (0..plan.leaves().end).map(|_| Client::default()).collect(),
             counts: BTreeMap::new(),
@@ -95,6 +110,17 @@ impl Ledger {
     /// Records that a client's broker starts or stops.
     pub fn set_running(&mut self, client: usize, is_running: bool) {
         (self.clients[client].is_running, self.clients[client].is_connected) = (is_running, false);
+        self.has_hub_stopped |= client < HUBS && !is_running;
+    }
+
+    /// Records that a client is suspended with its broker, or resumes. It keeps its connection.
+    pub fn set_suspended(&mut self, client: usize, is_suspended: bool) {
+        self.clients[client].is_running = !is_suspended;
+    }
+
+    /// The topic filter of a client.
+    pub fn subscription(&self, client: usize) -> String {
+        self.topics.subscription(client)
     }
 
     /// Records a CONNACK.
@@ -116,6 +142,7 @@ impl Ledger {
     /// Records that a client's session was lost with its broker's disk.
     pub fn lose_session(&mut self, client: usize) {
         self.clients[client] = Client::default();
+        self.lost_disks += 1;
     }
 
     /// Creates the message of an [`Action::Publish`](super::Action::Publish). A device's first one is its retained state.
@@ -124,8 +151,8 @@ impl Ledger {
         let id = MessageId { publisher, site, number };
         let is_retained = id.is_state();
         let topic = match publisher == site {
-            true => format!("up/{}/{}", name(site), if is_retained { "state" } else { "reading" }),
-            false => format!("down/{}/{}", name(site), name(publisher)),
+            true => self.topics.topic("up", site, if is_retained { "state" } else { "reading" }),
+            false => self.topics.topic("down", site, &name(publisher)),
         };
         let mut payload = format!(r#"{{"number":{number},"data":""#);
         while payload.len() + 2 < self.payload_bytes {
@@ -134,8 +161,10 @@ impl Ledger {
         payload.push_str(r#""}"#);
         self.sent.insert((topic.clone(), payload.clone()), id);
         self.clients[publisher].unacknowledged += 1;
-        for client in self.clients[id.recipients()].iter_mut().filter(|client| client.is_subscribed) {
-            client.owed.insert(id);
+        for client in id.recipients(self.topics) {
+            if self.clients[client].is_subscribed {
+                self.clients[client].owed.insert(id);
+            }
         }
         Publication { topic, payload, is_retained }
     }
@@ -148,12 +177,26 @@ impl Ledger {
         }
     }
 
+    /// Checks a retained message that a new subscription receives.
+    pub fn delivered_retained(&mut self, client: usize, topic: &str, payload: &[u8]) {
+        self.identify(client, topic, payload);
+    }
+
+    /// Returns the message that a client has received, unless that is a violation.
+    fn identify(&mut self, client: usize, topic: &str, payload: &[u8]) -> Option<MessageId> {
+        let key = (topic.to_owned(), String::from_utf8_lossy(payload).into_owned());
+        let fault = match self.sent.get(&key) {
+            Some(&id) if id.recipients(self.topics).any(|recipient| recipient == client) => return Some(id),
+            Some(id) if client >= HUBS && id.site != client => "another site's",
+            _ => "an unexpected",
+        };
+        self.complain(client, format!("received {fault} message on {topic}: {}", key.1));
+        None
+    }
+
     /// Checks a delivery, other than that of a retained message to a new subscription.
     pub fn delivered(&mut self, client: usize, topic: &str, payload: &[u8], is_redelivery: bool) {
-        let key = (topic.to_owned(), String::from_utf8_lossy(payload).into_owned());
-        let Some(&id) = self.sent.get(&key).filter(|id| id.recipients().contains(&client)) else {
-            return self.complain(client, format!("received an unexpected message on {topic}: {}", key.1));
-        };
+        let Some(id) = self.identify(client, topic, payload) else { return };
         let was_owed = self.clients[client].owed.remove(&id);
         let is_new_state = id.is_state() && self.clients[client].states.insert(id.site);
         let last = self.clients[client].last.entry(id.publisher).or_default();
@@ -165,6 +208,16 @@ impl Ledger {
         } else {
             let fault = if was_owed { "out of order" } else { "twice" };
             self.complain(client, format!("received message {} on {topic} {fault}", id.number));
+        }
+    }
+
+    /// Checks the gaps of a broker. A driver calls this before the broker stops, and at the end of the run.
+    pub fn check_gaps(&mut self, broker: usize, Gaps { all, delays }: Gaps) {
+        let may_be_delayed = broker < HUBS || self.topics == Topics::Open || self.has_hub_stopped;
+        if all > delays + self.lost_disks {
+            self.complain(broker, format!("reported {} false gaps as losses", all - delays - self.lost_disks));
+        } else if delays > 0 && !may_be_delayed {
+            self.complain(broker, format!("reported {delays} false gaps for sources that cannot reach it"));
         }
     }
 
@@ -252,6 +305,46 @@ mod tests {
         assert!(violations(&[(2, 1, false)]).contains("lacks 1 messages"));
         assert!(violations(&[(2, 0, false), (2, 1, false), (2, 1, false)]).contains("twice"));
         assert!(violations(&[(2, 1, false), (2, 0, true)]).contains("out of order"));
-        assert!(violations(&[(3, 0, false)]).contains("unexpected"));
+        assert!(violations(&[(0, 0, false)]).contains("unexpected"));
+        assert!(violations(&[(3, 0, false)]).contains("another site's"));
+    }
+
+    fn closed() -> Ledger {
+        Ledger::new(&toml::from_str("fleet = { closed = true, leaves = 2 }").expect("a plan"))
+    }
+
+    #[test]
+    fn a_site_that_subscribes_to_everything_may_receive_only_its_own_messages() {
+        let mut ledger = closed();
+        assert_eq!(ledger.subscription(3), "#");
+        let (own, foreign) = (ledger.publish(3, 3), ledger.publish(2, 2));
+        ledger.delivered(3, &own.topic, own.payload.as_bytes(), false);
+        assert!(ledger.is_good());
+        ledger.delivered(3, &foreign.topic, foreign.payload.as_bytes(), false);
+        ledger.delivered_retained(3, &foreign.topic, foreign.payload.as_bytes());
+        assert_eq!(ledger.violations.iter().filter(|it| it.contains("another site's")).count(), 2);
+    }
+
+    #[test]
+    fn only_a_delay_from_a_source_that_can_reach_the_broker_is_a_true_gap() {
+        let (loss, delay) = (Gaps { all: 1, delays: 0 }, Gaps { all: 1, delays: 1 });
+        for (broker, gaps, stopped, is_good) in
+            [(0, delay, 3, true), (0, loss, 3, false), (2, delay, 3, false), (2, delay, 1, true), (2, loss, 1, false)]
+        {
+            let mut ledger = closed();
+            ledger.set_running(stopped, false);
+            ledger.check_gaps(broker, gaps);
+            assert_eq!(ledger.is_good(), is_good, "{broker} {gaps:?} {stopped}");
+        }
+    }
+
+    #[test]
+    fn a_lost_disk_explains_one_loss() {
+        let mut ledger = closed();
+        ledger.lose_session(0);
+        for (all, is_good) in [(1, true), (2, false)] {
+            ledger.check_gaps(2, Gaps { all, delays: 0 });
+            assert_eq!(ledger.is_good(), is_good);
+        }
     }
 }

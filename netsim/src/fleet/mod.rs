@@ -11,12 +11,14 @@ mod plan;
 mod report;
 mod script;
 mod simulation;
+mod topics;
 
-pub use ledger::{Ledger, Publication, subscription};
+pub use ledger::{Gaps, Ledger, Publication};
 pub use plan::{Phase, Plan};
 pub use report::{FleetReport, HubUsage, Measurement, Outcome};
-pub use script::{Action, script};
+pub use script::{Action, ClockError, script};
 pub use simulation::simulate;
+pub use topics::Topics;
 
 use std::time::Duration;
 

@@ -12,6 +12,11 @@ use std::time::Duration;
 /// The keep-alive interval of the metered link profile.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
+/// The age limit of events and sessions in a fleet's settings.
+const RETENTION: &str = "60d";
+/// The most time that a scenario may skip. Together with the error of a clock, it stays below [`RETENTION`].
+const MAX_SKIPPED_DAYS: u64 = 50;
+
 /// A fleet scenario.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -38,12 +43,25 @@ pub(super) struct Sites {
     client_ids: ClientIds,
     retained: Retained,
     keep_unwanted_local: bool,
+    /// Whether every broker has an invitation, and that of each site confines it to its own topics.
+    closed: bool,
+    /// The probability that a site starts with a wrong wall clock.
+    pub(super) wrong_clocks: f64,
 }
 
 impl Default for Sites {
     fn default() -> Sites {
         let (client_ids, retained) = (ClientIds::Network, Retained::All);
-        Sites { leaves: 10, delay_ms: 10, payload_bytes: 60, client_ids, retained, keep_unwanted_local: false }
+        Sites {
+            leaves: 10,
+            delay_ms: 10,
+            payload_bytes: 60,
+            client_ids,
+            retained,
+            keep_unwanted_local: false,
+            closed: false,
+            wrong_clocks: 0.0,
+        }
     }
 }
 
@@ -74,12 +92,33 @@ pub enum Phase {
     Commands { count: u16, interval_ms: u32 },
     /// All leaves stop cleanly, are sent a command, and start again.
     Sleep {},
+    /// Half of the leaves are suspended, are sent a command, and resume after so many hours.
+    Suspend { hours: u16 },
+    /// Half of the leaves stop or lose their power, are sent a command, and start again after so many days.
+    LongSleep { days: u16 },
     /// The leaves' hub stops cleanly and starts again, while they cannot reach the other one.
     Restart {},
     /// The leaves' hub is killed, and returns after they have moved to the other one.
     Failover {},
     /// The leaves' hub is killed, and returns with only its key.
     DiskLoss {},
+}
+
+impl Phase {
+    /// The time that passes in an instant during this phase.
+    pub(super) fn skipped(self) -> Duration {
+        match self {
+            Phase::Suspend { hours } => Duration::from_hours(hours.into()),
+            Phase::LongSleep { days } => Duration::from_hours(24) * days.into(),
+            Phase::Idle { .. }
+            | Phase::Readings { .. }
+            | Phase::Commands { .. }
+            | Phase::Sleep {}
+            | Phase::Restart {}
+            | Phase::Failover {}
+            | Phase::DiskLoss {} => Duration::ZERO,
+        }
+    }
 }
 
 impl Plan {
@@ -99,7 +138,26 @@ impl Plan {
         (plan.fleet.leaves, plan.seed) = (leaves.unwrap_or(plan.fleet.leaves), seed.unwrap_or(plan.seed));
         let limit = Config::default().leaves;
         ensure((1..=limit).contains(&plan.fleet.leaves), format!("a fleet must have between 1 and {limit} leaves"))?;
+        ensure((0.0..=1.0).contains(&plan.fleet.wrong_clocks), "fleet.wrong_clocks must be between 0 and 1")?;
+        ensure(
+            plan.skipped() <= Duration::from_hours(24 * MAX_SKIPPED_DAYS),
+            format!("the phases `suspend` and `long-sleep` may last at most {MAX_SKIPPED_DAYS} days together"),
+        )?;
         Ok(Some(plan))
+    }
+
+    /// Whether the network is closed, and each site is confined to its own topics.
+    pub fn is_closed(&self) -> bool {
+        self.fleet.closed
+    }
+
+    /// Whether a run sets the clocks of its brokers.
+    pub fn moves_clocks(&self) -> bool {
+        self.fleet.wrong_clocks > 0.0 || !self.skipped().is_zero()
+    }
+
+    fn skipped(&self) -> Duration {
+        self.phases.iter().map(|phase| phase.skipped()).sum()
     }
 
     /// The numbers of the leaves.
@@ -112,7 +170,7 @@ impl Plan {
         Duration::from_millis(self.fleet.delay_ms.into())
     }
 
-    /// The settings in a real broker's configuration file.
+    /// The settings of a real broker. In a closed fleet, they override those of its file.
     pub fn settings(&self, broker: usize) -> toml::Table {
         let Sites { client_ids, retained, keep_unwanted_local, .. } = self.fleet;
         let name = super::name(broker);
@@ -126,7 +184,16 @@ impl Plan {
                 "keep_unwanted_local": keep_unwanted_local,
             }),
         };
-        toml::Table::try_from(settings).expect("settings are plain data")
+        let mut settings = toml::Table::try_from(settings).expect("settings are plain data");
+        if !self.is_closed() {
+            let gateway = toml::toml! {
+                http = "127.0.0.1:0"
+                mqtt = "127.0.0.1:0"
+                limits = { max_session_expiry = RETENTION }
+            };
+            settings.extend([("retention_age".into(), RETENTION.into()), ("gateway".into(), gateway.into())]);
+        }
+        settings
     }
 
     /// The same settings for a simulated broker.

@@ -116,7 +116,7 @@ impl FleetReport {
         let rows = columns.iter().map(|(_, cells)| cells.len()).max().unwrap_or(0);
         writeln!(f, "\n{title}")?;
         for (row, name) in std::iter::once("phase").chain(names.take(rows)).enumerate() {
-            let mut line = format!("  {name:9}");
+            let mut line = format!("  {name:10}");
             for (heading, cells) in columns {
                 let width = cells.iter().map(String::len).fold(heading.len(), usize::max);
                 let cell = row.checked_sub(1).map_or(*heading, |row| cells.get(row).map_or("", String::as_str));

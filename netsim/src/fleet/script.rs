@@ -2,6 +2,8 @@
 
 use super::plan::Usage;
 use super::{HUBS, Phase, Plan};
+use crate::{Random, seeded};
+use rand::RngExt;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -10,6 +12,24 @@ const TRAILING_TIME: Duration = Duration::from_secs(3);
 /// The time over which the messages are spread that test a fleet during and after a fault.
 const TEST_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The wrong clocks that a site can start with.
+const CLOCK_ERRORS: [ClockError; 5] = [
+    ClockError::Unset,
+    ClockError::Behind(Duration::from_hours(2)),
+    ClockError::Behind(Duration::from_hours(72)),
+    ClockError::Ahead(Duration::from_hours(2)),
+    ClockError::Ahead(Duration::from_hours(72)),
+];
+
+/// The difference between a wall clock and the true time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockError {
+    /// The clock starts in January 1970.
+    Unset,
+    Behind(Duration),
+    Ahead(Duration),
+}
+
 /// One step of a fleet's run.
 #[derive(Clone, Debug)]
 pub enum Action {
@@ -17,8 +37,16 @@ pub enum Action {
     Start(Range<usize>),
     /// Disconnects the clients of brokers, and stops those cleanly.
     Stop(Range<usize>),
-    /// Kills a hub.
+    /// Kills a broker.
     Kill(usize),
+    /// Sets the wall clock of a stopped site. `None` is the true time.
+    SetClock { site: usize, error: Option<ClockError> },
+    /// Freezes sites with their devices, and breaks their uplinks.
+    Suspend(Range<usize>),
+    /// Lets suspended sites continue.
+    Resume(Range<usize>),
+    /// Lets time pass in an instant. All clocks jump, and no timer fires meanwhile.
+    Skip(Duration),
     /// Deletes all data of a stopped hub except for its key.
     Wipe(usize),
     /// Sets whether the leaves can connect to a hub that has none of them. A start makes a hub reachable.
@@ -33,10 +61,11 @@ pub enum Action {
 
 /// The name and the actions of each phase, beginning with the join.
 pub fn script(plan: &Plan) -> Vec<(&'static str, Vec<Action>)> {
-    let mut script = Script { leaves: plan.leaves(), hub: 0, actions: Vec::new() };
+    let (random, wrong_clocks) = (seeded(plan.seed, "fleet faults"), plan.fleet.wrong_clocks);
+    let mut script = Script { random, wrong_clocks, leaves: plan.leaves(), hub: 0, actions: Vec::new() };
     script.actions.extend([Action::Start(0..HUBS), Action::Drain]);
     script.without_standby(|script| {
-        script.actions.extend([Action::Start(plan.leaves()), Action::Drain]);
+        script.boot(plan.leaves());
         script.readings(TEST_INTERVAL);
     });
     let join = ("join", script.finish());
@@ -59,6 +88,8 @@ pub(super) fn hour(plan: &Plan, usage: Usage) -> Vec<Action> {
 }
 
 struct Script {
+    random: Random,
+    wrong_clocks: f64,
     leaves: Range<usize>,
     /// The hub to which the leaves are attached.
     hub: usize,
@@ -86,10 +117,33 @@ impl Script {
                 self.without_standby(|script| {
                     script.actions.push(Action::Stop(script.leaves.clone()));
                     script.commands(TEST_INTERVAL);
-                    script.actions.extend([Action::Drain, Action::Start(script.leaves.clone()), Action::Drain]);
+                    script.actions.push(Action::Drain);
+                    script.boot(script.leaves.clone());
                     script.readings(TEST_INTERVAL);
                 });
                 "sleep"
+            }
+            Phase::Suspend { .. } => {
+                self.without_standby(|script| {
+                    let sites = script.draw_half();
+                    script.actions.push(Action::Suspend(sites.clone()));
+                    script.absence(phase.skipped());
+                    script.actions.extend([Action::Resume(sites), Action::Drain]);
+                    script.readings(TEST_INTERVAL);
+                });
+                "suspend"
+            }
+            Phase::LongSleep { .. } => {
+                self.without_standby(|script| {
+                    let sites = script.draw_half();
+                    let first_unpowered = sites.start + sites.len() / 2;
+                    script.actions.push(Action::Stop(sites.start..first_unpowered));
+                    script.actions.extend((first_unpowered..sites.end).map(Action::Kill));
+                    script.absence(phase.skipped());
+                    script.boot(sites);
+                    script.readings(TEST_INTERVAL);
+                });
+                "long-sleep"
             }
             Phase::Restart {} => {
                 self.outage(&[Action::Stop(hub..hub + 1)]);
@@ -108,6 +162,31 @@ impl Script {
                 "failover"
             }
         }
+    }
+
+    /// Starts sites, each with a newly drawn clock.
+    fn boot(&mut self, sites: Range<usize>) {
+        for site in sites.clone().filter(|_| self.wrong_clocks > 0.0) {
+            let is_wrong = self.random.random_bool(self.wrong_clocks);
+            let error = is_wrong.then(|| CLOCK_ERRORS[self.random.random_range(0..CLOCK_ERRORS.len())]);
+            self.actions.push(Action::SetClock { site, error });
+        }
+        self.actions.extend([Action::Start(sites), Action::Drain]);
+    }
+
+    /// Draws half of the sites, but at least one.
+    fn draw_half(&mut self) -> Range<usize> {
+        let count = (self.leaves.len() / 2).max(1);
+        let first = self.random.random_range(self.leaves.start..=self.leaves.end - count);
+        first..first + count
+    }
+
+    /// Sends each site a command before and after a long time. The sites that are awake must notice nothing of it.
+    fn absence(&mut self, span: Duration) {
+        self.commands(TEST_INTERVAL);
+        self.actions.extend([Action::Drain, Action::Skip(span), Action::Wait(TRAILING_TIME)]);
+        self.commands(TEST_INTERVAL);
+        self.actions.push(Action::Drain);
     }
 
     /// Takes the leaves' hub down and starts it again, with readings meanwhile and messages in both directions after.

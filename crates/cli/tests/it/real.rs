@@ -241,7 +241,7 @@ async fn a_fleet_of_fifty_delivers_everything_with_the_simulated_traffic() {
     let report =
         enroute_real::fleet::run(&plan, &program(), Path::new(&scratch.path("brokers"))).await.expect("it runs");
     let real = report.real.as_ref().expect("a real run");
-    assert!(report.is_good() && real.phases.len() == 8 && real.deliveries >= 1_000, "{report}");
+    assert!(report.is_good() && real.phases.len() == 10 && real.deliveries >= 1_000, "{report}");
     let ratio = real.uplink_bytes() as f64 / report.simulated.uplink_bytes() as f64;
     assert!((0.7..=1.4).contains(&ratio), "{report}");
 }

@@ -1,7 +1,9 @@
 //! An MQTT 3.1.1 client with a persistent session, which reports to the ledger.
 
-use crate::mqtt::{CONNACK, DUP, PUBACK, PUBLISH, RETAIN, SUBACK, SUBSCRIBE, connect, packet, read_packet, string};
-use enroute_netsim::fleet::{Ledger, Publication, name, subscription};
+use crate::mqtt::{
+    CONNACK, DUP, PUBACK, PUBLISH, RETAIN, SUBACK, SUBSCRIBE, connect, connect_with_token, packet, read_packet, string,
+};
+use enroute_netsim::fleet::{Ledger, Publication, name};
 use parking_lot::Mutex;
 use std::io;
 use std::net::SocketAddr;
@@ -19,9 +21,14 @@ pub(super) struct Device {
 }
 
 impl Device {
-    pub(super) fn connect(client: usize, address: SocketAddr, ledger: Arc<Mutex<Ledger>>) -> Device {
+    pub(super) fn connect(
+        client: usize,
+        address: SocketAddr,
+        token: Option<String>,
+        ledger: Arc<Mutex<Ledger>>,
+    ) -> Device {
         let (outbox, packets) = unbounded_channel();
-        let connection = Connection { client, ledger, outbox: outbox.clone() };
+        let connection = Connection { client, token, ledger, outbox: outbox.clone() };
         let task = tokio::spawn(async move {
             if let Err(error) = connection.run(address, packets).await {
                 connection.ledger.lock().complain(client, format!("lost its MQTT connection: {error}"));
@@ -47,6 +54,7 @@ impl Drop for Device {
 
 struct Connection {
     client: usize,
+    token: Option<String>,
     ledger: Arc<Mutex<Ledger>>,
     outbox: UnboundedSender<Vec<u8>>,
 }
@@ -55,7 +63,9 @@ impl Connection {
     async fn run(&self, address: SocketAddr, mut packets: UnboundedReceiver<Vec<u8>>) -> io::Result<()> {
         let mut stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        stream.write_all(&connect(&name(self.client), false)).await?;
+        let id = name(self.client);
+        let hello = self.token.as_ref().map_or_else(|| connect(&id, false), |token| connect_with_token(&id, token));
+        stream.write_all(&hello).await?;
         let (reader, mut writer) = stream.split();
         let writing = async {
             while let Some(packet) = packets.recv().await {
@@ -84,15 +94,18 @@ impl Connection {
             (CONNACK, [1, 0]) => ledger.connected(self.client, true),
             (CONNACK, [0, 0]) => {
                 ledger.connected(self.client, false);
-                self.outbox.send(packet(SUBSCRIBE, &[&[0, 1], &string(&subscription(self.client)), &[1]])).ok()?;
+                let filter = string(&ledger.subscription(self.client));
+                self.outbox.send(packet(SUBSCRIBE, &[&[0, 1], &filter, &[1]])).ok()?;
             }
             (SUBACK, [_, _, 1]) => ledger.subscribed(self.client),
             (PUBACK, [_, _]) => ledger.acknowledged(self.client),
             (PUBLISH, [high, low, rest @ ..]) => {
                 let (topic, rest) = rest.split_at_checked(u16::from_be_bytes([*high, *low]).into())?;
                 let (packet_id, payload) = rest.split_at_checked(2)?;
-                if first & RETAIN == 0 {
-                    ledger.delivered(self.client, str::from_utf8(topic).ok()?, payload, first & DUP != 0);
+                let topic = str::from_utf8(topic).ok()?;
+                match first & RETAIN {
+                    0 => ledger.delivered(self.client, topic, payload, first & DUP != 0),
+                    _ => ledger.delivered_retained(self.client, topic, payload),
                 }
                 self.outbox.send(packet(PUBACK, &[packet_id])).ok()?;
             }

@@ -2,21 +2,25 @@
 //! to `netsim real`.
 
 mod device;
+mod files;
+mod gaps;
 mod resources;
 
+use crate::clock::Clock;
 use crate::platform::allow_open_files;
 use crate::process::{Process, ProcessConfig};
 use crate::{Proxy, RealError, Wire};
 use device::Device;
 use enroute_netsim::fleet::{
-    Action, DRAIN_TIMEOUT, FleetReport, HUBS, HubUsage, Ledger, Measurement, Plan, name, script, simulate,
+    Action, ClockError, DRAIN_TIMEOUT, FleetReport, HUBS, HubUsage, Ledger, Measurement, Plan, name, script, simulate,
 };
+use files::Files;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -44,6 +48,7 @@ pub async fn run(plan: &Plan, program: &Path, folder: &Path) -> Result<FleetRepo
             phases.push(fleet.measure(name, actions).await?);
         }
     }
+    fleet.check_gaps(0..plan.leaves().end).await?;
     let real = fleet.ledger.lock().outcome(phases);
     for (_, process) in std::mem::take(&mut fleet.running).into_values().rev() {
         process.kill().await?;
@@ -56,7 +61,11 @@ pub async fn run(plan: &Plan, program: &Path, folder: &Path) -> Result<FleetRepo
 struct Fleet<'a> {
     plan: &'a Plan,
     program: &'a Path,
-    folder: &'a Path,
+    files: Files<'a>,
+    /// The clock of each broker, or none if the plan leaves the clocks alone.
+    clocks: Vec<Clock>,
+    /// The time that has passed in an instant so far.
+    skipped: Duration,
     ledger: Arc<Mutex<Ledger>>,
     running: BTreeMap<usize, (Device, Process)>,
     /// The link from the second hub to the first.
@@ -74,10 +83,23 @@ impl<'a> Fleet<'a> {
         for _ in plan.leaves() {
             uplinks.push([Proxy::start(LOOPBACK, wire).await?, Proxy::start(LOOPBACK, wire).await?]);
         }
+        let (files, mut clocks) = (Files { plan, folder }, Vec::new());
+        if plan.is_closed() {
+            // Each start replaces these addresses by those of the broker's own proxies.
+            files.provision(program, uplinks[0].each_ref().map(Proxy::address)).await?;
+        }
+        if plan.moves_clocks() {
+            let library = Clock::library(folder)?;
+            for broker in 0..plan.leaves().end {
+                clocks.push(Clock::new(&library, &files.directory(broker))?);
+            }
+        }
         Ok(Fleet {
             plan,
             program,
-            folder,
+            files,
+            clocks,
+            skipped: Duration::ZERO,
             ledger: Arc::new(Mutex::new(Ledger::new(plan))),
             running: BTreeMap::new(),
             core_link: Proxy::start(LOOPBACK, Wire::default()).await?,
@@ -110,7 +132,7 @@ impl<'a> Fleet<'a> {
         };
         let cpu_seconds =
             resources::cpu_seconds(pid).map(|all| all - std::mem::replace(&mut self.reported_cpu[hub], all));
-        let log_bytes = resources::log_bytes(&self.data_dir(hub))?;
+        let log_bytes = resources::log_bytes(&self.files.data_dir(hub))?;
         Ok(HubUsage { log_bytes, messages: None, cpu_seconds, memory_bytes: resources::memory_bytes(pid) })
     }
 
@@ -128,7 +150,14 @@ impl<'a> Fleet<'a> {
             }
             Action::Start(brokers) => self.start(brokers).await?,
             Action::Stop(brokers) => self.end(brokers, Process::stop).await?,
-            Action::Kill(hub) => self.end(hub..hub + 1, Process::kill).await?,
+            Action::Kill(broker) => self.end(broker..broker + 1, Process::kill).await?,
+            Action::SetClock { site, error } => self.set_clock(site, error)?,
+            Action::Suspend(sites) => self.set_suspended(sites, true)?,
+            Action::Resume(sites) => self.set_suspended(sites, false)?,
+            Action::Skip(span) => {
+                self.skipped += span;
+                self.clocks.iter().try_for_each(|clock| clock.set_suspended(self.skipped))?;
+            }
             Action::Wipe(hub) => self.wipe(hub)?,
             Action::Reach { hub, is_reachable } => {
                 self.uplinks.iter().map(|it| &it[hub]).for_each(if is_reachable { Proxy::heal } else { Proxy::cut });
@@ -154,12 +183,14 @@ impl<'a> Fleet<'a> {
             }
             self.ledger.lock().set_running(broker, true);
             let mqtt = process.gateway.mqtt.expect("the configuration has a gateway");
-            self.running.insert(broker, (Device::connect(broker, mqtt, self.ledger.clone()), process));
+            let device = Device::connect(broker, mqtt, self.files.client_token(broker)?, self.ledger.clone());
+            self.running.insert(broker, (device, process));
         }
         Ok(())
     }
 
     async fn end(&mut self, brokers: Range<usize>, end: impl AsyncFn(Process) -> io::Result<()>) -> io::Result<()> {
+        self.check_gaps(brokers.clone()).await?;
         let processes = brokers.clone().filter_map(|broker| Some(self.running.remove(&broker)?.1));
         stream::iter(processes).map(|process| end(process)).buffer_unordered(CONCURRENCY).try_collect::<()>().await?;
         for broker in brokers {
@@ -170,9 +201,40 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
+    async fn check_gaps(&self, brokers: Range<usize>) -> io::Result<()> {
+        // A violation ends a run, possibly while sites are suspended.
+        for (&broker, (_, process)) in self.running.range(brokers).take_while(|_| self.ledger.lock().is_good()) {
+            let http = process.gateway.http.expect("the configuration has a gateway");
+            let gaps = gaps::read(http, self.files.status_token(broker)?.as_deref()).await?;
+            self.ledger.lock().check_gaps(broker, gaps);
+        }
+        Ok(())
+    }
+
+    fn set_clock(&self, site: usize, error: Option<ClockError>) -> io::Result<()> {
+        let seconds = |span: Duration| span.as_secs() as i64;
+        match error {
+            None => self.clocks[site].set(0),
+            Some(ClockError::Unset) => self.clocks[site].unset(self.skipped),
+            Some(ClockError::Behind(span)) => self.clocks[site].set(-seconds(span)),
+            Some(ClockError::Ahead(span)) => self.clocks[site].set(seconds(span)),
+        }
+    }
+
+    fn set_suspended(&self, sites: Range<usize>, is_suspended: bool) -> io::Result<()> {
+        for (&site, (_, process)) in self.running.range(sites) {
+            process.freeze(is_suspended)?;
+            if is_suspended {
+                self.uplinks[site - HUBS].iter().for_each(Proxy::reset);
+            }
+            self.ledger.lock().set_suspended(site, is_suspended);
+        }
+        Ok(())
+    }
+
     fn wipe(&self, hub: usize) -> io::Result<()> {
         self.ledger.lock().lose_session(hub);
-        for entry in fs::read_dir(self.data_dir(hub))? {
+        for entry in fs::read_dir(self.files.data_dir(hub))? {
             match entry?.path() {
                 path if path.ends_with("identity.key") => {}
                 path if path.is_dir() => fs::remove_dir_all(path)?,
@@ -200,13 +262,8 @@ impl<'a> Fleet<'a> {
             .chain((broker == 0).then_some(&self.core_link))
     }
 
-    fn data_dir(&self, broker: usize) -> PathBuf {
-        self.folder.join(name(broker)).join("data")
-    }
-
     fn config(&self, broker: usize) -> ProcessConfig {
         let mut settings = self.plan.settings(broker);
-        settings.insert("gateway".into(), toml::toml! { mqtt = "127.0.0.1:0" }.into());
         if let Some(site) = broker.checked_sub(HUBS) {
             let parents: Vec<String> = self.uplinks[site].iter().map(|proxy| proxy.address().to_string()).collect();
             settings.insert("leaf".into(), parents.into());
@@ -215,16 +272,17 @@ impl<'a> Fleet<'a> {
         }
         ProcessConfig {
             name: name(broker),
-            folder: self.folder.join(name(broker)),
+            folder: self.files.directory(broker),
             host: LOOPBACK,
             peers: if broker == 1 { vec![self.core_link.address()] } else { Vec::new() },
             keep_alive_ms: None,
             merge: false,
             queue: None,
             within: Vec::new(),
-            clock: None,
+            clock: self.clocks.get(broker).cloned(),
             disk_full: false,
             settings,
+            is_provisioned: self.plan.is_closed(),
         }
     }
 }

@@ -5,8 +5,9 @@
 //! a fault causes. This gateway plays one fixed sequence with the real gateway's names and filters, whose bytes the
 //! simulation counts, and takes any refusal for a violation.
 
-use super::{EPOCH, Stimulus};
-use crate::fleet::{Ledger, Publication, name, subscription};
+use super::Stimulus;
+use super::clock::WallClock;
+use crate::fleet::{Ledger, Publication, name};
 use crate::world::mqtt::commands::{acknowledge, in_session, open, subscribe};
 use crate::world::mqtt::messages::{message, retained};
 use enroute_broker::output::Output;
@@ -18,7 +19,6 @@ use enroute_broker::{
 use enroute_filter::{Event, Filter, Limits};
 use enroute_wire::session_name::SessionName;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// The gateway's own connection, which also publishes, and the one that holds the client's session.
 const SHARED: ClientId = ClientId(1);
@@ -36,6 +36,7 @@ enum Step {
 #[derive(Default)]
 pub(super) struct Gateway {
     broker: usize,
+    clock: WallClock,
     last_request: u64,
     pending: BTreeMap<RequestId, Step>,
     /// The inputs that the broker has yet to receive.
@@ -43,9 +44,9 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn start(broker: usize) -> Gateway {
+    pub(super) fn start(broker: usize, clock: WallClock) -> Gateway {
         let outbox = [SHARED, HOLDER].map(|client| Stimulus::Input(Input::ClientConnected { client })).into();
-        let mut gateway = Gateway { broker, outbox, ..Gateway::default() };
+        let mut gateway = Gateway { broker, clock, outbox, ..Gateway::default() };
         gateway.command(SHARED, Some(Step::Serve), CommandExt::KeepRetained);
         gateway
     }
@@ -55,7 +56,8 @@ impl Gateway {
     }
 
     pub(super) fn publish(&mut self, Publication { topic, payload, is_retained }: &Publication, now: Time) {
-        let content = if *is_retained { retained(wall_clock(now)) } else { Event::builder().attribute("mqtt.qos", 1) };
+        let content =
+            if *is_retained { retained(self.clock.read(now)) } else { Event::builder().attribute("mqtt.qos", 1) };
         let base = message(content, topic).expect("the ledger's topics are valid");
         let fields = crate::read_event(payload).expect("the ledger's payloads are JSON");
         let event = base.merged(&fields, payload.as_bytes()).expect("the ledger's payloads are small");
@@ -70,6 +72,12 @@ impl Gateway {
                 ledger.complain(self.broker, format!("was refused: {refusal}"));
             }
             Output::Reply { request, .. } => self.on_reply(request, false, ledger, now),
+            Output::ReplyExt { reply: ReplyExt::Retained(page), .. } => {
+                for event in page.events.iter().filter_map(|it| Event::from_bytes(it.clone(), &Limits::default()).ok())
+                {
+                    ledger.delivered_retained(self.broker, topic_of(&event), &event.payload());
+                }
+            }
             Output::ReplyExt { request, reply, .. } => {
                 self.on_reply(request, matches!(reply, ReplyExt::Session(state) if state.is_present), ledger, now);
             }
@@ -77,8 +85,7 @@ impl Gateway {
                 let Ok(event) = Event::from_bytes(delivery.event, &Limits::default()) else {
                     return ledger.complain(self.broker, "received an invalid event");
                 };
-                let topic = event.get("topic").and_then(|topic| topic.as_str()).unwrap_or_default();
-                ledger.delivered(self.broker, topic, &event.payload(), tries & REDELIVERY != 0);
+                ledger.delivered(self.broker, topic_of(&event), &event.payload(), tries & REDELIVERY != 0);
                 self.session(None, acknowledge(vec![at.number]));
                 self.session(None, SessionCommand::Credit(1));
             }
@@ -88,12 +95,12 @@ impl Gateway {
 
     fn on_reply(&mut self, request: RequestId, is_session_present: bool, ledger: &mut Ledger, now: Time) {
         let Some(step) = self.pending.remove(&request) else { return };
-        let pattern = subscription(self.broker);
+        let pattern = ledger.subscription(self.broker);
         match step {
             Step::Serve => {
                 self.command(SHARED, None, CommandExt::WatchSessions);
                 let name = SessionName { user: None, client_id: &name(self.broker), stated_user: None }.encode();
-                let open = open(&name, OpenMode::Resume, SessionChange::default(), wall_clock(now));
+                let open = open(&name, OpenMode::Resume, SessionChange::default(), self.clock.read(now));
                 self.session(Some(Step::Connect), open);
             }
             Step::Connect => {
@@ -130,13 +137,17 @@ impl Gateway {
     }
 }
 
-fn wall_clock(now: Time) -> Duration {
-    EPOCH + now.since(Time(0))
+fn topic_of(event: &Event) -> &str {
+    event.get("topic").and_then(|topic| topic.as_str()).unwrap_or_default()
 }
 
-/// Translates a topic filter that ends in `/#`.
+/// Translates a topic filter that ends in `#`.
 fn filter(pattern: &str) -> Filter {
-    let levels = pattern.trim_end_matches("/#").split('/').zip(1..);
-    let tests: Vec<String> = levels.map(|(text, level)| format!("topic.l{level} = '{text}'")).collect();
+    let test = |(text, level)| match text {
+        "#" if level > 1 => None,
+        "#" | "+" => Some(format!("topic.l{level} IS NOT NULL")),
+        _ => Some(format!("topic.l{level} = '{text}'")),
+    };
+    let tests: Vec<String> = pattern.split('/').zip(1..).filter_map(test).collect();
     Filter::parse(&tests.join(" AND ")).expect("the ledger's topics need no quoting")
 }

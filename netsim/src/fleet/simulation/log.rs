@@ -1,5 +1,6 @@
 //! A broker's log, without faults or retention.
 
+use super::clock::WallClock;
 use bytes::Bytes;
 use enroute_broker::{After, Fetched, LogEntry, Position, ReadFilter, Recovered, SummaryBuilder, Time};
 use std::time::Duration;
@@ -16,7 +17,9 @@ pub(super) struct Log {
     /// The summaries of the complete blocks.
     summaries: Vec<Vec<u8>>,
     unwritten: Vec<LogEntry>,
-    written_at: Time,
+    /// The wall clock of the current run, and the time that a clock showed at the last write.
+    clock: WallClock,
+    written_at: Duration,
     /// The broker's start, and its running time before that.
     began: (Time, Duration),
     /// The size that a real log would have.
@@ -24,11 +27,11 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub(super) fn recover(&mut self, now: Time) -> Recovered {
+    pub(super) fn recover(&mut self, clock: WallClock, now: Time) -> Recovered {
         self.unwritten.clear();
         let (stored, ran) = self.entries.last().map(|entry| (entry.at, entry.ran)).unwrap_or_default();
-        self.began = (now, ran);
-        let away = if self.entries.is_empty() { Duration::ZERO } else { now.since(self.written_at) };
+        (self.began, self.clock) = ((now, ran), clock);
+        let away = clock.downtime(self.written_at, now);
         Recovered { checkpoint: Bytes::new(), entries: self.entries.clone(), stored, ran, away }
     }
 
@@ -51,7 +54,7 @@ impl Log {
             }
             self.summaries.push(summary.finish());
         }
-        self.written_at = now;
+        self.written_at = self.clock.read(now);
         Some(upto)
     }
 

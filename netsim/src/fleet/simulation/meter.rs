@@ -9,9 +9,12 @@ use bytes::BytesMut;
 use enroute_broker::Time;
 use enroute_wire::{LinkFrame, encode_event_frame, message_size};
 use flate2::{Compress, Compression, FlushCompress};
+use std::time::Duration;
 
 /// TLS, the negotiation of protocols, the identification, both hellos and the first pings, fitted to real runs.
 const HANDSHAKE: Traffic = Traffic { bytes: 7_500, packets: 30 };
+/// The invitations in both hellos and the exchange of revocations, also fitted.
+const INVITATION_BYTES: u64 = 2_800;
 /// The header and the tag of a TLS record.
 const RECORD_BYTES: usize = 22;
 /// The multiplexer's header for a write to one stream.
@@ -75,8 +78,8 @@ impl Writer {
 }
 
 impl Meter {
-    pub(super) fn connect(&mut self, now: Time) {
-        self.traffic.bytes += HANDSHAKE.bytes;
+    pub(super) fn connect(&mut self, is_closed: bool, now: Time) {
+        self.traffic.bytes += HANDSHAKE.bytes + if is_closed { INVITATION_BYTES } else { 0 };
         self.traffic.packets += HANDSHAKE.packets;
         (self.writers, self.heard_at) = (Some(Box::new([Writer::new(), Writer::new()])), now);
     }
@@ -84,6 +87,12 @@ impl Meter {
     pub(super) fn disconnect(&mut self, now: Time) {
         self.read(now);
         self.writers = None;
+    }
+
+    /// Counts no heartbeats for time that passes in an instant.
+    pub(super) fn skip(&mut self, span: Duration, now: Time) {
+        self.read(now);
+        self.heard_at = self.heard_at + span;
     }
 
     pub(super) fn count(&mut self, side: usize, frame: &Frame, now: Time) {

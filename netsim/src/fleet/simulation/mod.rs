@@ -3,7 +3,9 @@
 //! A [`World`](crate::World) compares each step with the whole network, and its tiny log segments provoke faults. This
 //! simulation predicts costs instead. It drives the same core as the daemon would, and checks only what clients see.
 
+mod clock;
 mod gateway;
+mod invitation;
 mod log;
 mod meter;
 mod network;
@@ -15,8 +17,6 @@ use enroute_broker::{EventFrame, Input, InputExt, Message};
 use network::Network;
 use std::time::Duration;
 
-/// The Unix time at which the simulation starts.
-const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 /// The time between the starts or stops of two brokers.
 const STAGGER: Duration = Duration::from_millis(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,6 +45,9 @@ pub fn simulate(plan: &Plan) -> FleetReport {
         if network.ledger.is_good() {
             phases.push(measure(&mut network, name, actions));
         }
+    }
+    for broker in 0..plan.leaves().end {
+        network.check_gaps(broker);
     }
     let mut simulated = network.ledger.outcome(phases);
     let month = plan.usage.map(|usage| estimate(plan, usage, &mut simulated.violations));
@@ -96,7 +99,16 @@ fn play(network: &mut Network<'_>, action: Action) {
                 network.stop(broker);
             }
         }
-        Action::Kill(hub) => network.kill(hub),
+        Action::Kill(broker) => network.kill(broker),
+        Action::SetClock { site, error } => network.set_clock(site, error),
+        Action::Suspend(sites) => sites.for_each(|site| network.suspend(site)),
+        Action::Resume(sites) => {
+            for site in sites {
+                network.resume(site);
+                network.run_for(STAGGER);
+            }
+        }
+        Action::Skip(span) => network.skip(span),
         Action::Wipe(hub) => network.wipe(hub),
         Action::Reach { hub, is_reachable } => network.set_reachable(hub, is_reachable),
         Action::Publish { client, site } => network.publish(client, site),

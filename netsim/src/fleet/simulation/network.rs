@@ -1,15 +1,17 @@
 //! The brokers of a simulated fleet, and their connections. Each leaf dials a hub, and the second hub dials the first.
 
+use super::clock::WallClock;
 use super::gateway::Gateway;
+use super::invitation::Invitation;
 use super::log::Log;
 use super::meter::{Meter, Traffic};
-use super::{EPOCH, Frame, Stimulus};
-use crate::fleet::{HUBS, HubUsage, Ledger, Plan, name};
+use super::{Frame, Stimulus};
+use crate::fleet::{ClockError, Gaps, HUBS, HubUsage, Ledger, Plan, name};
 use crate::{Random, seeded};
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, CloseReason, Config, Identity, Input, InputExt, LOG_FORMAT, LinkId, Neighbour, Role, RunConfig,
-    Time, extended_start_nonce,
+    Broker, BrokerId, CloseReason, Config, EventFrame, Identity, Input, InputExt, LOG_FORMAT, LinkId, Neighbour, Role,
+    RunConfig, Time, extended_start_nonce,
 };
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +21,8 @@ use std::time::Duration;
 const DISK_TIME: Duration = Duration::from_millis(1);
 /// The one-way delay between the hubs.
 const CORE_DELAY: Duration = Duration::from_micros(200);
+/// The distance from the stored incarnation to the next, if the clock is behind.
+const INCARNATION_STEP: u64 = 2;
 /// The daemon's backoff between dials.
 const FIRST_REDIAL_DELAY: Duration = Duration::from_millis(100);
 const MAX_REDIAL_DELAY: Duration = Duration::from_secs(5);
@@ -43,7 +47,13 @@ pub(super) struct Network<'a> {
 struct Host {
     core: Option<Box<Broker>>,
     incarnation: u64,
+    /// The highest incarnation in its data directory.
+    stored_incarnation: u64,
     start_nonce: u64,
+    clock: WallClock,
+    /// The invitation of a confined site.
+    invitation: Option<Invitation>,
+    suspension: Option<Suspension>,
     /// Whether leaves can connect to it.
     is_reachable: bool,
     links: BTreeSet<LinkId>,
@@ -52,6 +62,12 @@ struct Host {
     gateway: Gateway,
     meter: Option<Meter>,
     messages: u64,
+}
+
+struct Suspension {
+    since: Time,
+    /// The tasks that have become due meanwhile.
+    postponed: Vec<Task>,
 }
 
 enum Task {
@@ -68,13 +84,18 @@ impl<'a> Network<'a> {
         for leaf in plan.leaves().step_by(plan.leaves().len().div_ceil(MAX_METERS)) {
             hosts[leaf].meter = Some(Meter::default());
         }
+        for leaf in plan.leaves().filter(|_| plan.is_closed()) {
+            hosts[leaf].invitation = Some(Invitation::of(leaf));
+        }
         let (random, ledger, (links, queue)) = (seeded(plan.seed, "fleet"), Ledger::new(plan), Default::default());
         Network { plan, random, now: Time(0), ledger, hosts, links, queue, last_number: 0 }
     }
 
     pub(super) fn start(&mut self, broker: usize) {
-        let (wall_clock, peer_id) = (EPOCH + self.now.since(Time(0)), name(broker));
-        let (incarnation, start_nonce) = (wall_clock.as_millis() as u64, extended_start_nonce(self.random.random()));
+        let (Host { clock, stored_incarnation, .. }, peer_id) = (&self.hosts[broker], name(broker));
+        let (clock, shown) = (*clock, clock.read(self.now).as_millis() as u64);
+        let incarnation = shown.max(stored_incarnation + INCARNATION_STEP);
+        let start_nonce = extended_start_nonce(self.random.random());
         let identity = Identity {
             id: BrokerId::of_peer(&peer_id),
             peer_id: peer_id.into(),
@@ -86,17 +107,21 @@ impl<'a> Network<'a> {
         };
         let mut core = Broker::new(identity, Config { leaf: broker >= HUBS, ..Config::default() }, self.now);
         let mut config = self.plan.config(broker);
-        config.run.insert(RunConfig::default()).random = self.random.random();
+        let run = config.run.insert(RunConfig::default());
+        (run.random, run.is_clock_behind) = (self.random.random(), !clock.is_set(self.now) || shown < incarnation);
         core.configure(config);
-        core.set_latest_incarnation((wall_clock + Duration::from_hours(24)).as_millis() as u64, self.now);
-        core.set_wall_clock(wall_clock, self.now);
+        show_clock(&mut core, clock, self.now);
         let host = &mut self.hosts[broker];
         (host.core, host.incarnation, host.start_nonce) = (Some(Box::new(core)), incarnation, start_nonce);
-        (host.is_reachable, host.wake_at, host.gateway) = (true, None, Gateway::start(broker));
-        let recovered = host.log.recover(self.now);
+        (host.is_reachable, host.wake_at, host.gateway) = (true, None, Gateway::start(broker, clock));
+        host.stored_incarnation = incarnation;
+        let recovered = host.log.recover(clock, self.now);
         self.ledger.set_running(broker, true);
         self.feed(broker, Stimulus::Input(Input::Recovered(recovered)));
         self.feed(broker, Stimulus::Extension(InputExt::LogFormat(LOG_FORMAT)));
+        if let Some(input) = self.hosts[broker].invitation.as_ref().map(Invitation::confinement) {
+            self.feed(broker, Stimulus::Extension(input));
+        }
         if broker > 0 {
             self.dial(broker, FIRST_REDIAL_DELAY);
         }
@@ -115,6 +140,7 @@ impl<'a> Network<'a> {
     }
 
     pub(super) fn kill(&mut self, broker: usize) {
+        self.check_gaps(broker);
         (self.hosts[broker].core, self.hosts[broker].is_reachable) = (None, false);
         self.ledger.set_running(broker, false);
         for link in self.hosts[broker].links.clone() {
@@ -122,8 +148,48 @@ impl<'a> Network<'a> {
         }
     }
 
+    pub(super) fn check_gaps(&mut self, broker: usize) {
+        if let Some(core) = &mut self.hosts[broker].core {
+            let gaps = Gaps { all: core.status().counters.gaps, delays: core.status_ext().counters.source_outages };
+            self.ledger.check_gaps(broker, gaps);
+        }
+    }
+
+    pub(super) fn set_clock(&mut self, site: usize, error: Option<ClockError>) {
+        self.hosts[site].clock = error.map(|error| WallClock::with_error(error, self.now)).unwrap_or_default();
+    }
+
+    pub(super) fn suspend(&mut self, site: usize) {
+        self.hosts[site].suspension = Some(Suspension { since: self.now, postponed: Vec::new() });
+        self.ledger.set_suspended(site, true);
+        for link in self.hosts[site].links.clone() {
+            self.close(site, link);
+            self.feed_later(site, Duration::ZERO, Input::LinkDown { link, unsent: Vec::new() });
+        }
+    }
+
+    pub(super) fn resume(&mut self, site: usize) {
+        let host = &mut self.hosts[site];
+        let (Some(core), Some(Suspension { since, postponed })) = (&mut host.core, host.suspension.take()) else {
+            return;
+        };
+        core.note_suspend(self.now.since(since), self.now);
+        self.ledger.set_suspended(site, false);
+        for task in postponed {
+            self.run(site, task);
+        }
+    }
+
+    /// Makes all clocks jump, which running brokers take for a suspend. The overdue tasks then run in their order.
+    pub(super) fn skip(&mut self, span: Duration) {
+        self.hosts.iter_mut().filter_map(|host| host.meter.as_mut()).for_each(|meter| meter.skip(span, self.now));
+        self.now = self.now + span;
+        let awake = self.hosts.iter_mut().filter(|host| host.suspension.is_none());
+        awake.filter_map(|host| host.core.as_mut()).for_each(|core| core.note_suspend(span, self.now));
+    }
+
     pub(super) fn wipe(&mut self, broker: usize) {
-        self.hosts[broker].log = Log::default();
+        (self.hosts[broker].log, self.hosts[broker].stored_incarnation) = (Log::default(), 0);
         self.ledger.lose_session(broker);
     }
 
@@ -140,9 +206,12 @@ impl<'a> Network<'a> {
         let end = self.now + span;
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 <= end) {
             let ((at, _), (broker, incarnation, task)) = next.remove_entry();
-            self.now = at;
-            if self.hosts[broker].incarnation == incarnation && self.hosts[broker].core.is_some() {
-                self.run(broker, task);
+            self.now = self.now.max(at);
+            let host = &mut self.hosts[broker];
+            match &mut host.suspension {
+                _ if host.incarnation != incarnation || host.core.is_none() => {}
+                Some(suspension) => suspension.postponed.push(task),
+                None => self.run(broker, task),
             }
         }
         self.now = end;
@@ -160,6 +229,13 @@ impl<'a> Network<'a> {
             HubUsage { log_bytes: log.bytes, messages: Some(std::mem::take(messages)), ..HubUsage::default() }
         })
     }
+}
+
+fn show_clock(core: &mut Broker, clock: WallClock, now: Time) {
+    if let Some(latest) = clock.latest_incarnation(now) {
+        core.set_latest_incarnation(latest, now);
+    }
+    core.set_wall_clock(clock.read(now), now);
 }
 
 /// The driver of each broker.
@@ -184,7 +260,7 @@ impl Network<'_> {
             Task::Feed(stimulus) => self.feed(broker, *stimulus),
             Task::Dial { backoff } => self.dial(broker, backoff),
             Task::Wake => {
-                if self.hosts[broker].wake_at.take_if(|at| *at == self.now).is_some() {
+                if self.hosts[broker].wake_at.take_if(|at| *at <= self.now).is_some() {
                     self.feed(broker, Stimulus::Input(Input::Timer));
                 }
             }
@@ -199,6 +275,7 @@ impl Network<'_> {
     fn feed(&mut self, broker: usize, stimulus: Stimulus) {
         let (host, mut outputs) = (&mut self.hosts[broker], Vec::new());
         let Some(core) = &mut host.core else { return };
+        show_clock(core, host.clock, self.now);
         match stimulus {
             Stimulus::Input(input) => core.process(input, self.now, &mut outputs),
             Stimulus::Extension(input) => core.process_ext(input, self.now, &mut outputs),
@@ -219,7 +296,8 @@ impl Network<'_> {
         let host = &mut self.hosts[broker];
         match output {
             Output::Send { link, message } => self.send(broker, link, Frame::Control(message)),
-            Output::Forward { link, frame } => self.send(broker, link, Frame::Event(frame)),
+            Output::Forward { link, frame } => self.forward(broker, link, frame),
+            Output::StoreIncarnation(incarnation) => host.stored_incarnation = host.stored_incarnation.max(incarnation),
             Output::CloseLink { reason: CloseReason::Violation(what), .. } => {
                 self.ledger.complain(broker, format!("reports a protocol violation: {what}"));
             }
@@ -239,7 +317,7 @@ impl Network<'_> {
                 self.feed_later(broker, DISK_TIME, Input::Fetched { read, fetched });
             }
             // The ledger notices whether a warning concerns a message.
-            Output::Checkpoint(_) | Output::StoreIncarnation(_) | Output::Warning(_) | Output::Dropped { .. } => {}
+            Output::Checkpoint(_) | Output::Warning(_) | Output::Dropped { .. } => {}
             output => host.gateway.handle(output, &mut self.ledger, self.now),
         }
     }
@@ -266,7 +344,7 @@ impl Network<'_> {
         let (link, delay) = (LinkId(self.last_number), self.delay(dialler));
         self.links.insert(link, [dialler, hub]);
         if let Some(meter) = &mut self.hosts[dialler].meter {
-            meter.connect(self.now);
+            meter.connect(self.plan.is_closed(), self.now);
         }
         for (own, other, role) in [(dialler, hub, roles[0]), (hub, dialler, roles[1])] {
             let neighbour = Neighbour {
@@ -283,6 +361,20 @@ impl Network<'_> {
             self.hosts[own].links.insert(link);
             self.feed_later(own, delay, Input::LinkUp { link, neighbour });
             self.feed_later(own, delay, Input::RoundTrip { link, took: 2 * delay });
+        }
+        for input in self.hosts[dialler].invitation.as_ref().map(|it| it.rights(link)).unwrap_or_default() {
+            self.schedule(hub, delay, Task::Feed(Box::new(Stimulus::Extension(input))));
+        }
+    }
+
+    fn forward(&mut self, broker: usize, link: LinkId, frame: EventFrame) {
+        let receiver = self.links.get(&link).map(|[dialler, _]| *dialler).filter(|dialler| *dialler != broker);
+        let permitted = match receiver.and_then(|receiver| self.hosts[receiver].invitation.as_ref()) {
+            Some(invitation) => invitation.filter_outbound(frame),
+            None => Some(frame),
+        };
+        if let Some(frame) = permitted {
+            self.send(broker, link, Frame::Event(frame));
         }
     }
 
