@@ -284,6 +284,12 @@ impl Oracle {
         }
     }
 
+    /// Whether a best-effort publication is outside the bound of its broker.
+    pub(crate) fn is_forbidden(&self, number: usize) -> bool {
+        let forbids = |it: &Publication| self.bounds.get(&it.host).is_some_and(|bound| !bound.may_publish(&it.event));
+        self.publications.get(&number).is_some_and(forbids)
+    }
+
     /// Records that a broker has refused a publication.
     pub(crate) fn refused(&mut self, number: usize, now: Time) {
         self.refused += 1;

@@ -72,7 +72,7 @@ pub struct Scenario {
     /// Whether brokers require signatures on relayed records, as with `signatures = "require"`.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub signed: bool,
-    /// Core brokers whose invitations restrict publishing and subscribing. Their clients may still try anything.
+    /// Brokers whose invitations restrict publishing and subscribing. Their clients may still try anything.
     #[serde(default, rename = "bound", skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<BoundPlan>,
     /// The clients that exist from the start.

@@ -1,7 +1,8 @@
-//! Restricted brokers. They ignore their own publish and subscribe limits, so the other brokers must enforce them.
+//! Restricted brokers. A core broker ignores its own publish and subscribe limits, so the other brokers must enforce
+//! them. A leaf keeps its forbidden events local, and its parent enforces what it may receive.
 
 use crate::World;
-use enroute_broker::{Bound, Input};
+use enroute_broker::{Bound, Input, InputExt, LinkId};
 use enroute_filter::Event;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,12 +18,22 @@ pub(crate) fn is_permitted(bounds: &Bounds, [from, to]: [usize; 2], event: &Even
 }
 
 impl World {
-    /// Gives a starting broker the restrictions of the other brokers.
+    /// Gives a starting broker the restrictions of the other core brokers, and a leaf its own.
     pub(crate) fn send_restrictions(&mut self, host: usize) {
-        let others = self.settings.bounds.iter().filter(|(bound, _)| **bound != host);
+        if let Some(own) = self.settings.bounds.get(&host).filter(|_| self.net.is_leaf(host)).cloned() {
+            self.feed_ext(host, InputExt::KeepForbiddenLocal(Some(own)));
+        }
+        let others = self.settings.bounds.iter().filter(|(other, _)| **other != host && !self.net.is_leaf(**other));
         let told = others.map(|(&other, bound)| (self.hosts[other].id, bound.clone())).collect::<Vec<_>>();
         for (broker, bound) in told {
             self.feed(host, Input::Bound { broker, bound: Some(bound) });
+        }
+    }
+
+    /// Gives a parent the restriction of the leaf on a new link.
+    pub(crate) fn send_leaf_restriction(&mut self, [leaf, parent]: [usize; 2], link: LinkId) {
+        if let Some(bound) = self.settings.bounds.get(&leaf).cloned() {
+            self.feed_ext(parent, InputExt::LeafBound { link, bound });
         }
     }
 }

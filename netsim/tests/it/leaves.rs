@@ -1,9 +1,12 @@
 //! Leaves give the same guarantees as core brokers, when converged and during failovers.
 
-use crate::{REPLY_TIMEOUT, check_with_faults, check_without_faults, filter, network_with_leaves, numbered, settle};
+use crate::{
+    REPLY_TIMEOUT, check_with_faults, check_without_faults, filter, network_with_leaves, numbered, run_clean, settle,
+};
 use enroute_broker::Reply;
 
 use enroute_netsim::{Chaos, Leaves, LinkSettings, Shape, World, seeded};
+use rand::RngExt;
 use std::time::Duration;
 
 /// A ring of core brokers, and leaves in one of several arrangements.
@@ -125,4 +128,40 @@ fn an_event_lives_while_it_waits() {
 #[test]
 fn a_proxy_stops_fetching_the_stream_of_an_earlier_incarnation() {
     crate::run_file("testdata", "leaf-restarts-on-new-path.toml");
+}
+
+/// The site may exchange only the events with `a = 1`. Every client subscribes to all events, and publishes both kinds.
+#[test]
+fn a_confined_leaf_keeps_its_other_events_local_under_faults() {
+    let brokers = ["b00", "b01", "site", "other"];
+    let clients = brokers.map(|it| format!("{{ name = 'at-{it}', broker = '{it}', subscribe = {{ all = 'a > 0' }} }}"));
+    for seed in 0..12 {
+        let (mut random, mut steps) = (seeded(seed, "confined"), String::new());
+        for _ in 0..60 {
+            let (broker, hub) = (brokers[random.random_range(0..4)], brokers[random.random_range(0..2)]);
+            let (a, mode) =
+                (random.random_range(1..=2), ["best-effort", "reliable", "durable"][random.random_range(0..3)]);
+            let publish = |at| {
+                format!(
+                    "{{ do = 'publish', client = 'at-{at}', event = '{{\"a\": {a}}}', mode = '{mode}', count = 3 }},"
+                )
+            };
+            steps += &match random.random_range(0..12) {
+                0 => format!("{{ do = 'cut', link = ['site', '{hub}'] }},"),
+                1 => "{ do = 'heal-all' }, { do = 'settle' },".into(),
+                2 => format!("{{ do = 'crash', broker = '{broker}' }}, {{ do = 'restart', broker = '{broker}' }},"),
+                3 | 4 => format!("{{ do = 'wait', ms = {} }},", [10, 2_000, 100_000][random.random_range(0..3)]),
+                5..=8 => publish("site"),
+                _ => publish(broker),
+            };
+        }
+        let text = format!(
+            "topology = {{ shape = 'line', brokers = 2 }}\n\
+             leaf = [{{ name = 'site', uplinks = ['b00', 'b01'] }}, {{ name = 'other', uplinks = ['b01'] }}]\n\
+             bound = [{{ broker = 'site', publish = 'a = 1', subscribe = 'a = 1' }}]\nclient = [{}]\n\
+             step = [{{ do = 'settle' }}, {steps} {{ do = 'heal-all' }}, {{ do = 'settle' }}]",
+            clients.join(", ")
+        );
+        assert!(run_clean(&text, seed).total.received > 0);
+    }
 }

@@ -526,7 +526,7 @@ impl World {
                 self.oracle.answered(*number, *receipt, self.now);
                 self.note_receipt(*host, *number);
                 if self.oracle.reliable.get(*number).is_none() {
-                    self.check_published(*host, receipt.id);
+                    self.check_published(*host, *number, receipt.id);
                 }
                 if let Some(workload) = &mut self.workload {
                     workload.answered(receipt.id, *host);

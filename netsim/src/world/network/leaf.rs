@@ -182,13 +182,19 @@ impl World {
         }
     }
 
-    /// Checks that an offline leaf has buffered an event that was published there.
-    pub(crate) fn check_published(&mut self, host: usize, id: EventId) {
-        let Some(core) = &self.hosts[host].core else { return };
-        if self.net.is_offline(host) && !id.is_request() && !core.waiting_to_go_up().any(|kept| kept == id) {
-            let name = self.hosts[host].name.clone();
-            self.complain(format!("{name} is offline and did not buffer its own event {id}"));
-        }
+    /// Checks that an offline leaf has buffered an event that was published there, unless the event has to stay local.
+    pub(crate) fn check_published(&mut self, host: usize, number: usize, id: EventId) {
+        let Some(core) = self.hosts[host].core.as_ref().filter(|_| self.net.is_offline(host) && !id.is_request())
+        else {
+            return;
+        };
+        let fault = match (core.waiting_to_go_up().any(|kept| kept == id), self.oracle.is_forbidden(number)) {
+            (false, false) => "did not buffer its own",
+            (true, true) => "has buffered its local",
+            _ => return,
+        };
+        let name = self.hosts[host].name.clone();
+        self.complain(format!("{name} is offline and {fault} event {id}"));
     }
 
     /// Checks that a leaf has buffered the unsent events of a broken uplink, in order.

@@ -238,7 +238,7 @@ impl World {
         match self.net.edges[edge].uplink {
             false => self.tried(hosts[side], edge),
             true if side == 0 => self.on_uplink_up(hosts[0]),
-            true => {}
+            true => self.send_leaf_restriction(hosts, Connection::link(number, side)),
         }
         self.schedule(self.now + self.net.propagation_time(), SimEvent::LinkTrusted);
         self.on_probe(number, side);

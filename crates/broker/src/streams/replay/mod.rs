@@ -335,8 +335,10 @@ impl Replays {
     /// log, so the driver queues them for a slow client as it does for a plain subscription.
     fn deliver(&mut self, key: &Key, id: EventId, event: &Event, durable: bool, age: Age, net: &mut Network) {
         let Some(replay) = self.replays.get_mut(key) else { return };
-        let is_barred = replay.target.leaf().is_some_and(|(leaf, _)| net.interest.leaves.is_barred_from(leaf, event));
-        if is_barred || replay.starts.excludes(event, age.running, net.cx.now.since(replay.created)) {
+        if replay.target.leaf().is_some_and(|(leaf, _)| net.interest.leaves.is_barred_from(leaf, event)) {
+            return;
+        }
+        if replay.starts.excludes(event, age.running, net.cx.now.since(replay.created)) {
             replay.sources.entry(id.origin).or_default().needs_mark = true;
             return;
         }
