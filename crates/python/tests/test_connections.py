@@ -68,6 +68,16 @@ def test_a_closed_network_admits_only_an_invited_identity(start_broker, tmp_path
             client.publish({"site": "south"})
 
 
+def test_an_embedded_publisher_is_warned_of_events_outside_its_invitation(tmp_path, caplog):
+    run(PROGRAM, "network", "init", cwd=tmp_path)
+    invitation = run(PROGRAM, "invite", "--data-dir", "van", "--publish", "site = 'north'", cwd=tmp_path).stdout
+    with enroute.node(data_dir=tmp_path / "van", invitation=invitation.strip()) as node:
+        assert node.publish({"site": "north"}).warnings == []
+        (warning,) = node.publish({"site": "south"}).warnings
+    assert "can never leave" in warning
+    assert warning in caplog.text
+
+
 def test_a_private_ca_is_trusted_only_with_ca_file(tmp_path):
     if not shutil.which("openssl"):
         (pytest.fail if "ENROUTE_REQUIRE_TOOLS" in os.environ else pytest.skip)("openssl is missing")

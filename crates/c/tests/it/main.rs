@@ -1,6 +1,6 @@
 //! Checks that the header matches the code, and runs the examples in C and Python.
 
-use enroute_node::{AccessRules, Node};
+use enroute_node::{AccessRules, DataDir, Invitation, Invited, Keypair, Node};
 use enroute_testkit::TempDir;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -85,6 +85,18 @@ fn an_identity_a_fork_and_an_exit_handler() {
     tokio::runtime::Runtime::new().unwrap().block_on(async { node.start().await.unwrap().shutdown().await });
     let mut program = compile(&here("tests/it/lifecycle.c"), &scratch);
     assert_eq!(run(program.arg(identity).arg(scratch.join("nothing"))), "{\"n\":1}\n");
+}
+
+#[test]
+fn an_event_outside_the_invitation_draws_a_warning() {
+    let (scratch, network) = (TempDir::new("confined"), Keypair::generate_ed25519());
+    let data = scratch.join("data");
+    let peer = DataDir::open(&data).unwrap().keypair().unwrap().public().to_peer_id();
+    let mut invitation = Invitation::new(&network, peer, Invited::Core, 0, 36_500);
+    invitation.publish = Some("n > 0".parse().unwrap());
+    let settings = format!("data_dir = '{}'\ninvitation = '{}'", data.display(), invitation.sign(&network).unwrap());
+    let printed = run(compile(&here("tests/it/confined.c"), &scratch).arg(settings));
+    assert_eq!(printed.lines().map(|line| line.contains("can never leave")).collect::<Vec<_>>(), [true, false, true]);
 }
 
 #[test]
