@@ -84,8 +84,8 @@ pub enum LinkFrame {
     },
     /// Compressed event frames, which expand to at most [`MAX_BLOCK_BYTES`]. An event may span several blocks.
     Compressed(Bytes),
-    /// A later invitation of the leaf broker. The parent sends it, and the leaf returns it when it has stored it. Only
-    /// this project's node uses it, and it may change.
+    /// A later invitation of either end, from a parent. The leaf returns its own when it has stored it. Only this
+    /// project's node uses it, and it may change.
     #[doc(hidden)]
     Renewal(Bytes),
 }

@@ -159,13 +159,15 @@ fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
     assert!(closed.run("enroute network renew").stderr.contains("lists no invitation"));
     closed.run("enroute invite --data-dir van --role leaf");
     let van = closed.run("enroute invite --data-dir van --role leaf --days 30 --team sites --publish 'n > 0'").stdout;
+    closed.run("enroute invite --data-dir van --role client");
     let decode = |line: &str| enroute_node::read_invitation(line.split(' ').next().unwrap()).unwrap().0;
     let (van, stolen) = (decode(&van), decode(&closed.run("enroute invite --data-dir stolen").stdout));
     closed.run(&format!("enroute network revoke --peer {}", stolen.peer));
     for (option, days) in [("", 30), ("--days 2", 2)] {
         let renewed = closed.run(&format!("enroute network renew {option}"));
         assert!(renewed.stderr.contains(&format!("skipping {}, which is revoked", stolen.peer)), "{renewed:?}");
-        let renewals: Vec<_> = renewed.stdout.lines().map(decode).collect();
+        let mut renewals: Vec<_> = renewed.stdout.lines().map(decode).collect();
+        assert_eq!(renewals.pop().map(|it| it.role), Some(enroute_node::Invited::Client));
         let since = renewals[0].since.max(van.since + 1);
         assert_eq!(renewals, [enroute_node::Invitation { since, until: since + days * 86_400, ..van.clone() }]);
     }

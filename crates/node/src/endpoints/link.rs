@@ -16,7 +16,7 @@ use enroute_wire::{ControlFrame, Goodbye};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 
 /// The state of a link that its tasks share with the event loop.
 pub(crate) struct Link {
@@ -33,8 +33,8 @@ pub(crate) struct Link {
     pub(crate) batch_sizer: BatchSizer,
     /// Present on a link to a leaf broker.
     pub(crate) gate: Option<LeafGate>,
-    /// The last renewed invitation that the neighbour has sent, or no bytes.
-    pub(crate) renewal: watch::Sender<Bytes>,
+    /// Takes the renewed invitations that the neighbour sends.
+    pub(crate) renewals: mpsc::Sender<Bytes>,
     pub(crate) counts: Counts,
     /// The first goodbye of either side.
     pub(crate) goodbye: OnceLock<Goodbye>,

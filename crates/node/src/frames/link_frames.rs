@@ -74,7 +74,7 @@ impl LinkFrames {
                 let decompressor = self.decompressor.get_or_insert_with(Decompressor::new);
                 link.compression.received.add(decompressor.decompress(&block, &mut self.expanded)?, block.len());
             }
-            LinkFrame::Renewal(invitation) => _ = link.renewal.send_replace(Bytes::copy_from_slice(&invitation)),
+            LinkFrame::Renewal(invitation) => _ = link.renewals.try_send(Bytes::copy_from_slice(&invitation)),
             _ => return Err(violation("it uses a feature that was not negotiated")),
         }
         Ok(())

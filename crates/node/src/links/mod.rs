@@ -48,6 +48,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 /// The time for which a link drains during a graceful close, beyond two round trips. A shutdown may take longer.
@@ -121,6 +122,7 @@ pub(crate) async fn run(
     let keep_alive = config.keep_alive_with(neighbour.role, hello.keep_alive_ms);
     let is_core = neighbour.role == Role::Core;
     let bound = context.admission.bound_update(&peer, invitation.as_ref()).filter(|_| is_core);
+    let (renewals, received_renewals) = mpsc::channel(renewal::CAPACITY);
     let link = Arc::new(Link {
         id: context.local.next_link(),
         neighbour,
@@ -132,7 +134,7 @@ pub(crate) async fn run(
         window: features.contains(LinkFeatures::PROBES).then(|| Window::new().into()),
         compression: CompressionState::new(context.local.settings.compression().negotiate(features)),
         gate,
-        renewal: Default::default(),
+        renewals,
         counts: Counts::default(),
         batch_sizer: BatchSizer::default(),
         goodbye: OnceLock::new(),
@@ -164,7 +166,7 @@ pub(crate) async fn run(
         let (mut loss, reason) = tokio::select! {
             ended = serve(&context, &link, control, data) => ended,
             never = link.measure_round_trips(Pinger::new(streams, peer), report_round_trip) => match never {},
-            never = renewal::serve(&context, &link, features, presented) => match never {},
+            never = renewal::serve(&context, &link, peer, received_renewals, features, presented) => match never {},
             () = shutdown_deadline(&context) => (LinkLoss::Stable, "the shutdown timeout has expired".into()),
         };
         report_backlog(&context, &link, &reason);
@@ -248,7 +250,8 @@ async fn serve(
     let mut readers = JoinSet::new();
     let mut writers = JoinSet::new();
     readers.spawn(read_control(Arc::clone(context), Arc::clone(link), control).in_current_span());
-    readers.spawn(read_events(Arc::clone(context), Arc::clone(link), data).in_current_span());
+    let closing = CancellationToken::new();
+    readers.spawn(read_events(Arc::clone(context), Arc::clone(link), data, closing.clone()).in_current_span());
     writers.spawn(write_control(Arc::clone(link), control_writer).in_current_span());
     writers.spawn(write_events(Arc::clone(link), data_writer).in_current_span());
     let first = tokio::select! {
@@ -256,6 +259,7 @@ async fn serve(
         Some(end) = writers.join_next() => end,
         () = link.silence() => Ok(TaskEnd::Silent),
     };
+    closing.cancel();
     let first = first.unwrap_or_else(|error| TaskEnd::Broken(format!("a task failed: {error}")));
     let ended = match first {
         TaskEnd::Drained => {
@@ -417,10 +421,13 @@ async fn read_control<R: AsyncRead + Unpin>(
     }
 }
 
+/// A leaf's rate applies until the link is `closing`. Little time is left then, and the leaf relies on the arrival of what
+/// it has written.
 async fn read_events<R: AsyncRead + Unpin>(
     context: Arc<LinkContext>,
     link: Arc<Link>,
     mut frames: FramedReader<R>,
+    closing: CancellationToken,
 ) -> TaskEnd {
     let permits = Arc::new(Semaphore::new(MAX_PENDING_BATCHES));
     loop {
@@ -466,9 +473,8 @@ async fn read_events<R: AsyncRead + Unpin>(
         if let Some(end) = end {
             return end;
         }
-        // A closing link has little time left, and the leaf relies on the arrival of what it has written.
-        if let Some(until) = paused_until.filter(|_| link.goodbye.get().is_none()) {
-            tokio::time::sleep_until(until).await; // sleep: enforces the leaf's rate
+        if let Some(until) = paused_until {
+            closing.run_until_cancelled(tokio::time::sleep_until(until)).await; // sleep: enforces the leaf's rate
         }
     }
 }

@@ -5,6 +5,7 @@
 //! 2. A parent sends the renewal of a linked leaf on the control stream, if the leaf has announced that feature.
 //! 3. If the rights are the same, the leaf stores the renewal and sends it back. The link then lasts until the new expiry.
 //! 4. Otherwise the leaf closes the link first, because both ends enforce the rights of the handshake.
+//! 5. A renewed leaf sends its new invitation to its own leaves, which would otherwise leave it at the old expiry.
 //!
 //! The network's signature is all that a leaf relies on. It does not consult its clock, which may be wrong.
 
@@ -16,8 +17,13 @@ use crate::membership::roster;
 use bytes::Bytes;
 use enroute_broker::Role;
 use enroute_wire::{Goodbye, Hello, LinkFeatures, LinkFrame, ShortText};
+use futures::future::OptionFuture;
 use libp2p::PeerId;
 use std::convert::Infallible;
+use tokio::sync::mpsc;
+
+/// The most renewals that wait on a link. A neighbour sends one or two at a time, and any excess is dropped.
+pub(super) const CAPACITY: usize = 4;
 
 /// Applies rule 1 at the parent.
 pub(super) async fn for_refused(context: &LinkContext, peer: PeerId, hello: &Hello) -> Option<Bytes> {
@@ -40,23 +46,40 @@ pub(super) async fn take_from_refusal(context: &LinkContext, renewal: &[u8]) -> 
 pub(super) async fn serve(
     context: &LinkContext,
     link: &Link,
+    peer: PeerId,
+    received: mpsc::Receiver<Bytes>,
     features: LinkFeatures,
     presented: Option<Invitation>,
 ) -> Infallible {
     match (link.neighbour.role, presented) {
-        (Role::Leaf, Some(presented)) if features.contains(LinkFeatures::RENEWALS) => {
-            send_to_leaf(context, link, presented).await
+        (Role::Leaf, presented) if features.contains(LinkFeatures::RENEWALS) => {
+            let of_leaf = OptionFuture::from(presented.map(|it| send_to_leaf(context, link, it, received)));
+            tokio::join!(of_leaf, send_own(context, link));
         }
-        (Role::Parent, _) => receive_from_parent(context, link).await,
-        (Role::Leaf | Role::Core, _) => std::future::pending().await,
+        (Role::Parent, _) => receive_from_parent(context, link, peer, received).await,
+        (Role::Leaf | Role::Core, _) => {}
+    }
+    std::future::pending().await
+}
+
+/// Applies rule 5.
+async fn send_own(context: &LinkContext, link: &Link) {
+    let mut own = context.local.invitation.subscribe();
+    while let (Ok(()), Some(bytes)) = (own.changed().await, context.local.invitation.bytes()) {
+        link.control.push_link_frame(&LinkFrame::Renewal(bytes));
     }
 }
 
-async fn send_to_leaf(context: &LinkContext, link: &Link, mut presented: Invitation) -> Infallible {
-    let (mut file, mut received) = (context.renewals.subscribe(), link.renewal.subscribe());
+async fn send_to_leaf(
+    context: &LinkContext,
+    link: &Link,
+    mut presented: Invitation,
+    mut received: mpsc::Receiver<Bytes>,
+) {
+    let (mut file, mut returned) = (context.renewals.subscribe(), None);
     let mut sent: Option<SignedInvitation> = None;
     loop {
-        if let Some(stored) = sent.take_if(|sent| *received.borrow() == sent.bytes)
+        if let Some(stored) = sent.take_if(|sent| returned.as_ref() == Some(&sent.bytes))
             && stored.invitation.has_same_rights(&presented)
             && context.admission.admit_now(&presented.peer, Some(&stored.bytes), Role::Leaf).is_ok()
         {
@@ -71,15 +94,13 @@ async fn send_to_leaf(context: &LinkContext, link: &Link, mut presented: Invitat
         // Both senders outlive this loop.
         tokio::select! {
             _ = file.changed() => {}
-            _ = received.changed(), if sent.is_some() => {}
+            bytes = received.recv() => returned = bytes,
         }
     }
 }
 
-async fn receive_from_parent(context: &LinkContext, link: &Link) -> Infallible {
-    let mut received = link.renewal.subscribe();
-    loop {
-        let bytes = received.borrow_and_update().clone();
+async fn receive_from_parent(context: &LinkContext, link: &Link, parent: PeerId, mut received: mpsc::Receiver<Bytes>) {
+    while let Some(bytes) = received.recv().await {
         if let Some(renewal) = check(context, &bytes) {
             if context.local.invitation.get().is_some_and(|own| !own.has_same_rights(&renewal.invitation)) {
                 link.close(Goodbye::Other(ShortText::clip("it reconnects with the rights of its renewed invitation")));
@@ -87,9 +108,10 @@ async fn receive_from_parent(context: &LinkContext, link: &Link) -> Infallible {
             if adopt(context, renewal).await {
                 link.control.push_link_frame(&LinkFrame::Renewal(bytes));
             }
+        } else {
+            // If this is the parent's own renewal, admitting it moves the parent's expiry. Anything else has no effect.
+            let _ = context.admission.admit_now(&parent, Some(&bytes), Role::Parent);
         }
-        // The sender belongs to the link.
-        let _ = received.changed().await;
     }
 }
 
@@ -105,6 +127,12 @@ fn check(context: &LinkContext, renewal: &[u8]) -> Option<SignedInvitation> {
 async fn adopt(context: &LinkContext, renewal: SignedInvitation) -> bool {
     if context.access.set_invitation(&renewal.invitation).is_err() {
         return false;
+    }
+    if context.local.invitation.get().is_some_and(|own| own.publish != renewal.invitation.publish) {
+        tracing::warn!(
+            "the renewed invitation has another publish filter, which also decides which of the earlier events can leave \
+             this broker"
+        );
     }
     context.local.invitation.replace(renewal.clone());
     if let Some(dir) = &context.local.config.data_dir {

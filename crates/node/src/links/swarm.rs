@@ -8,6 +8,7 @@ use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
 use crate::links::{self, LinkContext};
 use crate::neighbours::peers::{Peers, peer_id_in};
 use crate::neighbours::{Action, NeighbourSelector, Purpose, link_limits};
+use crate::run_clock::RunClock;
 use crate::status::remote_addresses::RemoteAddresses;
 use crate::storage::replication::ReplicatedFiles;
 use enroute_broker::BrokerId;
@@ -24,6 +25,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+/// Timers stand still in a suspend, so a long wait for a dial is interrupted at this interval to look for one.
+const SUSPEND_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Logs a failed handshake, and records a refusal for the status.
 pub(crate) fn report_handshake_error(context: &LinkContext, peer: PeerId, error: &HandshakeError) {
@@ -89,12 +93,17 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         mut commands: mpsc::Receiver<SwarmCommand>,
         stop: CancellationToken,
     ) {
+        let (clock, mut suspended) = (RunClock::start(), Duration::ZERO);
         loop {
+            let before = std::mem::replace(&mut suspended, clock.suspended());
+            self.peers.note_suspend(suspended - before, Instant::now());
             if !self.context.tasks.stopping.is_cancelled() {
                 self.dial_due();
             }
             self.report_when_tried();
-            let due = self.peers.next_due().filter(|_| !self.context.tasks.stopping.is_cancelled());
+            let check = self.peers.waits_after_refusal().then(|| Instant::now() + SUSPEND_CHECK_INTERVAL);
+            let due = self.peers.next_due().into_iter().chain(check).min();
+            let due = due.filter(|_| !self.context.tasks.stopping.is_cancelled());
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = commands.recv() => self.on_command(command),

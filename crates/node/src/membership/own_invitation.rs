@@ -9,16 +9,16 @@ use crate::storage::data_dir::replace;
 use bytes::Bytes;
 use enroute_broker::Bound;
 use enroute_filter::Event;
-use parking_lot::RwLock;
 use std::path::Path;
 use std::sync::Arc;
+use tokio::sync::watch;
 
 /// The file in the data directory, with one line.
 const FILE: &str = "renewed-invitation";
 
 /// The invitation that this broker presents, if it has one.
 #[derive(Debug, Default)]
-pub(crate) struct OwnInvitation(RwLock<Option<Current>>);
+pub(crate) struct OwnInvitation(watch::Sender<Option<Current>>);
 
 #[derive(Debug)]
 struct Current {
@@ -37,26 +37,31 @@ impl OwnInvitation {
     }
 
     pub(crate) fn get(&self) -> Option<Invitation> {
-        Some(self.0.read().as_ref()?.signed.invitation.clone())
+        Some(self.0.borrow().as_ref()?.signed.invitation.clone())
     }
 
     /// The binary form, for a hello or a link state.
     pub(crate) fn bytes(&self) -> Option<Bytes> {
-        Some(self.0.read().as_ref()?.signed.bytes.clone())
+        Some(self.0.borrow().as_ref()?.signed.bytes.clone())
     }
 
     /// The filters that other brokers enforce, or `None` if the broker is unrestricted.
     pub(crate) fn bound(&self) -> Option<Arc<Bound>> {
-        self.0.read().as_ref()?.bound.clone()
+        self.0.borrow().as_ref()?.bound.clone()
     }
 
     /// Whether other brokers reject an event of this broker.
     pub(crate) fn forbids(&self, event: &Event) -> bool {
-        self.0.read().as_ref().and_then(|it| it.bound.as_ref()).is_some_and(|bound| !bound.may_publish(event))
+        self.0.borrow().as_ref().and_then(|it| it.bound.as_ref()).is_some_and(|bound| !bound.may_publish(event))
     }
 
     pub(crate) fn replace(&self, signed: SignedInvitation) {
-        *self.0.write() = Some(Current { bound: signed.invitation.bound(), signed });
+        self.0.send_replace(Some(Current { bound: signed.invitation.bound(), signed }));
+    }
+
+    /// Returns a receiver that is notified of each renewal.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<impl Sized + use<>> {
+        self.0.subscribe()
     }
 }
 

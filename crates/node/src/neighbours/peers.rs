@@ -200,6 +200,20 @@ impl Peers {
         entry.refusals = entry.refusals.saturating_add(1);
     }
 
+    /// Whether an entry has the long delay that follows a refusal on a metered link, and no link makes it unnecessary.
+    pub(crate) fn waits_after_refusal(&self) -> bool {
+        !self.has_enough() && self.entries.iter().any(|entry| entry.refusals > 0)
+    }
+
+    /// Counts a suspend towards those delays. A site that is rarely awake would otherwise wait for days.
+    pub(crate) fn note_suspend(&mut self, length: Duration, now: Instant) {
+        for entry in self.entries.iter_mut().filter(|entry| entry.refusals > 0) {
+            if let State::Waiting(at) = &mut entry.state {
+                *at = now + at.saturating_duration_since(now).saturating_sub(length);
+            }
+        }
+    }
+
     /// Records that a dial has brought a later invitation. Earlier refusals say nothing about that one.
     pub(crate) fn renewed(&mut self, dialled: usize, now: Instant) {
         for (index, entry) in self.entries.iter_mut().enumerate() {
@@ -397,6 +411,8 @@ mod tests {
             assert_eq!((uplinks.next_due(), uplinks.all_tried()), (Some(now), true));
         }
         now -= Duration::from_mins(10);
+        uplinks.note_suspend(Duration::from_mins(4), now);
+        assert_eq!((uplinks.next_due(), uplinks.waits_after_refusal()), (Some(now + Duration::from_mins(6)), true));
         uplinks.add(address(2), now);
         assert_eq!(uplinks.take_due(now), [(1, address(2))]);
         uplinks.renewed(1, now);

@@ -18,6 +18,10 @@ impl Fleet {
         Fleet { network: Keypair::generate_ed25519(), site: Keypair::generate_ed25519() }
     }
 
+    pub(crate) fn with_other_site(&self) -> Fleet {
+        Fleet { network: self.network.clone(), site: Keypair::generate_ed25519() }
+    }
+
     /// The site's invitation, for the team `sites` and the events with `n > 0`.
     pub(crate) fn invitation(&self, since: u64) -> Invitation {
         let mut invitation = Invitation::new(&self.network, self.site.public().to_peer_id(), Invited::Leaf, since, 365);

@@ -1,7 +1,7 @@
 //! Parents hand renewed invitations to their leaf brokers.
 
 use crate::leaf_rights::{Fleet, attached, device};
-use crate::support::{client, directory, event, filter, now, start, take, until, within};
+use crate::support::{client, directory, event, filter, now, refusal_of, start, take, until, within};
 use enroute_node::{Event, Invitation, LinkProfile, Node, REVOCATION, revoke};
 use std::path::Path;
 
@@ -34,15 +34,18 @@ async fn an_expired_site_gets_its_renewal_and_keeps_it_across_a_restart() {
 }
 
 #[tokio::test]
-async fn a_linked_site_is_renewed_without_losing_its_link() {
+async fn a_linked_site_is_renewed_and_keeps_its_link_past_the_old_expiry() {
     let (fleet, dir) = (Fleet::new(), directory("linked"));
-    let hub = start(fleet.hub(|_| ()).data_dir(&dir)).await;
-    let site = attached(fleet.site(&hub, &fleet.invitation(now() - 360 * DAY), |_| ())).await;
-    let link = async || site.status().await.unwrap().broker.uplink.unwrap().link;
-    let before = link().await;
-    assert!(is_expiring(&site).await);
+    let (other, until_second) = (fleet.with_other_site(), now() + 2);
     hand_over(&fleet, &dir, &fleet.invitation(now()));
-    within("the renewal", async { while is_expiring(&site).await {} }).await;
+    let hub = start(fleet.hub(|_| ()).data_dir(&dir)).await;
+    let site = |fleet: &Fleet| fleet.site(&hub, &Invitation { until: until_second, ..fleet.invitation(0) }, |_| ());
+    let (renewed, expiring) = (attached(site(&fleet)).await, start(site(&other)).await);
+    let link = async || renewed.status().await.unwrap().broker.uplink.unwrap().link;
+    let before = link().await;
+    // The hub excludes all brokers whose invitations have expired together.
+    refusal_of(&hub, expiring.peer_id()).await;
+    within("the renewal", async { while is_expiring(&renewed).await {} }).await;
     assert_eq!(link().await, before);
 }
 

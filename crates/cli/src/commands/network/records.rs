@@ -4,7 +4,7 @@
 //! of `revocations` has a revocation, as in the file of that name in a broker's data directory.
 
 use crate::failure::{Context, Failure};
-use enroute_node::{Invitation, PeerId, read_invitation, read_revocation};
+use enroute_node::{Invitation, Invited, PeerId, read_invitation, read_revocation};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -34,8 +34,8 @@ pub(super) fn with_name(line: &str, name: Option<&str>) -> String {
     name.map_or(line.to_owned(), |name| format!("{line} {name}"))
 }
 
-/// The latest invitation of each peer, in the order of their names. A damaged line is an error, because ignoring it
-/// could bring back rights that were withdrawn.
+/// The latest invitation of each peer, in the order of their names. A key that serves both a broker and a client has
+/// two. A damaged line is an error, because ignoring it could bring back rights that were withdrawn.
 pub(crate) fn invitations(dir: &Path) -> Result<Vec<Issued>, Failure> {
     let mut revoked_at: BTreeMap<String, u64> = BTreeMap::new();
     for revocation in read(&dir.join(REVOCATIONS), "revocation", read_revocation)? {
@@ -48,14 +48,15 @@ pub(crate) fn invitations(dir: &Path) -> Result<Vec<Issued>, Failure> {
         let is_revoked = Some(&invitation.since) <= revoked_at.get(&invitation.peer.to_string());
         Some(Issued { invitation, name: Some(name.trim().to_owned()).filter(|name| !name.is_empty()), is_revoked })
     };
-    let mut latest: BTreeMap<PeerId, Issued> = BTreeMap::new();
+    let mut latest: BTreeMap<(PeerId, bool), Issued> = BTreeMap::new();
     for mut issued in read(&dir.join(INVITATIONS), "invitation", parse)? {
-        if let Some(mut earlier) = latest.remove(&issued.invitation.peer) {
+        let holder = (issued.invitation.peer, issued.invitation.role == Invited::Client);
+        if let Some(mut earlier) = latest.remove(&holder) {
             let name = issued.name.take().or(earlier.name.take());
             issued =
                 Issued { name, ..if earlier.invitation.since > issued.invitation.since { earlier } else { issued } };
         }
-        latest.insert(issued.invitation.peer, issued);
+        latest.insert(holder, issued);
     }
     let mut all: Vec<Issued> = latest.into_values().collect();
     all.sort_by(|one, other| one.name.cmp(&other.name));

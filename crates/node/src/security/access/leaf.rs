@@ -3,7 +3,8 @@
 //! An event that the rights forbid is removed from its frame, and its stream moves past it. A leaf without any right
 //! would lose everything in that way, so it is [refused](LeafGate::admit) instead, and its backlog waits.
 
-use super::{Access, Principal, Rights};
+use super::rights::has_any_right;
+use super::{Access, Permit, Principal, Rights};
 use crate::Invitation;
 use enroute_broker::{
     Bound, EventFrame, Right, event_of, group_event_of, is_about_request, is_revocation, response_without_event,
@@ -33,6 +34,8 @@ pub(crate) struct LeafGate {
 
 struct LeafState {
     rights: Rights,
+    /// The [permits](Rights::permits_for_events) under the current rules.
+    permits: Vec<Permit>,
     /// Whether the leaf has neither right under the current rules, so that its link is about to close.
     is_shut_out: bool,
     /// Whether the warning about withheld events has been logged under the current rules.
@@ -72,8 +75,10 @@ impl LeafGate {
         let ignored_team = team.take_if(|_| !access.leaf_teams_and_rates);
         let filters = invitation.and_then(Invitation::filters);
         let rights = Rights::new(access.subscribe(), Principal::Peer(peer_id, team), filters);
-        let (bound, is_shut_out) = (invitation.and_then(Invitation::bound), !rights.has_any());
-        let state = LeafState { rights, is_shut_out, has_warned: false, returnable: ReturnableEvents::default() };
+        let (bound, permits) = (invitation.and_then(Invitation::bound), rights.permits_for_events());
+        let is_shut_out = !has_any_right(&permits);
+        let state =
+            LeafState { rights, permits, is_shut_out, has_warned: false, returnable: ReturnableEvents::default() };
         LeafGate { access, limits, ignored_team, bound, state: Mutex::new(state) }
     }
 
@@ -86,8 +91,9 @@ impl LeafGate {
         let state = self.current();
         let Rights { principal, permit, .. } = &state.rights;
         let peer = principal.peer_id();
-        let as_member = permit.rules.permit_for(&Principal::Peer(peer.to_owned(), self.ignored_team.clone()));
-        let missed_rule = as_member.rule().filter(|rule| Some(*rule) != permit.rule());
+        let as_member = self.ignored_team.clone().map(|team| Principal::Peer(peer.to_owned(), Some(team)));
+        let as_member = as_member.map(|member| permit.rules.permit_for(&member));
+        let missed_rule = as_member.as_ref().and_then(Permit::rule).filter(|rule| Some(*rule) != permit.rule());
         if let Some(rule) = missed_rule {
             self.access
                 .warn_once(format!("the team in the access rule '{rule}' has no effect on leaf brokers: {OPTION}"));
@@ -113,12 +119,13 @@ impl LeafGate {
 
     /// The filters that an event must all match for the leaf to read it.
     pub(crate) fn readable(&self) -> Vec<Filter> {
-        Vec::from_iter(Some(self.current().rights.permit.guarded_or_readable()).filter(|it| *it != Filter::always()))
+        self.current().permits.iter().map(Permit::guarded_or_readable).filter(|it| *it != Filter::always()).collect()
     }
 
     /// Whether there is any event that the leaf may not read or may not publish.
     pub(crate) fn is_restricted(&self) -> bool {
-        !self.readable().is_empty() || self.current().rights.permit.may(Right::Publish) != Filter::always()
+        !self.readable().is_empty()
+            || self.current().permits.iter().any(|it| it.may(Right::Publish) != Filter::always())
     }
 
     /// Caps the size of a batch from the leaf at the events of one second.
@@ -141,7 +148,7 @@ impl LeafGate {
         let Some(event) = self.event_in(frame) else { return !self.current().is_shut_out };
         let mut state = self.current();
         state.rights.rate_limiter.published += 1;
-        let Err(denial) = state.rights.permit.publish(&event) else { return true };
+        let Err(denial) = state.permits.iter().try_for_each(|it| it.publish(&event)) else { return true };
         if self.fingerprint(frame, &state).is_some_and(|fingerprint| state.returnable.remove(fingerprint)) {
             return true;
         }
@@ -171,7 +178,9 @@ impl LeafGate {
         if state.is_shut_out {
             return None;
         }
-        let Some(denial) = self.event_in(frame).and_then(|event| state.rights.permit.get(&event).err()) else {
+        let Some(denial) =
+            self.event_in(frame).and_then(|event| state.permits.iter().find_map(|it| it.get(&event).err()))
+        else {
             return Some(Cow::Borrowed(frame));
         };
         if !std::mem::replace(&mut state.has_warned, true) {
@@ -205,7 +214,8 @@ impl LeafGate {
     fn current(&self) -> MutexGuard<'_, LeafState> {
         let mut state = self.state.lock();
         if state.rights.refresh() {
-            (state.is_shut_out, state.has_warned) = (!state.rights.has_any(), false);
+            state.permits = state.rights.permits_for_events();
+            (state.is_shut_out, state.has_warned) = (!has_any_right(&state.permits), false);
         }
         state
     }

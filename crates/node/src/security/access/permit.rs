@@ -249,6 +249,11 @@ impl Permit {
         Permit { is_unrestricted: false, is_bounded: true, rule: rule.map(Arc::new), ..self }
     }
 
+    /// Whether [`Permit::within`] grants nothing only because the result would exceed the limits of a filter.
+    pub(super) fn is_too_large_within(&self, bound: &Bound) -> bool {
+        !self.is_unrestricted && self.rule.as_ref().is_some_and(|rule| rule.within(bound).is_err())
+    }
+
     pub(crate) fn limits(&self) -> ClientLimits {
         self.rule.as_ref().filter(|_| !self.is_unrestricted).map(|rule| rule.limits).unwrap_or_default()
     }

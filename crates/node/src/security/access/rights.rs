@@ -47,10 +47,24 @@ impl Rights {
         self.bound.is_some()
     }
 
-    /// Whether the principal may publish or receive any event at all.
-    pub(super) fn has_any(&self) -> bool {
-        [Right::Publish, Right::Subscribe].into_iter().any(|right| self.permit.may(right) != Filter::never())
+    /// The permits that an event must all pass. There are two if the rule and the invitation are too large to be combined.
+    /// A client then has no rights, because its subscriptions are checked against one filter.
+    pub(super) fn permits_for_events(&self) -> Vec<Permit> {
+        let has_no_rights = || !has_any_right(std::slice::from_ref(&self.permit));
+        let Some(bound) = self.bound.as_ref().filter(|_| has_no_rights()) else { return vec![self.permit.clone()] };
+        let [by_rule, open] = [&self.permit.rules, &AccessRules::default()].map(|it| it.permit_for(&self.principal));
+        match by_rule.is_too_large_within(bound) {
+            true => vec![by_rule, open.within(bound)],
+            false => vec![self.permit.clone()],
+        }
     }
+}
+
+/// Whether the permits together leave a right to publish or to subscribe.
+pub(super) fn has_any_right(permits: &[Permit]) -> bool {
+    [Right::Publish, Right::Subscribe]
+        .into_iter()
+        .any(|right| permits.iter().all(|it| it.may(right) != Filter::never()))
 }
 
 fn current_permit(rules: &mut watch::Receiver<AccessRules>, principal: &Principal, bound: Option<&Bound>) -> Permit {

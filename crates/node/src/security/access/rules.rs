@@ -38,8 +38,9 @@ pub struct AccessRules {
 #[serde(deny_unknown_fields)]
 pub(super) struct Rule {
     pub(super) name: Arc<str>,
+    /// Shared, because each holder of an invitation with filters has its own copy of the rule.
     #[serde(deserialize_with = "names")]
-    who: Vec<String>,
+    who: Arc<[String]>,
     #[serde(default = "Filter::never")]
     pub(super) publish: Filter,
     #[serde(default = "Filter::never", deserialize_with = "with_labelled_pages")]
@@ -80,7 +81,7 @@ impl Rule {
     /// The rule that applies when an invitation has filters and the broker has no rules.
     pub(super) fn of_invitation(bound: &Bound) -> Rule {
         let (publish, subscribe) = (bound.publish.clone(), grant_labelled_pages(&bound.subscribe));
-        let (name, who) = (INVITATION_RULE.into(), vec![WILDCARD.to_owned()]);
+        let (name, who) = (INVITATION_RULE.into(), [WILDCARD.to_owned()].into());
         let (owns, limits) = Default::default();
         let (guarded_publish, without_arrays, guarded, admin, narrow) = (None, None, None, true, false);
         Rule { name, who, publish, subscribe, guarded_publish, without_arrays, guarded, admin, narrow, owns, limits }
@@ -279,7 +280,7 @@ fn with_labelled_pages<'de, D: Deserializer<'de>>(from: D) -> Result<Filter, D::
 }
 
 /// Deserializes client names one by one, so that an error points at the wrong name.
-fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+fn names<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[String]>, D::Error> {
     struct Name(String);
     impl<'de> Deserialize<'de> for Name {
         fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Name, D::Error> {

@@ -191,3 +191,32 @@ fn a_restricted_client_opens_only_its_own_stored_sessions() {
         assert_eq!([device, queue, "own"].map(|name| permit.hold_session(name).is_ok()), expected, "{permit:?}");
     }
 }
+
+#[test]
+fn only_rules_that_have_no_effect_on_a_leaf_draw_a_warning() {
+    let key = crate::Keypair::generate_ed25519();
+    let invitation = Invitation::new(&key, crate::PeerId::random(), crate::Invited::Leaf, 0, 1);
+    let rules = format!("{RULES}\n[[access.rule]]\nname = 'others'\nwho = ['*']\npublish = 'a = 1'");
+    for (team, leaf_teams_and_rates, warnings) in [("sensors", false, 1), ("sensors", true, 0), ("other", false, 0)] {
+        let rules = AccessRules::from_toml(&rules).unwrap();
+        let source = RuleSource(Some(Arc::new(move || Ok(rules.clone()))));
+        let settings = Settings { leaf_teams_and_rates, ..Settings::default() };
+        let access = Arc::new(Access::load(source, &NodeConfig::default(), &settings).unwrap());
+        let invitation = Invitation { team: Some(team.into()), ..invitation.clone() };
+        LeafGate::new(access.clone(), Default::default(), "leaf".into(), Some(&invitation)).admit().unwrap();
+        assert_eq!(access.warnings.lock().len(), warnings, "{team} {leaf_teams_and_rates}");
+    }
+}
+
+#[test]
+fn a_leaf_keeps_a_rule_and_an_invitation_that_are_too_large_to_combine() {
+    let any = |name: &str| (0..20).map(|it| format!("{name}{it} = 1")).collect::<Vec<_>>().join(" OR ");
+    let rules =
+        AccessRules::from_toml(&format!("[[access.rule]]\nname = 'r'\nwho = ['*']\nsubscribe = '{}'", any("a")));
+    let (rules, key) = (rules.unwrap(), crate::Keypair::generate_ed25519());
+    let mut invitation = Invitation::new(&key, crate::PeerId::random(), crate::Invited::Leaf, 0, 1);
+    invitation.subscribe = Some(filter(&any("b")));
+    let access = Arc::new(load(RuleSource(Some(Arc::new(move || Ok(rules.clone()))))));
+    let gate = LeafGate::new(access, Default::default(), "leaf".into(), Some(&invitation));
+    assert_eq!((gate.admit(), gate.readable()), (Ok(()), vec![filter(&any("a")), filter(&any("b"))]));
+}
