@@ -12,7 +12,7 @@
 use crate::endpoints::link::Link;
 use crate::invitation::{Invitation, SignedInvitation};
 use crate::links::LinkContext;
-use crate::membership::own_invitation::store_renewal;
+use crate::membership::own_renewal::store_renewal;
 use crate::membership::roster;
 use bytes::Bytes;
 use enroute_broker::Role;

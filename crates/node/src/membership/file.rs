@@ -1,7 +1,7 @@
 //! The file `membership` in the data directory, which keeps a closed broker closed when an option is forgotten.
 
 use crate::invitation::read_invitation;
-use crate::membership::own_invitation;
+use crate::membership::own_renewal;
 use crate::storage::data_dir::{read_if_exists, replace};
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;
@@ -116,7 +116,7 @@ impl Settings {
         let mut restored = Vec::new();
         if let Some(dir) = config.data_dir.clone().filter(|_| !self.open_network) {
             restored = Membership::read(&dir, replicated)?.apply(config, self, own)?;
-            if let Some(renewal) = self.membership()?.1.and_then(|(it, _)| own_invitation::stored_renewal(&dir, &it)) {
+            if let Some(renewal) = self.membership()?.1.and_then(|(it, _)| own_renewal::stored_renewal(&dir, &it)) {
                 self.invitation = Some(renewal.to_line());
                 restored.retain(|name| *name != "invitation");
                 restored.push("invitation");

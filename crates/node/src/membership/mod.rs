@@ -2,7 +2,7 @@
 
 pub(crate) mod expiry;
 pub(crate) mod file;
-pub(crate) mod own_invitation;
+pub(crate) mod own_renewal;
 pub(crate) mod renewals;
 pub(crate) mod revocations;
 pub(crate) mod roster;

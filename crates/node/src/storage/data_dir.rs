@@ -6,7 +6,7 @@
 //! | `incarnation` | the current incarnation, in decimal. Without it, the clock is used |
 //! | `members` | known brokers, one address per line (`neighbours/address_book.rs`); optional |
 //! | `membership`, `revocations` | see `membership/file.rs` and `membership/revocations.rs` |
-//! | `renewals`, `renewed-invitation` | see `membership/renewals.rs` and `membership/own_invitation.rs` |
+//! | `renewals`, `renewed-invitation` | see `membership/renewals.rs` and `membership/own_renewal.rs` |
 //! | `log`, `log.*` | see `storage/mod.rs` |
 //! | `replica/` | the data and the key of a replica; a node refuses such a directory |
 //! | `lock` | locked while a node runs |

@@ -1,7 +1,8 @@
 //! The identity, configuration and addresses of this broker.
 
+mod own_invitation;
+
 use crate::invitation::SignedInvitation;
-use crate::membership::own_invitation::OwnInvitation;
 use crate::{NodeConfig, Settings};
 use enroute_broker::software::Software;
 use enroute_broker::{BrokerId, ClientId, LinkId, Role, WatchId};
@@ -9,6 +10,7 @@ use enroute_filter::{Event, Limits};
 use enroute_wire::{BROKER_VERSIONS, Hello, ShortText};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use own_invitation::OwnInvitation;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
