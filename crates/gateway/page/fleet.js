@@ -123,6 +123,7 @@ function fleetSummary({ online, asleep, overdue, expiring, expired, revoked, ref
 function showFleet(fleet) {
   // The map already shows a network that has only reachable core brokers.
   byId("fleet").hidden = !fleet?.brokers.some((broker) => broker.hub || broker.state !== "online");
+  byId("to-fleet").hidden = byId("fleet").hidden;
   if (!fleet) return;
   setText(byId("fleet-summary"), fleetSummary(fleet));
   const { brokers } = fleet;

@@ -78,8 +78,9 @@ impl Outbox {
         self.queues.get(&flow).into_iter().flatten().map(|(outgoing, _)| &outgoing.message)
     }
 
+    /// The waiting messages of the longest flow. Several responses can have the same events, so a sum would be too high.
     pub(super) fn queued_count(&self) -> usize {
-        self.queues.values().map(VecDeque::len).sum()
+        self.queues.values().map(VecDeque::len).max().unwrap_or(0)
     }
 
     /// The time since which the oldest message waits.

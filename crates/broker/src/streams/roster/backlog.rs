@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// The interval at which a backlog is reported while it changes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval at which queued events are checked for having become a backlog.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The backlog that the hub knows.
 #[derive(Debug, Default)]
@@ -32,9 +34,10 @@ impl BacklogReport {
 
     /// Reports the end of a backlog immediately, and schedules the report of any other change.
     pub(crate) fn review(&mut self, sources: &Sources, pacer: &mut Pacer, net: &mut Network) {
+        let interval = if self.events == 0 { CHECK_INTERVAL } else { REPORT_INTERVAL };
         match is_heard(net).then(|| sources.unsent(pacer, net).events) {
             Some(0) => self.send(0, pacer, net),
-            Some(_) => _ = net.cx.timers.start(Timer::ReportBacklog, net.cx.now + REPORT_INTERVAL),
+            Some(_) => _ = net.cx.timers.start(Timer::ReportBacklog, net.cx.now + interval),
             None => {}
         }
     }

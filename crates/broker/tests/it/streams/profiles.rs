@@ -469,8 +469,13 @@ fn the_hubs_know_the_backlog_of_a_site_on_a_slow_link() {
     fleet.world.cut(id("truck"), id("a"));
     fleet.world.advance(NAP);
     assert!(backlog(&mut fleet) >= 100);
+    // The hub's cursor and its archive now fetch the same events from the log.
+    fleet.world.kill(id("truck"));
+    fleet.start("truck");
     fleet.connect("truck", "a", VAN);
-    fleet.world.advance(NAP);
+    fleet.world.advance(90 * SECOND);
+    assert!((100..600).contains(&backlog(&mut fleet)), "{}", backlog(&mut fleet));
+    fleet.world.advance(2 * NAP);
     assert_eq!(backlog(&mut fleet), 0);
 }
 
