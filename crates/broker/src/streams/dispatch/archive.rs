@@ -68,6 +68,9 @@ impl Streams {
             self.journal.note_source(entry.source, &mut net.cx);
         }
         self.check_stand_in(entry.source, net);
+        if entry.via.is_some() {
+            self.review_absence(entry.source, net);
+        }
     }
 
     pub(super) fn on_audit_request(

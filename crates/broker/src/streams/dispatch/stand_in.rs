@@ -150,6 +150,17 @@ impl Streams {
         self.on_give_up_due(origin, local, net);
     }
 
+    /// Schedules a new record of the absence of a leaf that is given up, after a copy from another hub. Only the last entry
+    /// of a source tells readers that it is unreachable.
+    pub(super) fn review_absence(&self, leaf: BrokerId, net: &mut Network) {
+        let origin = (leaf, Stream::Durable);
+        if self.readers.cursors().get(&origin).is_some_and(|it| it.is_given_up() || it.is_final())
+            && !self.readers.is_source_reachable(origin, &self.sources, net)
+        {
+            net.cx.timers.set(Timer::SourceUnreachable(origin), Some(net.cx.now + COPY_TIME));
+        }
+    }
+
     pub(super) fn on_retirement_due(&mut self, leaf: BrokerId, local: &Recipients, net: &mut Network) {
         if self.replays.archive.is_catching_up(net) {
             net.cx.timers.set(Timer::ReportRetired(leaf), Some(net.cx.now + COPY_TIME));

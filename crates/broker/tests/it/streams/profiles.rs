@@ -286,6 +286,23 @@ fn a_table_counts_the_loss_although_its_leaf_restarts_during_the_delay() {
 }
 
 #[test]
+fn a_sleeping_reader_gets_the_gap_although_its_hub_has_copied_events_since_the_retirement() {
+    let mut fleet = Fleet::with_readers(true);
+    fleet.world.cut(id("depot"), id("b"));
+    fleet.world.cut(id("a"), id("b"));
+    fleet.publish("van", 102);
+    fleet.world.cut(id("van"), id("a"));
+    fleet.publish("van", 103);
+    fleet.retire("b", "van");
+    fleet.retire("a", "van");
+    fleet.link_hubs();
+    fleet.world.advance(NAP);
+    fleet.connect("depot", "b", "TRUE");
+    assert_eq!(fleet.world.consumed(id("depot"), 12), [101, 102]);
+    assert_eq!([VAN, SHOP].map(|name| fleet.stored_gaps("depot", name)), [1, 0]);
+}
+
+#[test]
 fn a_run_without_a_known_invitation_is_a_gap_for_everybody() {
     let mut fleet = Fleet::with_readers(true);
     fleet.world.stop(id("van"));
