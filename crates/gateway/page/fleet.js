@@ -36,7 +36,7 @@
  * @property {FleetBroker[]} brokers
  */
 
-const FLEET_CELLS = ["", "ids", "", "", "number", "number", "short", "lines", "lines"];
+const FLEET_CELLS = ["", "ids", "", "", "number", "number", "lines", "lines", "lines"];
 const NOT_ADMITTED = ["expired", "revoked", "refused"];
 
 /**
@@ -71,10 +71,12 @@ function fleetRights({ publish, subscribe }) {
  * @param {FleetBroker} broker
  * @returns {string}
  */
-function fleetNote({ state, last_refusal: refusal, has_duplicate_key, is_drained }) {
+function fleetNote({ state, peer_id, last_refusal: refusal, has_duplicate_key, is_drained }) {
+  // The row already shows the peer id.
+  const reason = peer_id ? refusal?.reason.split(peer_id).join("…") : refusal?.reason;
   const notes = [
     has_duplicate_key ? "duplicate key" : is_drained ? "drained" : "",
-    refusal && state !== "online" ? `Refused ${fleetTime(refusal.at)}: ${refusal.reason}` : "",
+    refusal && state !== "online" ? `Refused ${fleetTime(refusal.at)}: ${reason}` : "",
   ];
   return notes.filter(Boolean).join("\n");
 }
