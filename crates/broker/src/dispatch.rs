@@ -28,7 +28,10 @@ impl Broker {
             self.on_timers();
         }
         match input {
-            Input::LinkUp { link, neighbour } => self.on_link_up(link, neighbour),
+            Input::LinkUp { link, neighbour } => {
+                self.net.cx.wall_clock.note_link();
+                self.on_link_up(link, neighbour)
+            }
             Input::LinkDown { link, unsent } => self.on_link_down(link, unsent),
             Input::RoundTrip { link, took } => {
                 self.net.cx.round_trips.measure(link, took);

@@ -24,7 +24,7 @@ pub(crate) use delays::{Delay, Delays, Outage, Waiter};
 pub(crate) use receivers::{Crossing, Queues, Received, Receiver, Subsystem};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
-pub(crate) use wall_clock::{MAX_CLOCK_SKEW, WallClock, dated};
+pub(crate) use wall_clock::{Lag, MAX_CLOCK_SKEW, WallClock, dated};
 
 /// A driver notices a dead link within this time and three keep-alive intervals.
 const LINK_DETECTION_TIME: Duration = Duration::from_secs(30);

@@ -4,6 +4,7 @@
 //!    clients' messages state, so that every broker orders and expires them alike.
 //! 2. A forward step may mean that the machine was paused, and that all its other clocks have missed that time. An event
 //!    then seems to be older than subscriptions that it follows. The step therefore counts in favour of delivery.
+//!    It does not widen an audit or a retrieval, where a mere correction would cause false gaps and repeats.
 
 use crate::Time;
 use crate::envelope::reserved::attribute::MQTT_AT;
@@ -17,32 +18,70 @@ pub(crate) const MAX_CLOCK_SKEW: u64 = 60_000_000;
 const EARLIEST_TIME: u64 = 1_577_836_800_000_000;
 /// The steps that may be pauses. A shorter one is noise, and a longer one has set the clock.
 const PAUSES: Range<Duration> = Duration::from_secs(1)..Duration::from_hours(365 * 24);
+/// Beyond this number, the two oldest pauses count as one.
+const MAX_PAUSES: usize = 8;
 
 /// See the [module documentation](self). Wall times are microseconds since 1970.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct WallClock {
     /// The machine's wall clock minus the broker's time. `None` until the driver has set it.
     own_offset: Option<i64>,
     /// The same for the last parent that has stated its time.
     parent_offset: Option<i64>,
-    /// The sum of the steps that may be pauses, and the time of the last one.
-    paused_for: Duration,
-    paused_until: Time,
+    /// Whether the broker has had a link. A step before that has only set the clock of a machine that was booting.
+    has_had_link: bool,
+    /// Oldest first.
+    pauses: Vec<Pause>,
+    /// The lags that the map of retained messages has yet to correct.
+    lags: Vec<Lag>,
+}
+
+/// A step that may be a pause.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    at: Time,
+    length: Duration,
+}
+
+/// The error of a clock that was slow from the start of this run until it showed the time `until`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lag {
+    pub(crate) micros: u64,
+    pub(crate) until: u64,
 }
 
 impl WallClock {
     pub(crate) fn set(&mut self, unix_time: Duration, now: Time) {
-        let offset = (unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0);
+        let (offset, until) = ((unix_time.as_micros() as i64).wrapping_sub_unsigned(now.0), self.uncorrected(now));
         let step = self.own_offset.replace(offset).and_then(|old| u64::try_from(offset.saturating_sub(old)).ok());
-        if let Some(step) = step.map(Duration::from_micros).filter(|step| PAUSES.contains(step)) {
-            (self.paused_for, self.paused_until) = (self.paused_for.saturating_add(step), now);
+        let Some(micros) = step else { return };
+        let length = Duration::from_micros(micros);
+        if !self.has_had_link {
+            self.lags.extend((micros > MAX_CLOCK_SKEW).then_some(Lag { micros, until }));
+        } else if PAUSES.contains(&length) {
+            self.pauses.push(Pause { at: now, length });
+            if self.pauses.len() > MAX_PAUSES {
+                let oldest = self.pauses.remove(0);
+                self.pauses[0].length += oldest.length;
+            }
         }
     }
 
-    /// Notes the time of the parent, unless its clock is not set. Returns whether it is the first one in this run.
-    pub(crate) fn set_parent(&mut self, time: u64, now: Time) -> bool {
-        let Some(time) = i64::try_from(time).ok().filter(|_| time >= EARLIEST_TIME) else { return false };
-        self.parent_offset.replace(time.wrapping_sub_unsigned(now.0)).is_none()
+    pub(crate) fn note_link(&mut self) {
+        self.has_had_link = true;
+    }
+
+    /// Notes the time of the parent, unless its clock is not set.
+    pub(crate) fn set_parent(&mut self, time: u64, now: Time) {
+        let Some(time) = i64::try_from(time).ok().filter(|_| time >= EARLIEST_TIME) else { return };
+        let is_first = self.parent_offset.replace(time.wrapping_sub_unsigned(now.0)).is_none();
+        let micros = self.correction().and_then(|it| u64::try_from(it).ok()).filter(|_| is_first);
+        self.lags.extend(micros.map(|micros| Lag { micros, until: self.uncorrected(now) }));
+    }
+
+    #[inline]
+    pub(crate) fn take_lag(&mut self) -> Option<Lag> {
+        (!self.lags.is_empty()).then(|| self.lags.remove(0))
     }
 
     /// The microseconds that have to be added to the machine's clock, if it is wrong.
@@ -53,7 +92,7 @@ impl WallClock {
     }
 
     /// The time on the machine's own clock.
-    pub(crate) fn uncorrected(&self, now: Time) -> u64 {
+    fn uncorrected(&self, now: Time) -> u64 {
         now.0.saturating_add_signed(self.own_offset.unwrap_or(0))
     }
 
@@ -70,20 +109,15 @@ impl WallClock {
         stated.and_then(|stated| dated(&event, stated.saturating_add_signed(correction))).unwrap_or(event)
     }
 
-    /// The time that pauses can have hidden from the broker's clock.
-    pub(crate) fn paused_for(&self) -> Duration {
-        self.paused_for
-    }
-
-    /// The longest time that can have passed since a moment.
-    pub(crate) fn most_since(&self, time: Time, now: Time) -> Duration {
-        now.since(time) + if time <= self.paused_until { self.paused_for } else { Duration::ZERO }
+    /// The time that pauses can have hidden from the broker's clock since a moment.
+    pub(crate) fn paused_since(&self, time: Time) -> Duration {
+        self.pauses.iter().filter(|pause| time <= pause.at).map(|pause| pause.length).sum()
     }
 
     /// The least time that has passed on the broker's clock during an age. Clock rates differ by far less than 1 %.
     pub(crate) fn least_elapsed(&self, age: Duration, now: Time) -> Duration {
-        let age = age - age / 100;
-        age.saturating_sub(self.paused_for).max(age.min(now.since(self.paused_until)))
+        let deduct = |age: Duration, pause: &Pause| age.saturating_sub(pause.length).max(age.min(now.since(pause.at)));
+        self.pauses.iter().rev().fold(age - age / 100, deduct)
     }
 }
 
@@ -105,19 +139,25 @@ mod tests {
     fn an_age_reaches_back_over_a_step_only_by_its_excess() {
         let (mut clock, step) = (WallClock::default(), Time(0) + 10 * HOUR);
         clock.set(TODAY, Time(0));
+        clock.note_link();
         clock.set(TODAY + 109 * HOUR, step);
         let elapsed = |age: u32| clock.least_elapsed(age * HOUR, step + HOUR);
         assert_eq!([elapsed(1), elapsed(50), elapsed(200)], [HOUR - HOUR / 100, HOUR, 99 * HOUR]);
-        assert_eq!([Time(0), step + HOUR].map(|time| clock.most_since(time, step + 2 * HOUR)), [111 * HOUR, HOUR]);
+        clock.set(TODAY + 112 * HOUR, step + 2 * HOUR);
+        assert_eq!([Time(0), step + HOUR].map(|time| clock.paused_since(time)), [100 * HOUR, HOUR]);
     }
 
     #[test]
     fn setting_a_clock_or_turning_it_back_is_no_pause() {
         let mut clock = WallClock::default();
-        for time in [HOUR, TODAY, TODAY - HOUR] {
+        for time in [HOUR, 3 * HOUR] {
             clock.set(time, Time(0));
         }
-        assert_eq!(clock.paused_for(), Duration::ZERO);
+        clock.note_link();
+        for time in [TODAY, TODAY - HOUR] {
+            clock.set(time, Time(0));
+        }
+        assert_eq!(clock.paused_since(Time(0)), Duration::ZERO);
     }
 
     #[test]
@@ -126,8 +166,10 @@ mod tests {
         let message = |time| Event::builder().attribute(MQTT_AT, micros(time) as i64).payload("x").build().unwrap();
         let mut clock = WallClock::default();
         clock.set(HOUR, Time(0));
-        assert!(!clock.set_parent(micros(5 * HOUR), Time(0)) && clock.correction().is_none());
-        assert!(clock.set_parent(micros(TODAY), Time(0)));
+        clock.set_parent(micros(5 * HOUR), Time(0));
+        assert_eq!((clock.correction(), clock.take_lag()), (None, None));
+        clock.set_parent(micros(TODAY), Time(0));
+        assert_eq!(clock.take_lag(), Some(Lag { micros: micros(TODAY - HOUR), until: micros(HOUR) }));
         assert_eq!(clock.correct(message(HOUR), Time(0)), message(TODAY));
         assert_eq!(clock.correct(message(TODAY - HOUR), Time(0)), message(TODAY - HOUR));
         clock.set(TODAY + Duration::from_secs(5), Time(0));

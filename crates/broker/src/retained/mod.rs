@@ -116,6 +116,11 @@ impl Retained {
     /// handling them can cause more.
     #[inline]
     pub(crate) fn settle(&mut self, streams: &mut Streams, local: &mut Recipients, net: &mut Network) -> bool {
+        while let Some(lag) = net.cx.wall_clock.take_lag() {
+            if net.cx.config.leaf && streams.durables.retained.keeps_retained() {
+                streams.durables.retained.correct_lag(lag, &mut streams.journal, &mut net.cx);
+            }
+        }
         let has_results = !net.cx.queues.intake.is_empty();
         if has_results {
             let results = std::mem::take(&mut net.cx.queues.intake);

@@ -293,7 +293,7 @@ impl Peer {
         let cx = &mut net.cx;
         (self.has_map, self.horizon) = (Some(true), summary.horizon.filter(|_| knows_checks(cx)));
         if let Some(horizon) = self.horizon.filter(|_| self.path == Path::Parent) {
-            streams.durables.retained.on_parent_time(horizon.time, &mut streams.journal, cx);
+            cx.wall_clock.set_parent(horizon.time, cx.now);
         }
         self.note_dependence(streams, cx);
         // A restricted broker may not decide what the leaves of other brokers remove.

@@ -56,6 +56,9 @@ struct Attachment {
     access: Access,
     /// Whether it has been sent the response to its opening.
     is_open: bool,
+    /// Whether a deletion by it means that the session has expired. A gateway does that as a maintainer, or first thing
+    /// after it has resumed a session that was due.
+    may_expire: bool,
     /// The sizes of the deliveries that its application has not taken, and their sum.
     untaken: VecDeque<usize>,
     untaken_bytes: usize,
@@ -183,6 +186,8 @@ impl Sessions {
             return Err(Refusal::UnknownName { name });
         }
         let is_kept = Session::is_kept_after(session, &edit.change);
+        let is_due = |it: &Session| it.alarm.is_some_and(|alarm| alarm <= journal.idle_time(it, cx));
+        let may_expire = access == Access::Maintain || session.is_some_and(is_due);
         if matches!(access, Access::Create { .. }) && edit.change.is_persistent == Some(true) {
             check_memory("stored sessions", cx)?;
         }
@@ -206,7 +211,8 @@ impl Sessions {
             self.home.names.remove(&circuit);
         } else if let Some(occupied) = self.home.occupied.get_mut(&name) {
             let (untaken, unacknowledged) = Default::default();
-            let holder = Attachment { circuit, access, is_open: false, untaken, untaken_bytes: 0, unacknowledged };
+            let holder =
+                Attachment { circuit, access, is_open: false, may_expire, untaken, untaken_bytes: 0, unacknowledged };
             occupied.holders.push_back(holder);
         }
         if let Some(step) = step {
@@ -386,7 +392,9 @@ impl Sessions {
         lower: &mut Layers,
     ) -> Result<(), Refusal> {
         let (name, holder) = self.home.attachment(circuit).ok_or(Refusal::TakenOver { name: Arc::default() })?;
-        let (journal, is_maintenance) = (&mut lower.streams.journal, holder.access == Access::Maintain);
+        let journal = &mut lower.streams.journal;
+        let may_expire = holder.may_expire;
+        holder.may_expire &= holder.access == Access::Maintain;
         lower.streams.durables.check_edit(&name, &edit, journal, &mut lower.net.cx)?;
         if !is_housekeeping(holder.access) {
             lower.streams.durables.check_edit_memory(&name, &edit, then, journal, &lower.net.cx)?;
@@ -413,7 +421,7 @@ impl Sessions {
             }
             Then::Release => self.detach(&name, circuit, edit.sent, lower),
             Then::Delete => {
-                if is_maintenance {
+                if may_expire {
                     lower.streams.durables.sessions.note_session_expiry(
                         &name,
                         &lower.streams.journal,

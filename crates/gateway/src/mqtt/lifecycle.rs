@@ -218,13 +218,6 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     let mut state = session.take_state();
     // After a restart, the home may not have got to deleting an expired session yet.
     if state.is_present && has_expired(&state, limits) {
-        if state.backlog > 0 {
-            tracing::warn!(
-                client = software,
-                lost = state.backlog,
-                "an MQTT session has expired with waiting messages"
-            );
-        }
         session.delete(SessionChange::default()).await?;
         session = service.sessions.open(opener, owner, options).await?;
         (state.is_present, state.backlog) = (false, 0);

@@ -15,7 +15,8 @@ const MAX_OVERSHOOT: Duration = Duration::from_secs(60);
 /// The measurements of a message's age.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Age {
-    /// Its age when the broker delivered it. The broker states none outside a queue, but delivers no expired message.
+    /// Its age when the broker delivered it. The broker states none outside a queue, but the brokers on its way have
+    /// dropped it if it expired in a log or in the buffer of an offline leaf.
     pub(super) carried: Option<Duration>,
     /// The longest time that it can have waited for the client since.
     pub(super) held_up: Duration,

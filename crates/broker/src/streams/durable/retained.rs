@@ -18,7 +18,7 @@
 
 use super::memory::check_retained_memory;
 use crate::common::is_expired;
-use crate::context::{Context, MAX_CLOCK_SKEW, dated};
+use crate::context::{Context, Lag, MAX_CLOCK_SKEW, dated};
 use crate::envelope::{Forgotten, PositionKind, max_event_bytes};
 use crate::output::Output;
 use crate::streams::journal::{
@@ -168,19 +168,15 @@ impl RetainedStore {
         self.put_retained(topic, version, event, urgency, journal, cx);
     }
 
-    /// Takes the time of the parent. If that shows for the first time that this leaf's clock is slow, the messages of
-    /// this run get the right time, so that they replace those that were really published before them.
-    pub(crate) fn on_parent_time(&mut self, time: u64, journal: &mut Journal, cx: &mut Context) {
-        let is_first = cx.wall_clock.set_parent(time, cx.now);
-        let Some(lag) = cx.wall_clock.correction().and_then(|it| u64::try_from(it).ok()).filter(|_| is_first) else {
-            return;
-        };
-        let (start, latest) = (Position::start_of(cx.first_incarnation), cx.wall_clock.uncorrected(cx.now));
+    /// Gives the messages that a slow clock has dated in this run the right time, so that they replace those that were
+    /// really published before them.
+    pub(crate) fn correct_lag(&mut self, lag: Lag, journal: &mut Journal, cx: &mut Context) {
+        let start = Position::start_of(cx.first_incarnation);
         let map = journal.retained();
         // A message that has replaced one of an earlier run has a later version than the time that it states.
         let corrected = map.changes_after(start).filter(|it| !map.is_shared(it.fingerprint)).filter_map(|it| {
             let stated = stated_time(&it.event);
-            let time = stated.or(Some(it.version)).filter(|time| *time <= latest)?.saturating_add(lag);
+            let time = stated.or(Some(it.version)).filter(|time| *time <= lag.until)?.saturating_add(lag.micros);
             Some((time, if stated.is_some() { dated(&it.event, time)? } else { it.event.clone() }))
         });
         for (version, event) in corrected.collect::<Vec<_>>() {

@@ -360,7 +360,7 @@ impl Journal {
 
     /// The age of the oldest event that a local subscription can want.
     pub(super) fn interested_since(&self, cx: &Context) -> Duration {
-        self.subscribed_since(cx) + cx.wall_clock.paused_for() + self.longest_history
+        self.subscribed_since(cx) + cx.wall_clock.paused_since(cx.started_at) + self.longest_history
     }
 
     /// The time since this log's first run began.

@@ -240,7 +240,7 @@ impl LeafStreams {
             let after = arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
             // The source measures from the arrival of its fetch.
             let feed = net.cx.own_position(self.audits.last_request);
-            let since = net.cx.wall_clock.most_since(start.max(oldest), net.cx.now);
+            let since = net.cx.now.since(start.max(oldest));
             // The start of a later outage includes a margin of its own.
             let needs_margin = outage.core.is_none() || start < oldest;
             self.audits.margins[stream as usize] = needs_margin.then_some(margin);

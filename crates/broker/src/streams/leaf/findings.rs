@@ -133,10 +133,7 @@ impl LeafStreams {
         let mut request = self.recheck(origin, after.into(), Concerned::Plain, net);
         if self.audits.plain_filters != plain {
             let margin = self.audits.margin(net);
-            let to_start = |(created, filter)| FeedStart {
-                age: net.cx.wall_clock.most_since(created, net.cx.now) + margin,
-                filter,
-            };
+            let to_start = |(created, filter)| FeedStart { age: net.cx.now.since(created) + margin, filter };
             request.starts = plain.iter().cloned().map(to_start).collect();
             self.audits.plain_filters = plain;
         }

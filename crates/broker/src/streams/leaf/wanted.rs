@@ -33,7 +33,7 @@ impl Wanted<'_> {
             members.push(conjunction);
         }
         let max_bytes = MAX_COVER_BYTES / groups.len().max(1);
-        let age = |start| cx.wall_clock.most_since(start, cx.now);
+        let age = |start| cx.now.since(start) + cx.wall_clock.paused_since(start);
         let to_start = |(start, members)| FeedStart { age: age(start), filter: cover(members, max_bytes) };
         (cover(old, MAX_COVER_BYTES), groups.into_values().map(to_start).collect())
     }

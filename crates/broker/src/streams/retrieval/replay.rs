@@ -158,8 +158,7 @@ impl Retrieval {
             active_at: now,
         });
         self.phase = Phase::Fetching;
-        let since = net.cx.wall_clock.most_since(start, now);
-        let selection = Selection { filter, since, after: after.into_iter().collect() };
+        let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
         let options = ReplayOptions {
             asks_leaves: AsksLeaves::until_caught_up_if(asks_leaves),
             ignores_downtime: true,

@@ -50,6 +50,20 @@ fn a_replacement_s_status_replaces_its_predecessor_s_and_expires_on_time() {
 }
 
 #[test]
+fn a_status_from_1970_is_corrected_when_the_clock_is_set_before_the_uplink_is_up() {
+    let (mut world, hub) = hub();
+    report(&mut world, hub, 0, "old");
+    let site = start_site(&mut world, "site", -1_800_000_000);
+    report(&mut world, site, -1_800_000_000, "new");
+    world.set_clock(site, 0);
+    world.attach(site, hub);
+    world.advance(CONVERGENCE_TIME);
+    for broker in [site, hub] {
+        assert_eq!(world.look_up(broker, Some("status")), contents(&[("status", "new")]));
+    }
+}
+
+#[test]
 fn a_late_message_of_a_slow_site_arrives_once() {
     let (mut world, hub) = hub();
     let site = start_site(&mut world, "site", -HOURS / 2);

@@ -181,15 +181,21 @@ fn a_site_s_downtime_does_not_count_for_a_device_that_had_disconnected() {
 #[test]
 fn a_session_that_expires_is_reported_if_messages_wait() {
     let expired = Event::builder().attribute("x", 1).attribute("enroute.ttl", 1).build().unwrap();
-    for (waiting, lost) in [(expired, 0), (event("x", 1), 1)] {
+    let cases = [
+        (expired, OpenMode::Maintain, 0),
+        (event("x", 1), OpenMode::Maintain, 1),
+        (event("x", 1), OpenMode::Resume, 1),
+    ];
+    for (waiting, mode, lost) in cases {
         let mut world = World::new();
         let [hub] = cores(&mut world);
         let holder = Holder::resume(&mut world, hub, ID);
         holder.update(&mut world, subscribe("all", "x > 0"));
+        holder.update(&mut world, change(|it| it.alarm = Some(Some(HOUR / 2))));
         holder.release(&mut world);
         publish(&mut world, hub, Mode::Durable, waiting);
         world.advance(HOUR);
-        let gateway = Holder::open(&mut world, hub, ID, OpenMode::Maintain, SessionChange::default());
+        let gateway = Holder::open(&mut world, hub, ID, mode, SessionChange::default());
         assert_eq!(gateway.call(&mut world, SessionCommand::Delete(SessionChange::default())), Some(Reply::Stored));
         assert_eq!(world.broker(hub).status_ext().counters.session_dropped, lost);
         assert_eq!(problems(&mut world, hub).len() as u64, lost);
