@@ -9,6 +9,7 @@ use crate::capabilities::Capabilities;
 use crate::common::CleanupBudget;
 use crate::context::Timer;
 use crate::envelope::is_control;
+use crate::envelope::reserved::attribute::REVOCATION_PREFIX;
 use crate::interest::{DeferredAck, Network, Uplink};
 use crate::retained::Find;
 use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
@@ -17,6 +18,7 @@ use crate::{
     BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, Message, Neighbour, Payload,
     Purpose, Role, ScopeRecord,
 };
+use enroute_filter::Event;
 use std::sync::Arc;
 
 impl Broker {
@@ -212,9 +214,14 @@ impl Broker {
             return self.net.interest.queue_unsent(unsent, &mut self.net.cx);
         }
         if self.net.interest.leaves.has_link(id) {
-            // Stream messages are not lost, because their readers fetch them again.
-            self.net.cx.counters.lost_with_leaf +=
-                unsent.iter().filter(|frame| !is_control(&frame.event)).count() as u64;
+            // Stream messages are not lost, because their readers fetch them again. Nor are revocations, which brokers
+            // compare on each new link, and which end the link of a revoked leaf.
+            let is_revocation = |frame: &EventFrame| {
+                let event = Event::from_bytes(frame.event.clone(), &self.net.cx.config.limits);
+                event.is_ok_and(|event| event.attributes().any(|(name, _)| name.starts_with(REVOCATION_PREFIX)))
+            };
+            let lost = unsent.iter().filter(|frame| !is_control(&frame.event) && !is_revocation(frame)).count();
+            self.net.cx.counters.lost_with_leaf += lost as u64;
             return self.on_leaf_gone(id);
         }
         self.net.router.remove_link(id);
