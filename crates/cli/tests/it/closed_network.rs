@@ -163,7 +163,7 @@ fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
     let decode = |line: &str| enroute_node::read_invitation(line.split(' ').next().unwrap()).unwrap().0;
     let (van, stolen) = (decode(&van), decode(&closed.run("enroute invite --data-dir stolen").stdout));
     closed.run(&format!("enroute network revoke --peer {}", stolen.peer));
-    for (option, days) in [("", 30), ("--days 2", 2)] {
+    for (option, days) in [("", 30), ("--days 60", 60), ("", 60)] {
         let renewed = closed.run(&format!("enroute network renew {option}"));
         assert!(renewed.stderr.contains(&format!("skipping {}, which is revoked", stolen.peer)), "{renewed:?}");
         let mut renewals: Vec<_> = renewed.stdout.lines().map(decode).collect();
@@ -171,6 +171,7 @@ fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
         let since = renewals[0].since.max(van.since + 1);
         assert_eq!(renewals, [enroute_node::Invitation { since, until: since + days * 86_400, ..van.clone() }]);
     }
+    assert!(closed.run("enroute network renew nobody").stderr.contains("has the name 'nobody'"));
     std::fs::write(closed.0.path("enroute-network/revocations"), "eyJuZXR3").unwrap();
     let damaged = closed.run("enroute network renew");
     assert!(damaged.stdout.is_empty() && damaged.stderr.contains("is not a valid revocation"), "{damaged:?}");

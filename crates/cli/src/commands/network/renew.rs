@@ -11,10 +11,15 @@ use enroute_node::{Invitation, Keypair};
 use std::path::PathBuf;
 
 const DAY: u64 = 86_400;
+/// A hub reports an invitation that expires within this many days.
+const WARNING_DAYS: u64 = 14;
 
 #[derive(Args)]
 pub(crate) struct RenewOptions {
-    /// Days until the new invitations expire [default: as long as each was first issued for]
+    /// Renew only these members. The result still has the latest invitations of the others
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Days until the new invitations expire, unless the current ones last longer [default: as many as each had]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: Option<u32>,
     /// Write the invitations to this file instead of standard output
@@ -36,27 +41,52 @@ pub(super) fn run(options: &RenewOptions, output: &mut Output) -> Result<(), Fai
         return Err(Failure::new(format!("{} lists no invitation that can be renewed", file.display()))
             .hint("add the invitations that an earlier release has issued to that file, one in each line"));
     }
+    if let Some(name) = options.names.iter().find(|name| !valid.iter().any(|issued| is_named(issued, name))) {
+        return Err(Failure::new(format!("no member that can be renewed has the name '{}'", printable(name))));
+    }
     if valid.iter().any(|issued| issued.invitation.since == unix_seconds()) {
         await_next_second();
     }
     let now = unix_seconds();
-    let lines = valid.iter().map(|issued| renew(issued, options.days, now, &key)).collect::<Result<Vec<_>, _>>()?;
+    let (mut lines, mut renewed) = (Vec::new(), Vec::new());
+    for issued in &valid {
+        check(issued, now, &key)?;
+        let is_chosen = options.names.is_empty() || options.names.iter().any(|name| is_named(issued, name));
+        let invitation =
+            if is_chosen { renew(&issued.invitation, options.days, now) } else { issued.invitation.clone() };
+        if invitation.until < now + WARNING_DAYS * DAY {
+            tell(format_args!(
+                "warning: the invitation of {} expires within {WARNING_DAYS} days; see --days",
+                label(issued)
+            ));
+        }
+        let name = issued.name.clone().unwrap_or_else(|| invitation.peer.to_string());
+        let line = records::with_name(&invitation.sign(&key).map_err(Failure::new)?, Some(&name));
+        renewed.extend(is_chosen.then(|| line.clone()));
+        lines.push(line);
+    }
+    // The next renewal starts from these, so that it cannot take back an extension.
+    records::add_invitation(&options.key.dir, &renewed.join("\n"), None)?;
     match &options.output {
         Some(file) => {
             std::fs::write(file, lines.join("\n") + "\n").context(format!("cannot write {}", file.display()))?
         }
         None => lines.iter().try_for_each(|line| output.line(line))?,
     }
-    let plural = if lines.len() == 1 { "" } else { "s" };
+    let plural = if renewed.len() == 1 { "" } else { "s" };
     tell(format_args!(
         "renewed {} invitation{plural}: copy the result to the file `renewals` in the data directory of each hub",
-        lines.len()
+        renewed.len()
     ));
     Ok(())
 }
 
-/// The line with the renewal of an invitation.
-fn renew(issued: &Issued, days: Option<u32>, now: u64, key: &Keypair) -> Result<String, Failure> {
+fn is_named(issued: &Issued, name: &str) -> bool {
+    issued.name.as_deref() == Some(name) || issued.invitation.peer.to_string() == name
+}
+
+/// Fails unless this key can renew an invitation now.
+fn check(issued: &Issued, now: u64, key: &Keypair) -> Result<(), Failure> {
     let earlier = &issued.invitation;
     if earlier.network != key.public().to_peer_id() {
         return Err(Failure::new(format!("{} is invited to another network, {}", label(issued), earlier.network))
@@ -66,12 +96,38 @@ fn renew(issued: &Issued, days: Option<u32>, now: u64, key: &Keypair) -> Result<
         return Err(Failure::new(format!("the invitation of {} was issued in the future", label(issued)))
             .hint("check the clock of this machine"));
     }
+    Ok(())
+}
+
+fn renew(earlier: &Invitation, days: Option<u32>, now: u64) -> Invitation {
     let length = days.map_or(earlier.until.saturating_sub(earlier.since), |days| u64::from(days) * DAY);
-    let renewal = Invitation { since: now, until: now.saturating_add(length), ..earlier.clone() };
-    let name = issued.name.clone().unwrap_or_else(|| earlier.peer.to_string());
-    Ok(records::with_name(&renewal.sign(key).map_err(Failure::new)?, Some(&name)))
+    Invitation { since: now, until: now.saturating_add(length).max(earlier.until), ..earlier.clone() }
 }
 
 fn label(issued: &Issued) -> String {
     issued.name.as_deref().map_or_else(|| issued.invitation.peer.to_string(), |name| printable(name).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use enroute_node::Invited;
+
+    #[test]
+    fn a_renewal_never_ends_before_the_invitation_that_it_replaces() {
+        let peer = Keypair::generate_ed25519().public().to_peer_id();
+        let (since, until) = (DAY, 101 * DAY);
+        let earlier = Invitation {
+            network: peer,
+            peer,
+            role: Invited::Leaf,
+            since,
+            until,
+            team: None,
+            publish: None,
+            subscribe: None,
+        };
+        let days_left = |days| renew(&earlier, days, 11 * DAY).until / DAY - 11;
+        assert_eq!([None, Some(2), Some(365)].map(days_left), [100, 90, 365]);
+    }
 }

@@ -23,6 +23,9 @@ pub(super) fn name(text: &str) -> Result<String, String> {
             "{name:?} is not a valid name: begin with a letter or digit, and use only those, '-', '_' and '.'"
         ));
     }
+    if name.ends_with('.') {
+        return Err(format!("the name {name:?} ends with a dot, which Windows cannot store in a directory's name"));
+    }
     if name.chars().count() > MAX_NAME_CHARS {
         return Err(format!("the name {name:?} is longer than {MAX_NAME_CHARS} characters"));
     }
@@ -44,7 +47,9 @@ fn site(line: &str) -> Result<Option<Site>, String> {
         [] => Ok(None),
         [first] => Ok(Some(Site { name: name(first)?, peer: None })),
         [first, second] => {
-            let peer = values::peer_id(second).map_err(|error| format!("after the name {first:?}: {error}"))?;
+            let peer = values::peer_id(second).map_err(|error| {
+                format!("a name has no spaces, so {first:?} must be followed by a peer id: {error}")
+            })?;
             Ok(Some(Site { name: name(first)?, peer: Some(peer) }))
         }
         _ => Err("expected a name without spaces, and optionally a peer id".into()),

@@ -166,7 +166,7 @@ fn check_unknown(sites: &[Site], key_dir: &Path, key: &Keypair) -> Result<(), Fa
     for Site { name, peer } in sites {
         if names.contains(&name.to_lowercase()) {
             return Err(Failure::new(format!("the fleet already has a member named '{name}', so nothing was written"))
-                .hint("to replace a site, first revoke it with `enroute network revoke NAME | enroute pub`"));
+                .hint("choose a name that differs in more than its case; the name of a revoked site is free again"));
         }
         if let Some(peer) = peer.filter(|peer| peers.contains(peer)) {
             return Err(Failure::new(format!("the key of '{name}', {peer}, has been used in this network before"))
