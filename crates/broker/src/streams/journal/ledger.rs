@@ -47,8 +47,9 @@ const SPANS_SECTION: u8 = 11;
 const SET_SECTION: u8 = 12;
 const STATES_SECTION: u8 = 20;
 
-/// The most gaps that wait for a subscription's next consumer. Further ones are only counted.
-pub(crate) const MAX_PENDING_GAPS: usize = 64;
+/// The most gaps that wait for a subscription's next consumer. Each absent site of a fleet can cause one. Beyond this
+/// number, the oldest report of an unreachable source gives way, and without one a new gap is only counted.
+pub(crate) const MAX_PENDING_GAPS: usize = 4_096;
 
 /// A durable subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,6 +247,9 @@ impl Subscription {
         if let Some(last) = pending_gaps.last_mut().filter(|last| last.until == gap.after) {
             last.until = gap.until;
         } else if pending_gaps.len() < MAX_PENDING_GAPS {
+            pending_gaps.push(gap);
+        } else if let Some(oldest) = pending_gaps.iter().position(|it| it.is_unreachable()) {
+            pending_gaps.remove(oldest);
             pending_gaps.push(gap);
         }
     }

@@ -61,8 +61,8 @@ pub(crate) struct Roster {
     urgent: BTreeSet<BrokerId>,
     /// The time of each broker's latest revocation, in seconds since 1970. The driver stores revocations and renewals.
     revoked: BTreeMap<BrokerId, u64>,
-    /// The expiry of the renewed invitation that the driver has for each leaf.
-    renewed: BTreeMap<BrokerId, u64>,
+    /// The renewed invitations that the driver has for each leaf.
+    renewed: BTreeMap<BrokerId, Vec<crate::LeafInvitation>>,
     pub(super) backlog: BacklogReport,
 }
 

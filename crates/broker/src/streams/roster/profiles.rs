@@ -25,7 +25,7 @@ use std::sync::Arc;
 const MAX_TEXT_BYTES: usize = 512;
 /// A repeated refusal is recorded again after this many seconds, because a leaf may redial much more often.
 const REPEATED_REFUSAL_SECONDS: u64 = 3_600;
-/// Another hub's refusal is replaced after this many seconds if the reasons differ.
+/// A refusal for another reason is recorded after this many seconds, so that a refused peer cannot fill the log.
 const OTHER_REFUSAL_SECONDS: u64 = 60;
 
 /// Limits a text, and replaces the characters that could control a terminal.
@@ -96,12 +96,11 @@ impl Roster {
         self.renewed.clear();
         for (peer_id, renewal) in all {
             let leaf = BrokerId::of_peer(&peer_id);
-            let expiry = self.renewed.entry(leaf).or_default();
-            *expiry = renewal.expires_at.max(*expiry);
             if let Some(mut profile) = journal.profile(leaf).cloned() {
                 profile.bound = profile.bound.map(|bound| bound.widened(&publishable(Some(&renewal))));
                 self.put_profile(leaf, profile, None, journal, net);
             }
+            self.renewed.entry(leaf).or_default().push(renewal);
         }
     }
 
@@ -121,7 +120,9 @@ impl Roster {
             set(&mut profile.refusal, LastRefusal { is_resolved: true, ..refusal.value }, net);
         }
         let listed = journal.roster_record(leaf).map(|it| it.entry.incarnation);
-        profile.bound = Some(extend(profile.bound, publishable(invitation), run, listed));
+        let bound = extend(profile.bound, publishable(invitation), run, listed);
+        let renewals = self.renewed.get(&leaf).into_iter().flatten();
+        profile.bound = Some(renewals.fold(bound, |bound, renewal| bound.widened(&publishable(Some(renewal)))));
         self.publish_bound(leaf, profile, journal, net);
     }
 
@@ -139,22 +140,22 @@ impl Roster {
             return;
         }
         let mut profile = journal.profile(leaf).cloned().unwrap_or_default();
-        if invitation.is_some() || profile.credentials.is_none() {
+        let known = profile.credentials.as_ref().map(|it| it.value.invitation.as_ref().map(|terms| terms.issued_at));
+        if known.is_none_or(|issued_at| invitation.is_some_and(|it| issued_at < Some(it.issued_at))) {
             set(&mut profile.credentials, Credentials { peer_id, invitation: invitation.map(terms) }, net);
         }
         let is_repeated = profile.refusal.as_ref().is_some_and(|Stamped { value: last, .. }| {
-            let interval = match (last.reason == refusal.reason, last.hub == refusal.hub) {
-                (true, _) => REPEATED_REFUSAL_SECONDS,
-                (false, false) => OTHER_REFUSAL_SECONDS,
-                (false, true) => 0,
-            };
+            let interval = if last.reason == refusal.reason { REPEATED_REFUSAL_SECONDS } else { OTHER_REFUSAL_SECONDS };
             !last.is_resolved && refusal.at.saturating_sub(last.at) < interval
         });
         if !is_repeated {
             set(&mut profile.refusal, refusal, net);
         }
-        // The leaf accepts events by its own invitation, which is unknown if this network has not issued it.
-        profile.bound = profile.bound.map(|bound| bound.widened(&publishable(invitation)));
+        // The leaf accepts events by its own invitation, which is unknown if this network has not issued it. Whoever
+        // holds a revoked key must not be able to send its gap to the whole fleet.
+        if invitation.is_some() || !self.revoked.contains_key(&leaf) {
+            profile.bound = profile.bound.map(|bound| bound.widened(&publishable(invitation)));
+        }
         self.put_profile(leaf, profile, None, journal, net);
     }
 

@@ -28,7 +28,7 @@ impl Listing<'_> {
     /// The expiry of the renewal that waits for a leaf at this hub.
     fn renewal(&self, id: BrokerId) -> Option<u64> {
         let current = self.terms(id)?.expires_at;
-        self.roster.renewed.get(&id).copied().filter(|renewed| *renewed > current)
+        self.roster.renewed.get(&id)?.iter().map(|it| it.expires_at).max().filter(|renewed| *renewed > current)
     }
 
     /// The time after which a leaf that is meant to connect can no longer do so.

@@ -362,6 +362,30 @@ fn a_wider_renewal_counts_before_the_site_presents_it() {
 }
 
 #[test]
+fn a_wider_renewal_counts_although_the_hub_had_it_before_it_knew_the_site() {
+    let mut fleet = Fleet::new(true);
+    fleet.tell("a", Membership::Renewals(vec![("van".into(), invitation(BOTH))]));
+    fleet.start("van");
+    fleet.connect("van", "a", VAN);
+    fleet.subscribe("a");
+    fleet.publish("van", 101);
+    fleet.world.kill(id("van"));
+    fleet.retire("a", "van");
+    assert_eq!(fleet.gaps("a"), [[true; 3]; 2]);
+}
+
+#[test]
+fn a_revoked_key_cannot_spread_its_gap() {
+    let mut fleet = Fleet::with_readers(true);
+    fleet.world.kill(id("van"));
+    fleet.tell("a", Membership::Revoked { peer_id: "van".into(), at: 2 });
+    fleet.retire("a", "van");
+    fleet.refuse("van", "a", None);
+    fleet.world.advance(NAP);
+    assert_eq!(READERS.map(|it| fleet.gaps(it)[1]), [[false; 3]; 4]);
+}
+
+#[test]
 fn a_hub_that_has_not_heard_of_a_wider_invitation_spares_nobody_a_loss() {
     for (has_archive, restarts) in [(true, true), (true, false), (false, true), (false, false)] {
         let mut fleet = Fleet::with_readers(has_archive);
