@@ -54,7 +54,8 @@ function fleetTime(seconds) {
  */
 function fleetInvitation({ standing, invitation }) {
   if (!invitation) return "–";
-  const verb = invitation.expires_at * 1000 < Date.now() ? "expired" : standing === "expiring" ? "expires soon," : "until";
+  const hasExpired = invitation.expires_at * 1000 < Date.now();
+  const verb = hasExpired ? "expired" : standing === "expiring" ? "expires soon," : "until";
   const renewal = invitation.renewed_until ? "\na renewal is waiting" : "";
   return `${verb} ${fleetTime(invitation.expires_at).split(" ")[0]}${renewal}`;
 }
@@ -111,9 +112,10 @@ function fillFleetRow(row, broker) {
  */
 function fleetSummary({ online, asleep, overdue, expiring, expired, revoked, refused, brokers }) {
   const standings = Object.entries({ expiring, expired, revoked, refused }).filter(([, count]) => count);
+  const counts = standings.map(([name, count]) => `${number(count ?? 0)} ${name}`);
   return [
     `${number(online)} online, ${number(asleep)} asleep, ${number(overdue)} overdue.`,
-    standings.length ? `Of these, ${standings.map(([name, count]) => `${number(count ?? 0)} ${name}`).join(", ")}.` : "",
+    counts.length ? `Of these, ${counts.join(", ")}.` : "",
     online + asleep + overdue > brokers.length ? "Run “enroute fleet list” to see them all." : "",
   ].filter(Boolean).join(" ");
 }

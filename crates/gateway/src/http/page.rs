@@ -35,9 +35,18 @@ const SOURCES: &str = concat!(
     include_str!("../../page/main.js"),
 );
 
-/// The sources without their indentation.
-static SCRIPT: LazyLock<String> =
-    LazyLock::new(|| SOURCES.lines().flat_map(|line| [line.trim_start(), "\n"]).collect());
+/// The sources without their indentation and their blocks of type annotations.
+static SCRIPT: LazyLock<String> = LazyLock::new(|| {
+    let (mut script, mut lines) = (String::new(), SOURCES.lines().map(str::trim));
+    while let Some(line) = lines.next() {
+        if line == "/**" {
+            lines.find(|line| line.ends_with("*/"));
+        } else {
+            script.extend([line, "\n"]);
+        }
+    }
+    script
+});
 
 static PAGE: LazyLock<String> =
     LazyLock::new(|| include_str!("../../page/page.html").replace("{{STYLE}}", STYLE).replace("{{SCRIPT}}", &SCRIPT));

@@ -276,8 +276,7 @@ async fn an_administrator_peeks_at_events_and_redelivers_dead_letters() {
     }
     assert_eq!(browser.get("document.querySelector('#backlog').offsetTop < innerHeight").await, true);
     assert_eq!(browser.get("document.querySelector('#map').checkVisibility()").await, false);
-    let links =
-        "[...document.querySelectorAll('nav a')].every((a) => document.querySelector(a.hash).checkVisibility())";
+    let links = "[...document.querySelectorAll('nav a')].every((a) => document.querySelector(a.hash).checkVisibility() !== a.hidden)";
     assert_eq!(browser.get(links).await, true);
     let (backlog, age) = (".table:has(+ #durable) td:nth-child(3)", ".table:has(+ #durable) td:nth-child(4)");
     browser.shows(backlog, "1").await;
