@@ -190,7 +190,10 @@ fn a_converted_session_that_is_resumed_in_a_partition_inherits_from_the_newer_on
     convert(&mut world, site, "x > 0");
     Holder::resume(&mut world, site, "s").release(&mut world);
     world.attach(site, a);
-    assert_eq!((resume_and_drain(&mut world, a), totals(&mut world, &[a, site])), (vec![1, -1], (1, 0)));
+    assert_eq!(resume_and_drain(&mut world, a), [1, -1]);
+    // Both sessions have been claimed, so the older one stays for an aftermath.
+    world.advance(3_600 * SECOND);
+    assert_eq!(totals(&mut world, &[a, site]), (1, 0));
 }
 
 #[test]

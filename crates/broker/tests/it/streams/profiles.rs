@@ -604,12 +604,12 @@ impl Schedule {
     /// Returns the durable subscriptions that lack an event without a gap, or have a gap without a cause.
     fn play(seed: u64) -> Vec<String> {
         let mut it = Schedule {
-            fleet: Fleet::with_readers(seed % 4 != 0),
+            fleet: Fleet::with_readers(!seed.is_multiple_of(4)),
             random: Random(seed),
             hubs: [("van", "a"), ("office", "a"), ("depot", "b")].into(),
             are_hubs_linked: true,
             rights: VAN,
-            may_widen: seed % 3 != 0,
+            may_widen: !seed.is_multiple_of(3),
             published: BTreeSet::new(),
         };
         for _ in 0..25 {
