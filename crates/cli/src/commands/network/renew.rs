@@ -1,7 +1,7 @@
 //! `enroute network renew`: signs a later invitation with the same rights for every peer that is not revoked.
 
 use super::records::{self, Issued};
-use super::{NetworkKey, await_next_second};
+use super::{NetworkKey, await_next_second, warn_if_unrecorded};
 use crate::clock::unix_seconds;
 use crate::failure::{Context, Failure};
 use crate::output::{Output, tell};
@@ -66,7 +66,8 @@ pub(super) fn run(options: &RenewOptions, output: &mut Output) -> Result<(), Fai
         lines.push(line);
     }
     // The next renewal starts from these, so that it cannot take back an extension.
-    records::add_invitation(&options.key.dir, &renewed.join("\n"), None)?;
+    let recorded = records::add_invitation(&options.key.dir, &renewed.join("\n"), None);
+    warn_if_unrecorded(recorded, "could shorten these invitations next time");
     match &options.output {
         Some(file) => {
             std::fs::write(file, lines.join("\n") + "\n").context(format!("cannot write {}", file.display()))?
