@@ -5,7 +5,7 @@
 //! 3. It reaches a session once, intact and in its publisher's order. Only a flagged redelivery may repeat it.
 //! 4. A retained state from before the subscription arrives at most once, but may follow the messages of other topics.
 //! 5. No site receives a message of another site, whether live or retained, even if it subscribes to all topics.
-//! 6. A broker reports at most one loss for each disk that a hub has lost, because nobody knows how that log ended.
+//! 6. A broker reports at most one loss for each disk that a hub has lost, because no broker knows how that log ended.
 //! 7. A confined site reports no delay before a hub has stopped, because only the events of hubs can reach it.
 
 use super::{HUBS, Measurement, Outcome, Plan, Topics, name};

@@ -171,7 +171,7 @@ fn renewing_keeps_the_latest_rights_and_skips_revoked_peers() {
         let since = renewals[0].since.max(van.since + 1);
         assert_eq!(renewals, [enroute_node::Invitation { since, until: since + days * 86_400, ..van.clone() }]);
     }
-    assert!(closed.run("enroute network renew nobody").stderr.contains("has the name 'nobody'"));
+    assert!(closed.run("enroute network renew unknown").stderr.contains("has the name 'unknown'"));
     std::fs::write(closed.0.path("enroute-network/revocations"), "eyJuZXR3").unwrap();
     let damaged = closed.run("enroute network renew");
     assert!(damaged.stdout.is_empty() && damaged.stderr.contains("is not a valid revocation"), "{damaged:?}");

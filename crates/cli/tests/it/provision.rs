@@ -127,7 +127,7 @@ fn sites_are_confined_and_strangers_read_nothing() {
 
     for started in [&hub, &north] {
         started.broker.run(&["sub", "TRUE", "--since", "start"], "").fails("refused the connection");
-        assert!(started.connect("stranger", None).is_err() && started.connect("spy", Some(&tokens[2])).is_err());
+        assert!(started.connect("uninvited", None).is_err() && started.connect("spy", Some(&tokens[2])).is_err());
         for path in ["/v1/events?filter=TRUE", "/status", "/metrics", "/v1/fleet"] {
             assert_eq!(started.status_code(path), "401", "{path}");
         }

@@ -126,7 +126,7 @@ impl Roster {
         self.publish_bound(leaf, profile, journal, net);
     }
 
-    /// Records a refusal, unless the peer is a stranger. Anybody can create keys, and would fill the roster.
+    /// Records a refusal, unless the peer is unknown and uninvited. Keys cost nothing, so such peers could fill the roster.
     fn on_refused(
         &mut self,
         peer_id: String,
@@ -151,8 +151,8 @@ impl Roster {
         if !is_repeated {
             set(&mut profile.refusal, refusal, net);
         }
-        // The leaf accepts events by its own invitation, which is unknown if this network has not issued it. Whoever
-        // holds a revoked key must not be able to send its gap to the whole fleet.
+        // The leaf accepts events by its own invitation, which is unknown if this network has not issued it. The
+        // holder of a revoked key must not be able to send its gap to the whole fleet.
         if invitation.is_some() || !self.revoked.contains_key(&leaf) {
             profile.bound = profile.bound.map(|bound| bound.widened(&publishable(invitation)));
         }

@@ -414,7 +414,7 @@ fn both_hubs_know_a_site_and_remember_it_across_a_restart() {
         fleet.world.cut(id("a"), id("b"));
         fleet.refuse("van", "b", Some(invitation(VAN)));
         fleet.refuse("new", "a", Some(invitation(SHOP)));
-        fleet.refuse("stranger", "a", None);
+        fleet.refuse("unknown", "a", None);
         fleet.link_hubs();
         for hub in ["a", "b"] {
             if has_checkpoint {
@@ -434,7 +434,7 @@ fn both_hubs_know_a_site_and_remember_it_across_a_restart() {
                 assert_eq!((terms.publish, terms.expires_at), (Some(parse(filter).to_string()), 365 * DAY));
                 assert_eq!((refusal.hub, &*refusal.reason), (id(by).to_string(), "no rule\u{fffd}lists it"));
             }
-            assert_eq!(fleet.listed(hub, "stranger"), None);
+            assert_eq!(fleet.listed(hub, "unknown"), None);
         }
         fleet.link_hubs();
         fleet.start("van");
