@@ -18,7 +18,7 @@ pub use plan::{Phase, Plan};
 pub use report::{FleetReport, HubUsage, Measurement, Outcome};
 pub use script::{Action, ClockError, script};
 pub use simulation::simulate;
-pub use topics::Topics;
+pub use topics::{Topics, subscription};
 
 use std::time::Duration;
 

@@ -40,3 +40,8 @@ impl Topics {
         }
     }
 }
+
+/// The topic filter of a client in an open fleet.
+pub fn subscription(client: usize) -> String {
+    Topics::Open.subscription(client)
+}
