@@ -100,7 +100,7 @@ fn next_topic(client: &mut Client) -> String {
 }
 
 #[test]
-fn sites_are_confined_and_strangers_read_nothing() {
+fn sites_are_confined_and_uninvited_clients_read_nothing() {
     let office = Office::with_local_hub();
     office.run("fleet add north").succeeds();
     fs::rename(office.0.join("sites/north"), office.0.join("moved")).unwrap();
