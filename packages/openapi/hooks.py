@@ -12,7 +12,7 @@ from schemathesis import Case, CheckContext, HookContext, Response
 
 FILTERS = ["TRUE", "kind = 'order'", "n > 3 OR 'a' IN tags", "topic.l1 = 'tick'"]
 POSITIONS = ["start", "end", "2h", "2020-01-01", "2020-01-01T08:00:00+01:00"]
-DURATION = re.compile(r" *([0-9]+\.?[0-9]*|\.[0-9]+) *(ms|s|m|min|h|d) *")
+DURATION = re.compile(r"( *([0-9]+(\.[0-9]*)?|\.[0-9]+) *(ms|s|m|min|h|d))+ *")
 TICK_SECONDS = 0.01
 
 # The errors that a request may get although it matches its schema.

@@ -37,6 +37,7 @@ _MAX_SECONDS = 1e10
 #: A durable subscription starts this many seconds before a datetime.
 _START_MARGIN = 1.0
 _MAX_IN_FLIGHT = 65_535
+_PERIOD = r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)"
 _UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
 
 
@@ -89,8 +90,8 @@ def position(name: str, value: Position) -> str | float:
         if value.utcoffset() is None or value > now:
             raise error("invalid_argument", f"{name} must have a time zone and be in the past, but it is {value}")
         value = now - value
-    elif isinstance(value, str) and (period := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d)", value)):
-        value = float(period[1]) * _UNIT_SECONDS[period[2]]
+    elif isinstance(value, str) and re.fullmatch(f"(?:{_PERIOD})+", value):
+        value = sum(float(number) * _UNIT_SECONDS[unit] for number, unit in re.findall(_PERIOD, value))
     return value if isinstance(value, str) else seconds(name, value)
 
 

@@ -112,6 +112,11 @@ pub fn write_optional_duration<S: Serializer>(duration: &Option<Duration>, to: S
 /// Reads a duration on the command line. Unlike in a setting, a number without a unit is in seconds, and the number may
 /// have an exponent and fractions of a millisecond.
 pub fn duration_argument(text: &str) -> Result<Duration, String> {
+    if terms(text).count() > 1
+        && let Some(milliseconds) = parse_duration(text)
+    {
+        return Ok(Duration::from_millis(milliseconds));
+    }
     let (number, unit) = split(text);
     let milliseconds = factor(if unit.is_empty() { "s" } else { unit }, &DURATIONS)
         .ok_or_else(|| format!("unknown unit '{unit}': use ms, s, m, h or d"))?;
@@ -125,7 +130,19 @@ fn parse_size(text: &str) -> Option<u64> {
 
 /// Case matters here, because `1M` is as likely a month as a minute.
 fn parse_duration(text: &str) -> Option<u64> {
-    parse(text, &DURATIONS)
+    terms(text).map(|term| parse(term, &DURATIONS)).reduce(|sum, term| sum?.checked_add(term?))?
+}
+
+/// Splits a sum such as `1h30m0s`, which is how Go prints durations, after each unit.
+fn terms(text: &str) -> impl Iterator<Item = &str> {
+    let mut rest = text.trim();
+    std::iter::from_fn(move || {
+        let unit = rest.trim_start_matches(|c: char| !c.is_ascii_alphabetic());
+        let next = unit.trim_start_matches(|c: char| c.is_ascii_alphabetic());
+        let term = &rest[..rest.len() - next.len()];
+        rest = next;
+        Some(term).filter(|term| !term.is_empty())
+    })
 }
 
 /// Reads a decimal number and a unit, and rounds down to the smallest unit.
@@ -162,6 +179,17 @@ mod tests {
         }
         for bad in ["", "MiB", "-1", ".", "1.2.3", "1 parsec", "99999999999999999999", "99999999999 GiB", "1é"] {
             assert_eq!(parse_size(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn durations_may_be_sums() {
+        for (text, milliseconds) in [("1m0s", 60_000), ("1h2m3.5s", 3_723_500), (" 1 min 5 ms ", 60_005)] {
+            assert_eq!(parse_duration(text), Some(milliseconds), "{text}");
+            assert_eq!(duration_argument(text), Ok(Duration::from_millis(milliseconds)), "{text}");
+        }
+        for bad in ["1h30", "1m-5s", "1m s", "1y2d", "1mé", "18446744073709551615ms1ms"] {
+            assert!(parse_duration(bad).is_none() && duration_argument(bad).is_err(), "{bad}");
         }
     }
 

@@ -6,6 +6,7 @@
 
 use super::cover::cover;
 use crate::access::Caller;
+use crate::http::input::parse_duration;
 use crate::http::output::missing;
 use crate::http::parameters::Parameters;
 use crate::problem::Problem;
@@ -98,15 +99,8 @@ impl ReplayStart {
         if let Some(start) = ReplayStart::from_id(text) {
             return Some(ReplayStart { is_required: true, ..start });
         }
-        let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-        let seconds = match unit {
-            "s" => 1,
-            "m" => 60,
-            "h" => 3_600,
-            "d" => 86_400,
-            _ => return None,
-        };
-        let since = Duration::from_secs(number.parse::<u64>().ok()?.checked_mul(seconds)?);
+        // Earlier releases accepted a sign.
+        let since = parse_duration(text.strip_prefix('+').unwrap_or(text))?;
         (since <= MAX_REPLAY_AGE).then(|| required(ResumeToken::ago(since)))
     }
 
@@ -243,14 +237,14 @@ mod tests {
         assert_eq!(read(&id), (second(1_000), event.to_owned()));
         assert_eq!(read(&format!("{event}@1000000")), (second(990), event.to_owned()));
         assert_eq!(read(event).1, event);
-        assert_eq!(ReplayStart::parse("180h").unwrap().age().as_secs() / 86_400, 7);
+        assert_eq!(ReplayStart::parse("180h0m0s").unwrap().age().as_secs() / 86_400, 7);
         for bad in [
             "",
             "h",
             "2",
             "2w",
             "-1s",
-            "1.5h",
+            "1h30",
             "é",
             "99999999999999999999d",
             "9999999999999999d",
