@@ -4,8 +4,11 @@ use crate::access::{Behalf, Caller};
 use crate::devices::Devices;
 use crate::policy::SharedPolicy;
 use crate::problem::Problem;
+use crate::publisher::{Publisher, WHOLE_ADVERTISEMENT};
 use crate::quotas::{HttpQuotas, ReachedLimits, StreamKind, StreamPermit, UserQuotas};
+use crate::refusals::HttpRefusals;
 use crate::status::StatusClient;
+use enroute_filter::Filter;
 use enroute_protocol::Refusal;
 use enroute_session::memory::Account;
 use enroute_session::{Client, ClientError, Options};
@@ -47,13 +50,15 @@ struct AppState {
     devices: Devices,
     quotas: HttpQuotas,
     reached_limits: ReachedLimits,
+    refusals: HttpRefusals,
+    advertised: Option<Arc<Filter>>,
     has_log: OnceCell<bool>,
     stopping: CancellationToken,
 }
 
 /// The sessions that all requests of a user share.
 pub(crate) struct UserSessions {
-    pub(crate) publisher: Client,
+    pub(crate) publisher: Publisher,
     /// Connected on first use, because most users are devices that never ask for the status.
     observer: OnceCell<Arc<StatusClient>>,
 }
@@ -99,6 +104,11 @@ impl App {
     ) -> Result<App, ClientError> {
         let own = connect(Behalf::Gateway, shared_options("gateway")).await?;
         let observer = StatusClient::new(connect(Behalf::Gateway, shared_options("observer")).await?);
+        let advertised = policy.get().advertised.clone();
+        if let Some(filter) = &advertised {
+            // This keeps the subscriptions in place while the sessions of users come and go.
+            drop(observer.client().advertise_nowait(WHOLE_ADVERTISEMENT, Filter::clone(filter)).await?);
+        }
         let users = Users { sessions: HashMap::new(), next_cleanup: Instant::now() + USER_IDLE_TIMEOUT }.into();
         let (reached_limits, issued) = (ReachedLimits::default(), UserQuotas::default());
         let app = App(Arc::new(AppState {
@@ -109,6 +119,8 @@ impl App {
             devices: Devices::new(reached_limits.clone(), issued.clone()),
             quotas: HttpQuotas::new(policy, reached_limits.clone(), issued),
             reached_limits,
+            refusals: HttpRefusals::default(),
+            advertised,
             has_log: OnceCell::new(),
             stopping,
         }));
@@ -132,6 +144,15 @@ impl App {
 
     pub(crate) fn reached_limits(&self) -> &ReachedLimits {
         &self.0.reached_limits
+    }
+
+    pub(crate) fn refusals(&self) -> &HttpRefusals {
+        &self.0.refusals
+    }
+
+    /// Returns whether the setting `advertise` is in effect.
+    pub(crate) fn advertises(&self) -> bool {
+        self.0.advertised.is_some()
     }
 
     /// Returns whether the broker has a data directory, and so accepts durable events.
@@ -166,7 +187,7 @@ impl App {
     pub(crate) async fn sessions(&self, caller: &Caller) -> Result<Arc<UserSessions>, ClientError> {
         let slot = self.0.users.lock().slot(caller.name(), Instant::now());
         let connect = || async {
-            let publisher = self.shared_client(caller, "publisher").await?;
+            let publisher = Publisher::new(self.shared_client(caller, "publisher").await?, self.0.advertised.clone());
             Ok(Arc::new(UserSessions { publisher, observer: OnceCell::new() }))
         };
         slot.get_or_try_init(connect).await.cloned()

@@ -35,7 +35,8 @@
 //! | `auth.rs`, `auth_files/` | the authentication of MQTT clients, password files and ACL files |
 //! | `devices/`, `directory/` | the connected MQTT clients; their listing and the `$SYS` topics |
 //! | `quotas/` | the limits on connections, streams and consumers |
-//! | `app.rs` | the sessions with the broker |
+//! | `app.rs`, `publisher.rs` | the sessions with the broker, and their advertisements |
+//! | `refusals.rs` | counts and logs the input that is not published |
 //! | `topics.rs`, `payload.rs` | topics and payloads as attributes, and topic filters as filters |
 //! | `renderings.rs` | the cache through which subscribers share the rendering of an event |
 //! | `task.rs`, `dormant.rs` | spawns background tasks; waits cheaply for rare conditions |
@@ -63,7 +64,9 @@ mod payload;
 mod policy;
 mod probes;
 mod problem;
+mod publisher;
 mod quotas;
+mod refusals;
 mod renderings;
 mod server;
 mod standby;

@@ -9,6 +9,7 @@ use crate::config::{
 use crate::error::GatewayError;
 use crate::jwt::Issuers;
 use crate::tls::Tls;
+use enroute_filter::Filter;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +22,8 @@ pub(crate) struct Policy {
     pub(crate) access: Access,
     pub(crate) hosts: Vec<String>,
     pub(crate) views: Vec<View>,
+    /// The setting `advertise`, as it was at startup.
+    pub(crate) advertised: Option<Arc<Filter>>,
     pub(crate) limits: MqttLimits,
     pub(crate) http_limits: HttpLimits,
     /// The main listener, and then the others in the order that they had at startup.
@@ -93,7 +96,17 @@ impl Policy {
         }
         let version = previous.map_or(0, |previous| previous.version + 1);
         let (hosts, views) = (config.hosts.clone(), config.views.clone());
-        Ok(Policy { version, access, hosts, views, limits: config.limits, http_limits: config.http_limits, listeners })
+        let advertised = previous.map_or_else(|| config.advertise.clone().map(Arc::new), |it| it.advertised.clone());
+        Ok(Policy {
+            version,
+            access,
+            hosts,
+            views,
+            advertised,
+            limits: config.limits,
+            http_limits: config.http_limits,
+            listeners,
+        })
     }
 
     /// Returns the new settings of each running listener. One that was removed, or whose address or transport has

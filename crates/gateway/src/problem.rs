@@ -47,9 +47,24 @@ impl Problem {
         self.members.get("detail").and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// Returns whether the request's body ended early, because the connection broke or the gateway is stopping.
+    fn kind(&self) -> &str {
+        self.members.get("kind").and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// Returns the line of the body at which the request has failed.
+    pub(crate) fn line(&self) -> Option<u64> {
+        self.members.get("line").and_then(Value::as_u64)
+    }
+
+    /// Returns whether the request's body ended early, because the connection broke, unpacking failed or the gateway is
+    /// stopping.
     pub(crate) fn is_interruption(&self) -> bool {
-        matches!(self.members.get("kind").and_then(Value::as_str), Some("body" | "broker_stops"))
+        matches!(self.kind(), "body" | "content_encoding" | "limit_unpacked" | "broker_stops")
+    }
+
+    /// Returns whether the same request would fail again.
+    pub(crate) fn is_permanent(&self) -> bool {
+        self.status.is_client_error() && self.kind() != "body"
     }
 
     /// Returns whether the caller lacks a right.
@@ -139,6 +154,10 @@ impl From<ClientError> for Problem {
             }
             ClientError::Protocol { .. } => (StatusCode::BAD_GATEWAY, "broker_unreadable"),
         };
+        if error == enroute_protocol::Refusal::NotAdvertised.into() {
+            return Problem::new(status, kind, "the event does not match the gateway's setting `advertise`")
+                .hint("send it to the broker that advertises such events");
+        }
         let problem = Problem::new(status, kind, error.to_string());
         match HINTS.iter().find(|(known, _)| *known == kind) {
             Some((_, hint)) => problem.hint(*hint),

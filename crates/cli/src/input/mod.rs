@@ -1,7 +1,6 @@
 //! Reads a file or pipe as UTF-8 text: decompresses gzip, decodes UTF-16 and strips a byte-order mark.
 
 mod argument;
-mod gunzip;
 mod lines;
 mod text;
 
@@ -12,7 +11,7 @@ pub(crate) use text::Text;
 use crate::failure::{Context, Failure};
 use encoding_rs::{UTF_16BE, UTF_16LE};
 use encoding_rs_io::DecodeReaderBytesBuilder;
-use gunzip::Gunzip;
+use enroute_input::Gunzip;
 use std::fs::File;
 use std::io::{self, BufReader, Cursor, ErrorKind, Read, Seek, SeekFrom};
 use std::path::Path;

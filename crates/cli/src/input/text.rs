@@ -1,22 +1,18 @@
-//! A buffered reader that tracks its line and column.
+//! A buffered reader that tracks its line.
 
 use super::{BUFFER_BYTES, Reader};
-use memchr::{memchr_iter, memrchr};
+use memchr::memchr_iter;
 use std::io::{self, BufRead, BufReader};
 
 pub(crate) struct Text {
     reader: BufReader<Reader>,
     /// Counts from 1.
     pub(crate) line: u64,
-    /// The bytes consumed from the current line.
-    pub(crate) column: usize,
-    /// Whether those bytes are all whitespace.
-    pub(crate) is_line_start: bool,
 }
 
 impl Text {
     pub(crate) fn new(reader: Reader) -> Text {
-        Text { reader: BufReader::with_capacity(BUFFER_BYTES, reader), line: 1, column: 0, is_line_start: true }
+        Text { reader: BufReader::with_capacity(BUFFER_BYTES, reader), line: 1 }
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Text {
@@ -33,14 +29,7 @@ impl Text {
 
     /// Consumes `count` buffered bytes.
     pub(crate) fn consume(&mut self, count: usize) {
-        let mut passed = &self.reader.buffer()[..count];
-        if let Some(end) = memrchr(b'\n', passed) {
-            self.line += memchr_iter(b'\n', passed).count() as u64;
-            (self.column, self.is_line_start) = (0, true);
-            passed = &passed[end + 1..];
-        }
-        self.column += passed.len();
-        self.is_line_start &= passed.trim_ascii().is_empty();
+        self.line += memchr_iter(b'\n', &self.reader.buffer()[..count]).count() as u64;
         self.reader.consume(count);
     }
 }

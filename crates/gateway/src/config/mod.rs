@@ -53,6 +53,9 @@ pub struct GatewayConfig {
     pub users: Vec<User>,
     /// The issuers of JSON Web Tokens, whose users need no entries. Default: none.
     pub issuers: Vec<Issuer>,
+    /// A filter that all published events must match. The broker then needs only those filters of other brokers that
+    /// overlap it. A reload does not change it. Default: none.
+    pub advertise: Option<Filter>,
     /// MQTT topics that stand for filters. Default: none.
     pub views: Vec<View>,
     /// A password file in Mosquitto's format, with further users of MQTT. Default: none.

@@ -211,7 +211,7 @@ pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Par
     let mut after = parameters.all("after").last().filter(|after| !after.is_empty()).map(Into::into);
     let sessions = app.sessions(&caller).await?;
     loop {
-        let mut page = match sessions.publisher.command_ext(CommandExt::ListDurable { after }).await? {
+        let mut page = match sessions.publisher.client.command_ext(CommandExt::ListDurable { after }).await? {
             enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
             response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
         };

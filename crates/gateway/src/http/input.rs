@@ -1,6 +1,6 @@
 //! The parts of a request that several endpoints read alike: bodies, names, durations and the trace context.
 
-use super::publish::{CharsetDecoder, discard};
+use super::publish::{CharsetDecoder, discard, refuse_compressed, unreadable};
 use crate::problem::Problem;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, StatusCode};
@@ -59,7 +59,7 @@ impl<'de> Deserialize<'de> for Count {
 pub(super) async fn read_bytes(mut body: Body, what: &str, limit: usize) -> Result<Bytes, Problem> {
     let mut read = Vec::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Problem::bad("body", format!("cannot read the body: {error}")))?;
+        let frame = frame.map_err(unreadable)?;
         read.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
         if read.len() > limit {
             discard(body).await;
@@ -81,8 +81,9 @@ pub(super) async fn read_options_within<T: DeserializeOwned>(
     body: Body,
     limit: usize,
 ) -> Result<T, Problem> {
-    let (bytes, mut text) = (read_bytes(body, "options", limit).await?, String::new());
-    CharsetDecoder::of(headers)?.decode(&bytes, true, &mut text)?;
+    let bytes = read_bytes(body, "options", limit).await?;
+    refuse_compressed(headers)?;
+    let text = CharsetDecoder::of(headers)?.decode_all(&bytes)?;
     let text = text.trim_start_matches('\u{feff}');
     match serde_json::from_str(if text.trim().is_empty() { "{}" } else { text }) {
         Ok(Object(options)) => Ok(options),

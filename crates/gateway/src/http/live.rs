@@ -74,6 +74,12 @@ pub(crate) async fn live(
     };
     let query = query(&parameters, rows)?;
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::LiveQuery).await?;
+    if let Source::Named(name) = &source
+        && app.advertises()
+    {
+        // A reader publishes asks, for which the broker would otherwise fetch all filters.
+        drop(client.advertise_nowait("asks", enroute_protocol::ask_filter(name)).await?);
+    }
     let format = StreamFormat::of(&headers);
     let mut changes = Changes {
         query: client.live(source, query).await?,

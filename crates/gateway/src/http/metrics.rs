@@ -5,6 +5,7 @@ use crate::app::App;
 use crate::http::{header_text, privacy};
 use crate::mqtt::Mqtt;
 use crate::problem::Problem;
+use crate::refusals::HttpRefusals;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -105,6 +106,7 @@ pub(crate) async fn metrics(
     caller.authorize_monitoring()?;
     let mut families = families(app.observer_of(&caller).await?.report().await?, &caller);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
+    families.extend(refused_input(app.refusals()));
     Ok(respond(&families, &headers))
 }
 
@@ -369,6 +371,15 @@ fn of_mqtt(mqtt: &MqttStatus) -> Vec<Family> {
 fn refused_messages(mqtt: &Mqtt) -> Family {
     let help = "MQTT messages not published because they were denied, invalid or over a limit.";
     Family::new("refused_messages", help, true, [(String::new(), mqtt.refused_messages() as f64)])
+}
+
+fn refused_input(refusals: &HttpRefusals) -> [Family; 3] {
+    [
+        ("http_refused_requests", "HTTP requests to publish that were denied or invalid.", &refusals.requests),
+        ("http_refused_records", "Records that were skipped, or that made an HTTP request fail.", &refusals.records),
+        ("http_dropped_values", "Values of HTTP records that their events could not hold.", &refusals.values),
+    ]
+    .map(|(name, help, tally)| Family::new(name, help, true, [(String::new(), tally.count() as f64)]))
 }
 
 fn label(name: &str, value: &str) -> String {

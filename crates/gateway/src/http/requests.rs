@@ -48,7 +48,8 @@ pub(crate) async fn request(
 
     let (sessions, mut replies) = (app.sessions(&caller).await?, Vec::new());
     let collect = async {
-        let (mut answers, mut bytes) = (sessions.publisher.request_all(event).await?, 0);
+        sessions.publisher.admit(&event).await?;
+        let (mut answers, mut bytes) = (sessions.publisher.client.request_all(event).await?, 0);
         while let Some(reply) = answers.next().await? {
             if bytes >= MAX_REPLY_BYTES {
                 return Ok(false);

@@ -219,7 +219,7 @@ impl Connection {
             let is_publish = self.wire.is_at_publish();
             let packet = self.wire.take();
             if is_publish && let Err(malformed) = &packet {
-                self.service.refusals.add(&self.software, "", &malformed.detail);
+                self.service.refusals.add_blocking(&self.software, "", &malformed.detail);
             }
             let Some(packet) = packet? else { break };
             self.on_packet(packet).await?;

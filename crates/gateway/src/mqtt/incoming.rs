@@ -12,11 +12,13 @@ use super::unconfirmed::Unconfirmed;
 use crate::access::Caller;
 use crate::config::MqttLimits;
 use crate::payload::Converted;
+use crate::problem::Problem;
+use crate::publisher::Publisher;
 use crate::topics;
 use enroute_filter::Event;
 use enroute_protocol::Refusal;
 use enroute_session::memory::Lease;
-use enroute_session::{Client, ClientError, Publication, SessionChange};
+use enroute_session::{ClientError, Publication, SessionChange};
 use futures::FutureExt;
 use futures::future::{BoxFuture, poll_fn};
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -52,7 +54,7 @@ pub(super) struct Sender {
     pub(super) name: String,
     pub(super) caller: Caller,
     /// The broker client that the connections of its user share.
-    pub(super) publisher: Client,
+    pub(super) publisher: Publisher,
     /// Its stored session, if that can be resumed.
     pub(super) session: Option<Arc<Session>>,
     /// Whether its protocol version can refuse a message.
@@ -92,7 +94,10 @@ impl Incoming {
     /// Authorises and publishes a message. Its lease ends when the broker has answered.
     pub(super) async fn publish(&mut self, publish: &mut Publish, lease: Option<Lease>) -> Result<(), Malformed> {
         let result = self.try_publish(publish, lease).await;
-        result.inspect_err(|malformed| self.sender.log_refusal(&publish.topic, &malformed.detail))
+        result.inspect_err(|malformed| match malformed.reason {
+            Reason::PacketTooLarge => self.sender.log_blocking_refusal(&publish.topic, &malformed.detail),
+            _ => self.sender.log_refusal(&publish.topic, &malformed.detail),
+        })
     }
 
     async fn try_publish(&mut self, publish: &mut Publish, lease: Option<Lease>) -> Result<(), Malformed> {
@@ -147,6 +152,10 @@ impl Incoming {
 
     /// Passes an event to the broker.
     async fn submit(&mut self, publish: &Publish, event: Event, once: Option<NonZeroU16>) -> Result<State, Malformed> {
+        if let Err(error) = self.sender.publisher.admit(&event).await {
+            let reason = refusal(&error).ok_or_else(|| Malformed::new(Reason::ServerBusy, &error))?;
+            return Ok(State::Refused(reason, Problem::from(error).detail().to_owned()));
+        }
         // A retained message is forwarded only once it is stored, so the next plain one would overtake it.
         if publish.qos == QoS::AtMostOnce
             && std::mem::replace(&mut self.was_retained, publish.retain)
@@ -163,10 +172,10 @@ impl Incoming {
         }
         let Sender { service, publisher, .. } = &self.sender;
         if let Some(local) = service.sessions.local().filter(|_| publish.retain) {
-            let result = Box::pin(local.publish(publisher, event)).await;
+            let result = Box::pin(local.publish(&publisher.client, event)).await;
             return Ok(State::Storing(Box::pin(std::future::ready(result))));
         }
-        let publication = publisher.publish_as_nowait(service.mode(publish), event).await;
+        let publication = publisher.client.publish_as_nowait(service.mode(publish), event).await;
         publication.map(State::Publishing).map_err(|error| Malformed::new(Reason::ServerShuttingDown, error))
     }
 
@@ -240,11 +249,12 @@ impl Incoming {
         let mut answer = ack(id, PublishAckReason::Success);
         answer.reason_string = warning.map(Into::into);
         if let Some((reason, detail)) = refused {
-            self.sender.log_refusal(&topic, &detail);
             // MQTT 3.1.1 allows acknowledging a forbidden message (section 3.3.5), but no other that is dropped.
             if !self.sender.has_reason_codes && reason != PublishAckReason::NotAuthorized {
+                self.sender.log_blocking_refusal(&topic, &detail);
                 return Err(Malformed::new(Reason::QuotaExceeded, detail));
             }
+            self.sender.log_refusal(&topic, &detail);
             if qos == QoS::ExactlyOnce {
                 self.received.remove(&id);
             }
@@ -270,6 +280,10 @@ impl Incoming {
 impl Sender {
     fn log_refusal(&self, topic: &str, detail: &str) {
         self.service.refusals.add(&self.name, topic, detail);
+    }
+
+    fn log_blocking_refusal(&self, topic: &str, detail: &str) {
+        self.service.refusals.add_blocking(&self.name, topic, detail);
     }
 }
 
@@ -297,7 +311,9 @@ pub(super) fn check(publish: &Publish) -> Result<(), Malformed> {
 /// Returns the reason code for an error of the broker, or `None` if sending the message again may succeed.
 pub(super) fn refusal(error: &ClientError) -> Option<PublishAckReason> {
     match error {
-        ClientError::Refused(Refusal::NotPermitted(_)) => Some(PublishAckReason::NotAuthorized),
+        ClientError::Refused(Refusal::NotPermitted(_) | Refusal::NotAdvertised) => {
+            Some(PublishAckReason::NotAuthorized)
+        }
         ClientError::Refused(Refusal::Limit { what, .. }) if what.contains("retained") => {
             Some(PublishAckReason::QuotaExceeded)
         }

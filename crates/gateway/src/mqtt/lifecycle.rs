@@ -19,6 +19,7 @@ use crate::access::Peer;
 use crate::auth::{Denied, Login};
 use crate::config::MqttLimits;
 use crate::devices::Device;
+use crate::publisher::Publisher;
 use crate::token::random_bytes;
 use enroute_protocol::Refusal;
 use enroute_session::{Client, ClientError, OpenMode, OpenSession, SessionChange, SessionState};
@@ -50,7 +51,7 @@ struct Applicant {
 struct Claim {
     session: Session,
     state: SessionState,
-    publisher: Client,
+    publisher: Publisher,
     client: Option<Client>,
 }
 
@@ -207,7 +208,7 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     }
     change.max_queued = limits.max_queued_messages.map(|limit| u32::try_from(limit).unwrap_or(u32::MAX));
 
-    let opener = client.as_ref().unwrap_or(&publisher);
+    let opener = client.as_ref().unwrap_or(&publisher.client);
     let mut session = match service.sessions.open(opener, owner, options.clone()).await {
         // A failed disk should not lock out a clean session only because it has a will.
         Err(ClientError::Refused(Refusal::StorageFailed { .. })) if !may_have_queue => {
@@ -258,7 +259,7 @@ async fn start(service: Arc<Service>, mut wire: Wire, applicant: Applicant, clai
             std::mem::take(&mut entries.inbound).iter().map(|id| stored::key(stored::INBOUND, id)).collect();
         drop(session.update(change));
     }
-    let is_at_home = state.home == publisher.broker();
+    let is_at_home = state.home == publisher.client.broker();
     log_lost(&session, &state, entries.lost, &software);
 
     let (session, is_stored) = (Arc::new(session), state.is_present || owner.expiry > 0);

@@ -19,7 +19,7 @@
 //! | `compat/` | the substitute for a broker that stores no sessions; the conversion from release 0.1.1 |
 //! | `will.rs`, `expiry.rs` | wills, and the work that is due for disconnected sessions |
 //! | `retained.rs`, `overtaken.rs`, `system.rs` | retained messages and their order; the `$SYS` topics |
-//! | `refusals.rs`, `unconfirmed.rs`, `losses.rs` | logs of rejected and missed messages |
+//! | `unconfirmed.rs`, `losses.rs` | logs of rejected and missed messages |
 //! | `service.rs` | state shared by all connections |
 
 mod compat;
@@ -38,7 +38,6 @@ mod message;
 mod outgoing;
 mod overtaken;
 mod packet;
-mod refusals;
 mod retained;
 mod service;
 mod session;

@@ -79,7 +79,7 @@ impl Retained {
             return Ok((copy.find(&self.app, &caller, &query).await?, None));
         }
         // The caller publishes through the same client, so the lookup follows its own messages.
-        let page = self.app.sessions(&caller).await?.publisher.find_retained(query).await?;
+        let page = self.app.sessions(&caller).await?.publisher.client.find_retained(query).await?;
         let events = page.events.into_iter().filter_map(|event| Event::from_bytes(event, &Limits::default()).ok());
         Ok((events.collect(), page.next))
     }

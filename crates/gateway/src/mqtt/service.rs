@@ -5,13 +5,14 @@ use super::compat::migration::{self, Unconverted};
 use super::expiry;
 use super::losses::log_losses;
 use super::packet::{Publish, QoS};
-use super::refusals::Refusals;
 use super::retained::Retained;
 use super::session::{Session, Sessions};
 use super::will::Will;
 use crate::access::Caller;
 use crate::app::App;
 use crate::policy::SharedPolicy;
+use crate::publisher::Publisher;
+use crate::refusals::MqttRefusals;
 use crate::task::{spawn, spawn_until};
 use enroute_filter::Event;
 use enroute_protocol::{Refusal, RejectionKind};
@@ -29,7 +30,7 @@ pub(super) struct Service {
     pub(super) policy: SharedPolicy,
     pub(super) sessions: Sessions,
     pub(super) retained: Retained,
-    pub(super) refusals: Refusals,
+    pub(super) refusals: MqttRefusals,
     /// Whether the broker accepts durable events.
     has_log: bool,
     pub(super) is_at_leaf: bool,
@@ -54,7 +55,7 @@ impl Service {
             Err(error) => return Err(error),
         };
         let is_at_leaf = app.own().status().await.is_ok_and(|status| status.broker.uplink.is_some());
-        let (stopping, refusals) = (app.stopping(), Refusals::default());
+        let (stopping, refusals) = (app.stopping(), MqttRefusals::default());
         let service = Arc::new(Service { app, policy, sessions, retained, refusals, has_log, is_at_leaf, unconverted });
         spawn_until(stopping.clone(), expiry::apply_limit(Arc::clone(&service)));
         spawn_until(stopping, expiry::run(Arc::clone(&service)));
@@ -77,13 +78,13 @@ impl Service {
     }
 
     /// Publishes a will as an ordinary message.
-    pub(super) async fn publish_will(&self, publisher: &Client, session: &Session, will: &Will, event: Event) {
+    pub(super) async fn publish_will(&self, publisher: &Publisher, session: &Session, will: &Will, event: Event) {
         let mut result = self.try_publish_will(publisher, session, will, event.clone()).await;
         let has_no_room = |refusal: &Refusal| refusal.rejection().is_some_and(|it| it.kind == RejectionKind::LogFull);
         if let Err(ClientError::Refused(refusal)) = &result
             && (matches!(refusal, Refusal::StorageFailed { .. }) || has_no_room(refusal))
         {
-            result = publisher.publish(event).await.map(drop);
+            result = publisher.client.publish(event).await.map(drop);
         }
         if let Err(error) = result {
             tracing::warn!(topic = &*will.publish.topic, reason = %error, "cannot publish an MQTT will");
@@ -94,12 +95,13 @@ impl Service {
     /// message, but accepts it as the will of a session.
     pub(super) async fn try_publish_will(
         &self,
-        publisher: &Client,
+        publisher: &Publisher,
         session: &Session,
         will: &Will,
         event: Event,
     ) -> Result<(), ClientError> {
-        match publisher.publish_as(self.mode(&will.publish), event.clone()).await {
+        publisher.admit(&event).await?;
+        match publisher.client.publish_as(self.mode(&will.publish), event.clone()).await {
             Err(ClientError::Refused(Refusal::Limit { what, .. })) if what.contains("memory_limit") => {
                 let mut change = SessionChange::default();
                 change.publish = Some(event);

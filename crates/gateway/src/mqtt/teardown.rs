@@ -148,7 +148,12 @@ impl Departure {
         change.alarm = Some(Some(seconds(self.owner.expiry)));
         let Some((event, will)) = will else { return self.finish(change).await };
         // An atomic change publishes durably, which a plain QoS 0 message must not be.
-        if will.publish.qos > QoS::AtMostOnce || will.publish.retain {
+        let is_durable = will.publish.qos > QoS::AtMostOnce || will.publish.retain;
+        if is_durable && self.service.app.advertises() {
+            // An atomic change also bypasses advertisements. The will stays stored until it is published instead, so a
+            // crash can repeat it but not lose it. The empty change still checks that the session is held.
+            removal.remove.clear();
+        } else if is_durable {
             let mut with_will = change.clone();
             with_will.publish = Some(event.clone());
             match self.finish(with_will).await {

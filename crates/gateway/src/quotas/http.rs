@@ -22,6 +22,8 @@ const STREAMS_PER_USER: &str = "gateway.http_limits.max_streams_per_user";
 const LIVE_QUERIES: &str = "gateway.http_limits.max_live_queries";
 const CONSUMERS: &str = "gateway.http_limits.max_consumers";
 
+const DEFAULT_UNPACKED_BYTES: usize = 64 << 20;
+
 /// The limits with their defaults applied.
 struct Limits {
     connections: usize,
@@ -82,6 +84,10 @@ impl HttpQuotas {
     pub(crate) fn new(policy: SharedPolicy, reached: ReachedLimits, issued: UserQuotas) -> HttpQuotas {
         let (streams, streams_by_user, live_queries, consumers) = Default::default();
         HttpQuotas { policy, reached, streams, streams_by_user, issued, live_queries, consumers }
+    }
+
+    pub(crate) fn max_unpacked_bytes(&self) -> usize {
+        self.policy.get().http_limits.max_unpacked_size.unwrap_or(DEFAULT_UNPACKED_BYTES)
     }
 
     /// Admits a connection to the listener that has this quota.

@@ -1,6 +1,8 @@
 //! Tests a gateway and its broker through HTTP and MQTT clients.
 
+mod advertise;
 mod api;
+mod batches;
 mod browser;
 mod documents;
 mod everywhere;

@@ -6,13 +6,13 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-async fn everything(site: &Site) -> Client {
+pub(crate) async fn everything(site: &Site) -> Client {
     let client = site.node.client().await.unwrap();
     client.subscribe("all", "TRUE".parse().unwrap()).await.unwrap();
     client
 }
 
-async fn next(client: &Client) -> String {
+pub(crate) async fn next(client: &Client) -> String {
     soon(client.next()).await.unwrap().event.to_json()
 }
 

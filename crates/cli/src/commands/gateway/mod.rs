@@ -55,6 +55,7 @@ impl Config {
             ("gateway.listeners", sockets(old) != sockets(new)),
             ("gateway.http", old.http != new.http),
             ("gateway.mqtt", old.mqtt != new.mqtt),
+            ("gateway.advertise", old.advertise != new.advertise),
             ("gateway.certificate", old.certificate.is_some() != new.certificate.is_some()),
         ];
         changes.into_iter().filter_map(|(name, has_changed)| has_changed.then_some(name)).collect()

@@ -1,6 +1,6 @@
 //! Reads events ahead on a separate thread, because reading a file or standard input blocks.
 
-use super::elements::EACH_HINT;
+use super::json::EACH_HINT;
 use super::numbers::Decimal;
 use super::records::{Format, Record, Records};
 use crate::event_text::read_event;

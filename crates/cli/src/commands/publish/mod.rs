@@ -1,11 +1,10 @@
 //! `enroute pub`: publishes the records of a file or pipe.
 
 mod digest;
-mod elements;
 mod feed;
 mod in_flight;
+mod json;
 mod numbers;
-mod objects;
 mod preamble;
 mod rate_limit;
 mod records;
@@ -63,7 +62,7 @@ pub(crate) struct Options {
     /// Publish the elements of this array inside each JSON document, such as `features` for GeoJSON
     ///
     /// A nested array has a dotted name, which may lead through other arrays. The documents may be of any size.
-    #[arg(long, value_name = "ARRAY", value_parser = elements::array_name, conflicts_with = "decimal")]
+    #[arg(long, value_name = "ARRAY", value_parser = enroute_input::array_name, conflicts_with = "decimal")]
     each: Option<String>,
     #[command(flatten)]
     broker: BrokerOption,

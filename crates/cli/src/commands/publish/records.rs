@@ -1,8 +1,7 @@
 //! Splits the input into records: JSON objects or table rows. The format is detected from the first bytes unless given.
 
-use super::elements::Elements;
 use super::feed::ReadOptions;
-use super::objects::Objects;
+use super::json::JsonRecords;
 use super::rows::{Row, Rows};
 use super::{table::Table, unsupported};
 use crate::failure::Failure;
@@ -40,8 +39,7 @@ pub(super) type Warnings = Vec<(u64, String)>;
 
 /// A reader for one of the formats.
 pub(super) enum Records {
-    Objects(Objects),
-    Elements(Elements),
+    Json(Box<JsonRecords>),
     Table(Box<Table>),
 }
 
@@ -72,16 +70,14 @@ impl Records {
             (Some(_), Some(_)) => Err(Failure::new("--each needs JSON, but the input is a table")),
             (Some(delimiter), None) => Table::begin(source, head, text, delimiter, options.decimal)
                 .map(|table| Records::Table(Box::new(table))),
-            (None, Some(name)) => Ok(Records::Elements(Elements::new(Text::new(text), name))),
-            (None, None) => Ok(Records::Objects(Objects::new(Text::new(text)))),
+            (None, each) => Ok(Records::Json(Box::new(JsonRecords::new(text, each.clone())))),
         }
     }
 
     /// Explains why the input has no records.
     pub(super) fn empty_reason(&self) -> String {
         match self {
-            Records::Objects(_) => "the input has no records".to_owned(),
-            Records::Elements(elements) => format!("the input has no elements in {:?}", elements.name()),
+            Records::Json(json) => json.empty_reason(),
             Records::Table(table) => format!("the table has no rows below its header, '{}'", table.header()),
         }
     }
@@ -89,8 +85,7 @@ impl Records {
     /// Returns the next record, or `None` at the end. Calls `before_wait` before it may block on input.
     pub(super) fn next(&mut self, before_wait: &mut dyn FnMut()) -> io::Result<Option<Record<'_>>> {
         match self {
-            Records::Objects(objects) => objects.next(before_wait),
-            Records::Elements(elements) => elements.next(before_wait),
+            Records::Json(json) => json.next(before_wait),
             Records::Table(table) => table.next(before_wait),
         }
     }

@@ -1,16 +1,20 @@
 //! Publishes the events of one request and collects their receipts.
 
 use super::idempotency::{Deferred, KeyedPublication, RequestKey};
+use super::reader::Parsed;
 use crate::access::Caller;
 use crate::http::input::TraceHeaders;
 use crate::http::json;
 use crate::http::parameters::Parameters;
+use crate::payload::Converted;
 use crate::problem::Problem;
+use crate::publisher::Publisher;
+use crate::refusals::HttpRefusals;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use enroute_filter::Event;
 use enroute_protocol::Receipt;
-use enroute_session::{Client, ClientError, Mode, Publication, chain_digest};
+use enroute_session::{ClientError, Mode, Publication, chain_digest};
 use futures::FutureExt;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -27,8 +31,9 @@ const MAX_LISTED_WARNINGS: usize = 1_000;
 
 /// The publications of one request, in order.
 pub(crate) struct Batch<'c> {
-    client: &'c Client,
-    caller: Caller,
+    publisher: &'c Publisher,
+    refusals: &'c HttpRefusals,
+    caller: &'c Caller,
     mode: Mode,
     /// Publications awaiting a receipt, each with the line on which its event starts.
     open: VecDeque<(u64, Pending)>,
@@ -59,11 +64,14 @@ impl Pending {
 struct Published {
     /// Number of events published.
     published: u64,
+    /// Number of invalid records, if the request has asked to skip them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<u64>,
     /// Number of events published before subscriptions were synchronised with all brokers.
     incomplete: u64,
     /// The receipts of the first events.
     receipts: Vec<ReceiptJson>,
-    /// Values that were dropped or altered.
+    /// Records that were skipped, and values that were dropped or altered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -79,27 +87,73 @@ struct ReceiptJson {
 impl<'c> Batch<'c> {
     /// An idempotency key in the headers makes the events durable, whatever `mode` says.
     pub(crate) fn new(
-        client: &'c Client,
-        caller: Caller,
+        publisher: &'c Publisher,
+        refusals: &'c HttpRefusals,
+        caller: &'c Caller,
         mode: Mode,
         parameters: &Parameters,
         headers: &HeaderMap,
     ) -> Result<Self, Problem> {
         let (trace, key) = (TraceHeaders::of(headers), RequestKey::of(parameters, headers, caller.name())?);
-        let (open, published) = Default::default();
-        Ok(Batch { client, caller, mode, open, published, trace, key, duplicates: 0 })
+        let skipped = match parameters.single("invalid")? {
+            None | Some("fail") => None,
+            Some("skip") => Some(0),
+            Some(other) => {
+                return Err(Problem::bad("parameter_value", format!("invalid must be fail or skip, not {other:?}")));
+            }
+        };
+        let (open, published) = (VecDeque::new(), Published { skipped, ..Published::default() });
+        Ok(Batch { publisher, refusals, caller, mode, open, published, trace, key, duplicates: 0 })
+    }
+
+    /// Publishes the only event of a request. See [`Batch::add`] for `digest`.
+    pub(super) async fn publish_one(mut self, converted: Converted, digest: Option<u64>) -> Result<Response, Problem> {
+        if let Some(warning) = &converted.warning {
+            self.refusals.warn(self.caller, warning);
+        }
+        self.warn(converted.warning);
+        let added = self.add(1, converted.event, digest).await;
+        self.finish(added).await
+    }
+
+    /// Publishes a record's event, and reports the values that it lacks.
+    pub(super) async fn add_record(&mut self, line: u64, parsed: Parsed) -> Result<(), Problem> {
+        self.refusals.add_values(self.caller, parsed.dropped, &parsed.warnings);
+        self.warn(parsed.warnings);
+        self.add(line, parsed.event, None).await
+    }
+
+    /// Skips a record that can never be published, or fails if the request has not asked for that.
+    pub(super) async fn add_invalid(&mut self, line: u64, problem: Problem) -> Result<(), Problem> {
+        let Some(skipped) = &mut self.published.skipped else { return Err(self.refuse(line, problem)) };
+        *skipped += 1;
+        self.refusals.add_skipped_record(self.caller, line, &problem);
+        self.warn(std::iter::once_with(|| format!("line {line}: skipped: {}", problem.detail())));
+        // Skipping never waits for the broker, so nothing else would let other tasks run.
+        tokio::task::consume_budget().await;
+        Ok(())
+    }
+
+    /// Counts a record that ends the request, and returns the request's error.
+    fn refuse(&self, line: u64, problem: Problem) -> Problem {
+        self.refusals.add_failed_record(&problem);
+        problem.with("line", line)
     }
 
     /// Authorises and publishes one event. Waits while too many receipts are outstanding.
     ///
     /// `digest` identifies an event that differs between attempts, for the check of the idempotency key.
-    pub(crate) async fn add(&mut self, line: u64, mut event: Event, digest: Option<u64>) -> Result<(), Problem> {
+    async fn add(&mut self, line: u64, mut event: Event, digest: Option<u64>) -> Result<(), Problem> {
         // A retry has a trace context of its own, so the digest excludes it.
         let digest =
             self.key.as_ref().map(|_| digest.unwrap_or_else(|| chain_digest(0, event.without_markers().as_bytes())));
         let warning = self.trace.apply(&mut event);
         self.warn(warning.map(|warning| format!("line {line}: {warning}")));
-        super::authorize(&self.caller, &event).map_err(|problem| problem.with("line", line))?;
+        self.caller.authorize_publish(&event).map_err(|problem| self.refuse(line, problem))?;
+        if let Err(problem) = super::check_topic(&event) {
+            return self.add_invalid(line, problem).await;
+        }
+        self.publisher.admit(&event).await.map_err(|error| self.refuse(line, error.into()))?;
         let window = (MAX_PENDING_BYTES / event.as_bytes().len().max(1)).clamp(1, MAX_PENDING_RECEIPTS);
         if let Some(digest) = digest {
             self.advance_key(Some(Deferred { line, event, digest }), false);
@@ -107,8 +161,8 @@ impl<'c> Batch<'c> {
             let has_new = self.published.published > self.duplicates;
             return self.collect_receipts(if has_new { window } else { 0 }).await;
         }
-        let publication = self.client.publish_as_nowait(self.mode, event).await;
-        let publication = publication.map_err(|error| Problem::from(error).with("line", line))?;
+        let publication = self.publisher.client.publish_as_nowait(self.mode, event).await;
+        let publication = publication.map_err(|error| self.refuse(line, error.into()))?;
         self.open.push_back((line, Pending::Plain(publication)));
         // Polling for a receipt takes the session's lock, so it is not done for every event.
         if self.open.len() > window { self.collect_receipts(window).await } else { Ok(()) }
@@ -120,7 +174,7 @@ impl<'c> Batch<'c> {
     }
 
     fn advance_key(&mut self, next: Option<Deferred>, is_end: bool) {
-        let sent = self.key.as_mut().and_then(|key| key.advance(self.client, next, is_end));
+        let sent = self.key.as_mut().and_then(|key| key.advance(&self.publisher.client, next, is_end));
         self.open.extend(sent.map(|(line, publication)| (line, Pending::Keyed(publication))));
     }
 
@@ -140,8 +194,12 @@ impl<'c> Batch<'c> {
         }
         self.advance_key(None, added.is_ok());
         let settled = self.collect_receipts(0).await;
-        let published = self.published.published;
-        settled.and(added).map_err(|problem| problem.with("published", published))?;
+        if let Err(mut problem) = settled.and(added) {
+            if let Some(skipped) = self.published.skipped {
+                problem = problem.with("skipped", skipped);
+            }
+            return Err(problem.with("published", self.published.published));
+        }
         let mut response = json(&self.published);
         if self.duplicates > 0 {
             response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
@@ -155,7 +213,7 @@ impl<'c> Batch<'c> {
         let mut refused = None;
         loop {
             let is_too_many = self.open.len() > limit;
-            let Some((line, publication)) = self.open.front_mut() else { break };
+            let Some(&mut (line, ref mut publication)) = self.open.front_mut() else { break };
             let answer = match publication.receipt().now_or_never() {
                 Some(answer) => answer,
                 None if is_too_many => publication.receipt().await,
@@ -166,7 +224,7 @@ impl<'c> Batch<'c> {
                     self.published.add(&receipt);
                     self.duplicates += u64::from(is_duplicate);
                 }
-                Err(error) => refused = refused.or(Some(Problem::from(error).with("line", *line))),
+                Err(error) => refused = refused.or(Some(self.refuse(line, error.into()))),
             }
             self.open.pop_front();
         }

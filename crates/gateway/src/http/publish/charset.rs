@@ -1,69 +1,79 @@
 //! Decodes request bodies from their charset to UTF-8.
 
+use super::compression::compressed;
 use crate::http::header_text;
 use crate::problem::Problem;
-use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
-/// The first byte of a gzip file, which is also valid text.
-const GZIP: char = '\x1f';
+/// The first byte of a gzip file. No JSON text starts with it.
+const GZIP: u8 = 0x1f;
+/// A byte that never occurs in UTF-8.
+const MALFORMED: u8 = 0xff;
+/// The most bytes of one character in UTF-8.
+const MAX_CHARACTER_BYTES: usize = 4;
 
 /// An incremental decoder. A byte-order mark overrides the charset in the content type.
 pub(crate) struct CharsetDecoder {
     decoder: Decoder,
-    encoding: &'static Encoding,
+    is_at_start: bool,
 }
 
 impl CharsetDecoder {
     /// Selects the decoder from a request's headers.
     pub(crate) fn of(headers: &HeaderMap) -> Result<CharsetDecoder, Problem> {
-        refuse_compressed(headers)?;
         let content_type = header_text(headers, CONTENT_TYPE);
         let encoding = match charset(content_type) {
             None => UTF_8,
-            Some(name) => Encoding::for_label(name.as_bytes())
-                .ok_or_else(|| unsupported("charset", format!("unsupported charset {name:?}")).hint("send UTF-8"))?,
+            Some(name) => Encoding::for_label(name.as_bytes()).ok_or_else(|| unsupported(name))?,
         };
-        Ok(CharsetDecoder { decoder: encoding.new_decoder(), encoding })
+        Ok(CharsetDecoder { decoder: encoding.new_decoder(), is_at_start: true })
     }
 
-    /// Decodes the next chunk and appends it to `text`. The last chunk may be empty.
-    pub(crate) fn decode(&mut self, mut bytes: &[u8], is_last: bool, text: &mut String) -> Result<(), Problem> {
+    /// Decodes the next chunk and appends it to `text`. The last chunk may be empty. A malformed sequence stays
+    /// malformed, so that only its own record is refused.
+    pub(super) fn decode(&mut self, mut bytes: &[u8], is_last: bool, text: &mut Vec<u8>) -> Result<(), Problem> {
+        if !bytes.is_empty() && std::mem::take(&mut self.is_at_start) && matches!(bytes, [GZIP] | [GZIP, 0x8b, ..]) {
+            return Err(compressed("gzip").hint("send it uncompressed, or publish with Content-Encoding: gzip"));
+        }
+        let mut length = text.len();
         loop {
-            text.reserve(self.decoder.max_utf8_buffer_length_without_replacement(bytes.len()).unwrap_or(bytes.len()));
-            let (result, read) = self.decoder.decode_to_string_without_replacement(bytes, text, is_last);
-            bytes = &bytes[read..];
+            text.resize(text.len().max(length + bytes.len() + 2 * MAX_CHARACTER_BYTES), 0);
+            // The last byte is kept free for the mark.
+            let room = length..text.len() - 1;
+            let (result, read, written) =
+                self.decoder.decode_to_utf8_without_replacement(bytes, &mut text[room], is_last);
+            (bytes, length) = (&bytes[read..], length + written);
             match result {
-                DecoderResult::InputEmpty => return Ok(()),
+                DecoderResult::InputEmpty => break,
                 DecoderResult::OutputFull => {}
-                DecoderResult::Malformed(..) if text.starts_with(GZIP) => return Err(compressed("gzip")),
                 DecoderResult::Malformed(..) => {
-                    let detail = format!("the body is not valid {}", self.encoding.name());
-                    return Err(
-                        Problem::bad("not_text", detail).hint("save it as UTF-8, or name its charset in Content-Type")
-                    );
+                    text[length] = MALFORMED;
+                    length += 1;
                 }
             }
         }
+        text.truncate(length);
+        Ok(())
+    }
+
+    /// Decodes a whole body.
+    pub(crate) fn decode_all(mut self, bytes: &[u8]) -> Result<String, Problem> {
+        let mut text = Vec::new();
+        self.decode(bytes, true, &mut text)?;
+        String::from_utf8(text).map_err(|_| self.malformed())
+    }
+
+    pub(super) fn malformed(&self) -> Problem {
+        Problem::bad("not_text", format!("the text is not valid {}", self.decoder.encoding().name()))
+            .hint("save it as UTF-8, or name its charset in Content-Type")
     }
 }
 
-/// Refuses a body with a content coding, which would otherwise be published as it is.
-pub(crate) fn refuse_compressed(headers: &HeaderMap) -> Result<(), Problem> {
-    let mut codings = headers.get_all(CONTENT_ENCODING).iter().map(|coding| String::from_utf8_lossy(coding.as_bytes()));
-    codings
-        .find(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("identity"))
-        .map_or(Ok(()), |it| Err(compressed(&it)))
-}
-
-fn unsupported(kind: &str, detail: String) -> Problem {
-    Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, kind, detail)
-}
-
-fn compressed(how: &str) -> Problem {
-    unsupported("content_encoding", format!("the body is compressed: {how}"))
-        .hint("send it uncompressed: gunzip -c FILE | curl --data-binary @- URL")
+fn unsupported(charset: &str) -> Problem {
+    Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "charset", format!("unsupported charset {charset:?}"))
+        .hint("send UTF-8")
 }
 
 /// Returns the charset parameter of a content type.
@@ -80,11 +90,11 @@ mod tests {
 
     fn decode(content_type: &'static str, bytes: &[u8]) -> Option<String> {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);
-        let (mut text, mut decoded) = (CharsetDecoder::of(&headers).ok()?, String::new());
+        let (mut text, mut decoded) = (CharsetDecoder::of(&headers).ok()?, Vec::new());
         // Feed single bytes, because chunks may split characters.
         bytes.iter().try_for_each(|byte| text.decode(&[*byte], false, &mut decoded)).ok()?;
         text.decode(&[], true, &mut decoded).ok()?;
-        Some(decoded)
+        String::from_utf8(decoded).ok()
     }
 
     #[test]

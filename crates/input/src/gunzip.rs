@@ -3,28 +3,37 @@
 use flate2::bufread::GzDecoder;
 use std::io::{self, BufRead, Read};
 
-pub(super) struct Gunzip<R> {
-    /// `None` after the last member.
+/// A reader of the unpacked bytes. It can continue after its input has failed with [`io::ErrorKind::WouldBlock`].
+pub struct Gunzip<R> {
+    /// This is `None` only while one member replaces another.
     member: Option<GzDecoder<R>>,
 }
 
 impl<R: BufRead> Gunzip<R> {
-    pub(super) fn new(reader: R) -> Gunzip<R> {
+    /// Starts to read the first member.
+    pub fn new(reader: R) -> Gunzip<R> {
         Gunzip { member: Some(GzDecoder::new(reader)) }
+    }
+
+    /// Returns the compressed input.
+    pub fn get_mut(&mut self) -> &mut R {
+        self.member().get_mut()
+    }
+
+    fn member(&mut self) -> &mut GzDecoder<R> {
+        self.member.as_mut().expect("a member is replaced in one step")
     }
 }
 
 impl<R: BufRead> Read for Gunzip<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while let Some(member) = &mut self.member {
-            let count = member.read(buffer).map_err(explain_error)?;
-            if count > 0 || buffer.is_empty() {
+        loop {
+            let count = self.member().read(buffer).map_err(explain_error)?;
+            if count > 0 || buffer.is_empty() || !skip_padding(self.get_mut())? {
                 return Ok(count);
             }
-            let rest = self.member.take().map(GzDecoder::into_inner);
-            self.member = rest.map(next_member).transpose()?.flatten();
+            self.member = self.member.take().map(|member| GzDecoder::new(member.into_inner()));
         }
-        Ok(0)
     }
 }
 
@@ -37,16 +46,16 @@ fn explain_error(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("the gzip data is {what} ({error}): copy or download the file again"))
 }
 
-/// Skips zero padding, and starts the next member if there is one.
-fn next_member<R: BufRead>(mut reader: R) -> io::Result<Option<GzDecoder<R>>> {
+/// Skips zero padding, and returns whether another member follows.
+fn skip_padding(reader: &mut impl BufRead) -> io::Result<bool> {
     loop {
         let available = reader.fill_buf()?;
         let zeros = available.iter().take_while(|&&byte| byte == 0).count();
         match available.len() {
-            0 => return Ok(None),
+            0 => return Ok(false),
             length if zeros < length => {
                 reader.consume(zeros);
-                return Ok(Some(GzDecoder::new(reader)));
+                return Ok(true);
             }
             _ => reader.consume(zeros),
         }

@@ -1,0 +1,89 @@
+//! Converts the records of a request body to events.
+
+use super::cloud_events;
+use super::records::Record;
+use crate::http::parameters::Parameters;
+use crate::payload::Converted;
+use crate::problem::Problem;
+use axum::http::HeaderMap;
+use enroute_filter::{Event, JsonError, JsonEvent, JsonEvents, JsonReader, JsonWarning};
+
+const ARRAY_HINT: &str = "add the parameter document to send the whole record, or each=ARRAY to publish the elements";
+
+/// The format of the objects in a request body.
+pub(super) enum Reader {
+    Json { reader: Box<ObjectReader>, payload: bool },
+    CloudEvents,
+}
+
+/// Reads JSON objects as flat events, or as documents.
+pub(super) struct ObjectReader {
+    events: JsonEvents,
+    is_document: bool,
+}
+
+/// The event of a record.
+pub(super) struct Parsed {
+    pub(super) event: Event,
+    /// Describes dropped and altered values, unless an earlier record had the same warning.
+    pub(super) warnings: Vec<String>,
+    /// The number of values that subscribers will not receive.
+    pub(super) dropped: usize,
+}
+
+impl Reader {
+    /// `known` has the endpoint's parameters besides those that control how JSON is read.
+    pub(super) fn of(parameters: &Parameters, known: &[&str], headers: &HeaderMap) -> Result<Reader, Problem> {
+        if cloud_events::is_structured_mode(headers) {
+            parameters.only(known)?;
+            return Ok(Reader::CloudEvents);
+        }
+        let of_json = ["document", "time", "strict", "payload"].into_iter().filter(|name| !known.contains(name));
+        parameters.only(&of_json.chain(known.iter().copied()).collect::<Vec<_>>())?;
+        Ok(Reader::Json { reader: Box::new(ObjectReader::of(parameters)?), payload: parameters.flag("payload")? })
+    }
+
+    pub(super) fn read(&mut self, record: Record<'_>) -> Result<Parsed, Problem> {
+        let (line, json) = (record.line, record.json?);
+        let Reader::Json { reader, payload } = self else {
+            let Converted { event, warning } = cloud_events::from_json(json)?;
+            let warnings = warning.iter().map(|warning| format!("line {line}: {warning}")).collect();
+            return Ok(Parsed { event, warnings, dropped: 0 });
+        };
+        let read = reader.read(json)?;
+        let describe = |warning: &JsonWarning| match warning {
+            JsonWarning::Array(_) => format!("line {line}: {warning}; {ARRAY_HINT}"),
+            _ => format!("line {line}: {warning}"),
+        };
+        let warnings = read.warnings.iter().map(describe).collect();
+        Ok(match payload {
+            true => Parsed { event: read.with_text(json.as_bytes())?, warnings, dropped: 0 },
+            false => Parsed { event: read.event, warnings, dropped: read.arrays + read.left_out },
+        })
+    }
+
+    /// Returns the warnings about the body as a whole.
+    pub(super) fn finish(self) -> Vec<String> {
+        match self {
+            Reader::Json { reader, .. } => reader.events.unread_times().iter().map(ToString::to_string).collect(),
+            Reader::CloudEvents => Vec::new(),
+        }
+    }
+}
+
+impl ObjectReader {
+    fn of(parameters: &Parameters) -> Result<ObjectReader, Problem> {
+        let times = parameters.all("time").map(str::to_owned).collect();
+        let events = JsonEvents::new(JsonReader { times, strict: parameters.flag("strict")?, ..JsonReader::default() });
+        Ok(ObjectReader { events, is_document: parameters.flag("document")? })
+    }
+
+    fn read(&mut self, json: &str) -> Result<JsonEvent, JsonError> {
+        if self.is_document { self.events.read_document(json) } else { self.events.read(json) }
+    }
+}
+
+/// Reads one event exactly as publishing it would.
+pub(crate) fn read_event(parameters: &Parameters, json: &str) -> Result<Event, Problem> {
+    ObjectReader::of(parameters)?.read(json).map(|read| read.event).map_err(Problem::from)
+}
