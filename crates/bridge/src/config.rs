@@ -1,13 +1,14 @@
 //! The configuration file. Each kind of bridge defines its own table.
 
-use crate::export::{Export, MAX_IN_FLIGHT};
+use crate::export::{Export, MAX_IN_FLIGHT, Selection};
 use crate::failure::{Context, Failure};
+use crate::kafka::{Kafka, KafkaSettings};
 use crate::message::is_name;
 use crate::mqtt::{Mqtt, MqttSettings};
 use crate::nats::{Nats, NatsSettings};
 use crate::tls::TlsSettings;
 use crate::webhook::{Webhook, WebhookSettings};
-use enroute_client::{Builder, Keypair, parse_address};
+use enroute_client::{Builder, Filter, Keypair, parse_address};
 use hyper::Uri;
 use rustls::ClientConfig;
 use serde::Deserialize;
@@ -24,6 +25,8 @@ pub(crate) struct Config {
     pub(crate) webhooks: Vec<Webhook>,
     pub(crate) mqtt: Vec<Mqtt>,
     pub(crate) nats: Vec<Nats>,
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
+    pub(crate) kafka: Vec<Kafka>,
 }
 
 #[derive(Default, Deserialize)]
@@ -33,6 +36,7 @@ struct Settings {
     webhook: Vec<WebhookSettings>,
     mqtt: Vec<MqttSettings>,
     nats: Vec<NatsSettings>,
+    kafka: Vec<KafkaSettings>,
 }
 
 #[derive(Default, Deserialize)]
@@ -75,9 +79,11 @@ impl Settings {
             webhooks: names.load(self.webhook, |it| &it.name, |it| it.load(directory))?,
             mqtt: names.load(self.mqtt, |it| &it.name, |it| it.load(directory))?,
             nats: names.load(self.nats, |it| &it.name, |it| it.load(directory))?,
+            kafka: names.load(self.kafka, |it| &it.name, |it| it.load(directory))?,
         };
         if names.0.is_empty() {
-            return Err(Failure::permanent("there is no bridge").hint("add a [[webhook]], [[mqtt]] or [[nats]] table"));
+            return Err(Failure::permanent("there is no bridge")
+                .hint("add a [[webhook]], [[mqtt]], [[nats]] or [[kafka]] table"));
         }
         Ok(config)
     }
@@ -218,11 +224,22 @@ impl Endpoint {
     }
 }
 
-pub(crate) fn export(filter: &str, max_in_flight: u16, envelope: bool) -> Result<Export, Failure> {
+pub(crate) fn advertisement(filter: Option<&str>) -> Result<Option<Filter>, Failure> {
+    match filter.map(str::parse::<Filter>).transpose().context("invalid filter in `import.advertise`")? {
+        Some(filter) if filter == Filter::never() => Err(Failure::permanent("`import.advertise` matches no event")),
+        filter => Ok(filter),
+    }
+}
+
+pub(crate) fn selection(filter: &str) -> Result<Selection, Failure> {
+    filter.parse().map(Selection::Filter).context("invalid filter")
+}
+
+pub(crate) fn export(selection: Selection, max_in_flight: u16, envelope: bool) -> Result<Export, Failure> {
     if !(1..=MAX_IN_FLIGHT).contains(&max_in_flight) {
         return Err(Failure::permanent(format_args!("`max_in_flight` must be from 1 to {MAX_IN_FLIGHT}")));
     }
-    Ok(Export { filter: filter.parse().context("invalid filter")?, max_in_flight, envelope, keeps_empty: true })
+    Ok(Export { selection, max_in_flight, envelope, keeps_empty: true, kafka_topic: None })
 }
 
 pub(crate) fn no_direction() -> Failure {

@@ -3,7 +3,8 @@
 use crate::failure::Failure;
 use crate::message::Incoming;
 use crate::route::{MAX_RETRY_DELAY, Route};
-use enroute_client::{Client, ClientError, Event, Mode, Refusal, RejectionKind, WireError};
+use crate::{advertisement, connection};
+use enroute_client::{Builder, Client, ClientError, Event, Filter, Mode, Refusal, RejectionKind, WireError};
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use std::convert::Infallible;
@@ -87,16 +88,31 @@ impl HiddenValues {
 /// Runs until the program stops or the broker refuses all events.
 pub(crate) async fn run<S: Source>(
     mut route: Route<'_>,
+    enroute: &Builder,
+    advertise: Option<&Filter>,
     connect: impl AsyncFn() -> Result<S, Failure>,
 ) -> Result<Infallible, Failure> {
-    forward(&mut route, connect).await.map_err(|failure| failure.at(route.label()))
+    let label = route.label();
+    route.await_exports().await?;
+    let Some(events) = advertise else { return forward(&mut route, connect).await.map_err(|it| it.at(label)) };
+    // An advertisement restricts all that a client publishes, so this import cannot share its client with others.
+    let client = connection::open(enroute).await?;
+    let mut route = route;
+    route.client = &client;
+    let importing = async {
+        advertisement::advertise(&mut route, events).await?;
+        forward(&mut route, connect).await
+    };
+    tokio::select! {
+        Err(failure) = importing => Err(failure.at(&label)),
+        failure = connection::watch(&client, &label) => Err(failure.at(&label)),
+    }
 }
 
 async fn forward<S: Source>(
     route: &mut Route<'_>,
     connect: impl AsyncFn() -> Result<S, Failure>,
 ) -> Result<Infallible, Failure> {
-    route.await_exports().await?;
     let mut source = route.connect(&connect).await?;
     route.log("ready");
     let mut hidden = HiddenValues::default();

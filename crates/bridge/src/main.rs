@@ -1,13 +1,17 @@
-//! `enroute-bridge` connects Enroute to webhooks, MQTT brokers and NATS.
+//! `enroute-bridge` connects Enroute to webhooks, MQTT brokers, NATS and Kafka.
 //!
 //! A bridge has up to two directions. `export` consumes a durable subscription and sends to a `Destination`, and
 //! `import` publishes what a `Source` receives. Both acknowledge a message only after the other side has confirmed it,
 //! so the program keeps no state, and it recovers from any failure by connecting again.
 
+mod advertisement;
 mod config;
+mod connection;
 mod export;
 mod failure;
 mod import;
+#[cfg_attr(not(feature = "kafka"), path = "kafka/disabled.rs")]
+mod kafka;
 mod message;
 mod mqtt;
 mod nats;
@@ -18,8 +22,7 @@ mod tls;
 mod webhook;
 
 use config::Config;
-use enroute_client::Client;
-use failure::{Context, Failure, log};
+use failure::{Context, Failure};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use route::Route;
@@ -31,7 +34,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const USAGE: &str = "\
-Connects Enroute to webhooks, MQTT brokers and NATS, as the TOML file describes
+Connects Enroute to webhooks, MQTT brokers, NATS and Kafka, as the TOML file describes
 
 Usage: enroute-bridge [--check] FILE
 
@@ -42,6 +45,8 @@ Options:
 
 /// The time for messages in flight after a signal, and then again for their acknowledgements.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time for Kafka consumers to leave their groups. A name lookup may block its thread for much longer.
+const THREADS_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
@@ -71,15 +76,14 @@ fn main() -> ExitCode {
 fn start(config: Config) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let result = runtime.block_on(run(config));
-    // A name lookup may still be blocking a thread.
-    runtime.shutdown_background();
+    runtime.shutdown_timeout(THREADS_TIMEOUT);
     result
 }
 
 /// Runs all bridges until a signal arrives or one of them fails for good.
 async fn run(config: Config) -> Result<(), Failure> {
     let signal = stop_signal()?;
-    let client = config.enroute.connect().await.context("cannot use the broker's address")?;
+    let client = connection::open(&config.enroute).await?;
     let stop = CancellationToken::new();
     let start = tokio::sync::watch::Sender::new(());
     let route = |name, direction| Route::new(name, direction, &client, &stop, &start);
@@ -95,7 +99,8 @@ async fn run(config: Config) -> Result<(), Failure> {
         }
         if let Some(topics) = &bridge.import {
             let connect = async move || bridge.importer(topics).await;
-            routes.push(import::run(route(&bridge.name, "import"), connect).boxed_local());
+            let route = route(&bridge.name, "import");
+            routes.push(import::run(route, &config.enroute, bridge.advertise.as_ref(), connect).boxed_local());
         }
     }
     for bridge in &config.nats {
@@ -109,12 +114,25 @@ async fn run(config: Config) -> Result<(), Failure> {
         }
         if let Some(options) = &bridge.import {
             let connect = async move || bridge.importer(options).await;
-            routes.push(import::run(route(&bridge.name, "import"), connect).boxed_local());
+            let route = route(&bridge.name, "import");
+            routes.push(import::run(route, &config.enroute, bridge.advertise.as_ref(), connect).boxed_local());
+        }
+    }
+    #[cfg(feature = "kafka")]
+    for bridge in &config.kafka {
+        if let Some((options, target)) = &bridge.export {
+            let connect = async move || bridge.exporter(target).await;
+            routes.push(export::run(route(&bridge.name, "export"), options, connect).boxed_local());
+        }
+        if let Some(options) = &bridge.import {
+            let connect = async move || bridge.importer(options).await;
+            let route = route(&bridge.name, "import");
+            routes.push(import::run(route, &config.enroute, options.advertise.as_ref(), connect).boxed_local());
         }
     }
     let result = tokio::select! {
         Some(Err(failure)) = routes.next() => Err(failure),
-        failure = watch(&client) => Err(failure),
+        failure = connection::watch(&client, "enroute") => Err(failure),
         () = signal => Ok(()),
     };
     stop.cancel();
@@ -123,34 +141,6 @@ async fn run(config: Config) -> Result<(), Failure> {
         let _ = timeout(SHUTDOWN_TIMEOUT, client.close()).await;
     }
     result
-}
-
-/// Logs gaps and the changes of the connection to Enroute. Returns if the broker refuses the first connection.
-async fn watch(client: &Client) -> Failure {
-    let mut connection = client.connection();
-    let (mut has_connected, mut logged) = (false, String::new());
-    loop {
-        let status = connection.borrow_and_update().clone();
-        has_connected |= status.is_connected();
-        let line = match status.last_error() {
-            _ if status.is_connected() => format!("connected to broker {}", client.broker()),
-            Some(error @ enroute_client::ClientError::HelloRefused(_)) if !has_connected => {
-                return error.clone().into();
-            }
-            Some(error) => format!("warning: {error}; retrying"),
-            None => String::new(),
-        };
-        if line != logged && !line.is_empty() {
-            log("enroute", &line);
-            logged = line;
-        }
-        tokio::select! {
-            Some(gap) = client.next_gap() => log("enroute", format_args!("error: events may not be exported: {gap}")),
-            changed = connection.changed() => if changed.is_err() {
-                return Failure::permanent("the session with the Enroute broker has ended");
-            },
-        }
-    }
 }
 
 #[cfg(unix)]

@@ -2,15 +2,18 @@
 //!
 //! Each bridge adds its name to a list that travels with the message: in the attribute `enroute.via` within Enroute,
 //! and in the header `Enroute-Via` outside. A bridge skips every message that lists it, so no message crosses a bridge
-//! twice.
+//! twice. The exception is a record that one bridge takes from one Kafka topic to another, which happens only once.
 
+use crate::export::Export;
 use bytes::Bytes;
+use enroute_client::consumer::Message;
 use enroute_client::filter::{JsonEvents, JsonReader, Limit, Limits};
-use enroute_client::{Delivery, Event, TraceContext, Value, ValueRef};
+use enroute_client::{Event, TraceContext, Value, ValueRef};
 use enroute_protocol::attribute;
 use enroute_session::conversion::{MAX_LEVELS, MessageOptions, clearing_mark, fields, is_empty_message};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 const VIA_HEADER: &str = "Enroute-Via";
@@ -21,6 +24,8 @@ const MAX_EVENT_BYTES: usize = (1024 + 63) * 1024;
 const EVENT_HEADER_BYTES: usize = 12;
 /// The length to which a dead letter shortens the texts that it copies.
 const MAX_REPORTED_CHARS: usize = 1024;
+/// The number of attributes that a dead letter copies from the start of a message's metadata.
+const MAX_REPORTED_METADATA: usize = 8;
 /// The largest payload that a dead letter carries.
 const MAX_REPORTED_BYTES: usize = 1024 * 1024;
 
@@ -39,21 +44,34 @@ fn extend(via: &str, bridge: &str) -> String {
     bridges(via).chain([bridge]).collect::<Vec<_>>().join(",")
 }
 
+/// Returns whether a header is one of those that bridges read and write themselves.
+pub(crate) fn has_own_handling(header: &str) -> bool {
+    [VIA_HEADER, TRACEPARENT, TRACESTATE].iter().any(|it| header.eq_ignore_ascii_case(it))
+}
+
 /// An event on its way out.
 pub(crate) struct Outgoing {
     pub(crate) id: String,
     pub(crate) event: Event,
     pub(crate) body: Bytes,
     pub(crate) is_json: bool,
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
+    pub(crate) is_envelope: bool,
     /// The values consist of printable ASCII characters.
     pub(crate) headers: Vec<(&'static str, String)>,
 }
 
 impl Outgoing {
-    /// Returns `None` if the event has crossed this bridge before. Without `keeps_empty`, an empty message becomes JSON.
-    pub(crate) fn new(delivery: &Delivery, bridge: &str, envelope: bool, keeps_empty: bool) -> Option<Outgoing> {
-        let (id, event) = (delivery.id.to_string(), delivery.event.clone());
-        let via = event.get(attribute::VIA).and_then(ValueRef::as_str).unwrap_or_default();
+    /// Returns `None` if the event has crossed this bridge before.
+    pub(crate) fn new(message: &Message, bridge: &str, options: &Export) -> Option<Outgoing> {
+        let (id, event) = (message.id.to_string(), message.event.clone());
+        let text = |name| event.get(name).and_then(ValueRef::as_str);
+        let mut via = text(attribute::VIA).unwrap_or_default();
+        let (earlier, last) = via.rsplit_once(',').unwrap_or(("", via));
+        let source = text(Addressing::Kafka.attribute());
+        if last == bridge && options.kafka_topic.as_deref().is_some_and(|topic| Some(topic) != source) {
+            via = earlier;
+        }
         if bridges(via).any(|name| name == bridge) {
             return None;
         }
@@ -65,24 +83,28 @@ impl Outgoing {
         headers.retain(|(_, value)| value.bytes().all(|byte| (b' '..=b'~').contains(&byte)));
         let is_message = ["topic.l1", "subject.l1"].iter().any(|name| event.get(name).is_some());
         let (body, is_json) = match event.payload() {
-            _ if envelope => (to_envelope(&id, &event).into(), true),
-            payload if payload.is_empty() && !(keeps_empty && is_message && is_empty_message(&event)) => {
+            _ if options.envelope => (to_envelope(&id, message.matched(), &event).into(), true),
+            payload if payload.is_empty() && !(options.keeps_empty && is_message && is_empty_message(&event)) => {
                 (event.to_document().into(), true)
             }
             payload => (payload.clone(), serde_json::from_slice::<&RawValue>(&payload).is_ok()),
         };
-        Some(Outgoing { id, event, body, is_json, headers })
+        Some(Outgoing { id, event, body, is_json, is_envelope: options.envelope, headers })
     }
 }
 
 /// Returns the whole event as JSON, with the field names of `enroute sub --full`.
-fn to_envelope(id: &str, event: &Event) -> String {
+fn to_envelope(id: &str, matched: &[Arc<str>], event: &Event) -> String {
+    let matched = match matched {
+        [] => String::new(),
+        names => format!(r#","matched":{}"#, serde_json::Value::from_iter(names.iter().map(|name| &**name))),
+    };
     let payload = match std::str::from_utf8(&event.payload()) {
         Ok("") => String::new(),
         Ok(text) => format!(r#","payload":{}"#, serde_json::Value::from(text)),
         Err(_) => format!(r#","payload_base64":"{}""#, data_encoding::BASE64.encode(&event.payload())),
     };
-    format!(r#"{{"id":"{id}","attributes":{}{payload}}}"#, event.to_json())
+    format!(r#"{{"id":"{id}"{matched},"attributes":{}{payload}}}"#, event.to_json())
 }
 
 /// The way in which a system addresses messages.
@@ -90,11 +112,17 @@ fn to_envelope(id: &str, event: &Event) -> String {
 pub(crate) enum Addressing {
     Topic,
     Subject,
+    /// A Kafka topic, which has no levels.
+    Kafka,
 }
 
 impl Addressing {
     pub(crate) fn attribute(self) -> &'static str {
-        if self == Addressing::Topic { "topic" } else { "subject" }
+        match self {
+            Addressing::Topic => "topic",
+            Addressing::Subject => "subject",
+            Addressing::Kafka => "kafka.topic",
+        }
     }
 
     pub(crate) fn separator(self) -> char {
@@ -108,6 +136,8 @@ pub(crate) struct Incoming {
     pub(crate) address: String,
     /// NATS headers, or MQTT user properties.
     pub(crate) headers: Vec<(String, String)>,
+    /// Further attributes, starting with those that identify the message at its source.
+    pub(crate) metadata: Vec<(String, Value)>,
     pub(crate) payload: Bytes,
     pub(crate) options: MessageOptions,
     /// The reason why the source could not read the message.
@@ -147,31 +177,36 @@ impl Incoming {
     pub(crate) fn to_dead_letter(&self, bridge: &str, subscription: &str, reason: &str, with_payload: bool) -> Event {
         let short = |text: &str| text.chars().take(MAX_REPORTED_CHARS).collect::<String>();
         let fits = self.payload.len() <= MAX_REPORTED_BYTES;
-        Event::builder()
+        let mut builder = Event::builder();
+        for (name, value) in self.metadata.iter().take(MAX_REPORTED_METADATA) {
+            let value = value.as_ref().as_str().map_or_else(|| value.clone(), |text| short(text).into());
+            builder = builder.attribute(format!("{}{name}", attribute::ORIGINAL_PREFIX), value);
+        }
+        builder
             .attribute(attribute::FAILED, subscription)
             .attribute(attribute::REASON, short(reason))
             .attribute(attribute::VIA, bridge)
             .attribute(format!("{}{}", attribute::ORIGINAL_PREFIX, self.addressing.attribute()), short(&self.address))
             .payload(if with_payload && fits { self.payload.clone() } else { Bytes::new() })
             .build()
-            .expect("four short attributes and the payload are within the limits")
+            .expect("a few short attributes and the payload are within the limits")
     }
 
     /// The attributes that come from the address, the options and the headers. Unlike at the gateway, a header is
     /// always a string, as filters on imported events expect.
     fn attributes(&self, bridge: &str) -> Attributes {
         let is_carried = |name: &str| {
-            let has_own_handling = [VIA_HEADER, TRACEPARENT, TRACESTATE].iter().any(|it| name.eq_ignore_ascii_case(it));
-            !(name.is_empty() || has_own_handling || name.starts_with("Nats-") || self.is_reserved(name))
+            !(name.is_empty() || has_own_handling(name) || name.starts_with("Nats-") || self.is_reserved(name))
         };
         let headers = self.headers.iter().filter(|(name, _)| is_carried(name));
         let mut attributes: Attributes = headers.map(|(name, value)| (name.clone(), value.as_str().into())).collect();
         let (name, levels) = (self.addressing.attribute(), self.address.split(self.addressing.separator()));
-        if levels.clone().count() <= MAX_LEVELS {
+        if self.addressing != Addressing::Kafka && levels.clone().count() <= MAX_LEVELS {
             attributes.extend(levels.zip(1..).map(|(text, level)| (format!("{name}.l{level}"), text.into())));
         }
         attributes.insert(name.into(), self.address.as_str().into());
         attributes.insert(attribute::VIA.into(), extend(self.header(VIA_HEADER).unwrap_or_default(), bridge).into());
+        attributes.extend(self.metadata.iter().cloned());
         attributes.extend(self.options.attributes(Duration::ZERO));
         attributes.extend(clearing_mark(self.options.is_retained, &self.payload));
         attributes
@@ -182,6 +217,7 @@ impl Incoming {
         let level = name.strip_prefix(self.addressing.attribute()).and_then(|rest| rest.strip_prefix(".l"));
         let is_level = level.is_some_and(|number| number.parse::<u8>().is_ok());
         is_level
+            || self.addressing == Addressing::Kafka && name.starts_with("kafka.")
             || [attribute::ENROUTE_PREFIX, attribute::MQTT_PREFIX].iter().any(|prefix| name.starts_with(prefix))
             || name.starts_with(char::is_control)
     }

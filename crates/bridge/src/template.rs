@@ -55,11 +55,9 @@ impl Template {
 
     /// The error is the reason why the event has no valid address.
     pub(crate) fn render(&self, event: &Event) -> Result<String, String> {
-        self.fill(|name| match event.expanded().get(name) {
-            Some(ValueRef::String(text)) => Ok(text.to_owned()),
-            Some(value) => Ok(serde_json::to_string(&value).unwrap_or_default().trim_matches('"').to_owned()),
-            None => Err(format!("the event has no attribute '{name}' for its {}", self.addressing.attribute())),
-        })
+        let missing =
+            |name: &str| format!("the event has no attribute '{name}' for its {}", self.addressing.attribute());
+        self.fill(|name| attribute_text(event, name).ok_or_else(|| missing(name)))
     }
 
     fn fill(&self, value_of: impl Fn(&str) -> Result<String, String>) -> Result<String, String> {
@@ -79,6 +77,8 @@ impl Template {
         let is_valid = match self.addressing {
             Addressing::Topic => is_mqtt_text(&address) && !address.contains(['+', '#']),
             Addressing::Subject => is_subject(&address) && address.split('.').all(|it| it != "*" && it != ">"),
+            // An export to Kafka has one topic, and no template.
+            Addressing::Kafka => false,
         };
         // Both systems have their administration under `$`, which an event's values must not reach.
         if !is_valid || address.starts_with('$') && !matches!(self.parts[0], Part::Text(_)) {
@@ -87,6 +87,14 @@ impl Template {
         }
         Ok(address)
     }
+}
+
+/// Returns the value of an attribute, without quotes.
+pub(crate) fn attribute_text(event: &Event, name: &str) -> Option<String> {
+    Some(match event.expanded().get(name)? {
+        ValueRef::String(text) => text.to_owned(),
+        value => serde_json::to_string(&value).unwrap_or_default().trim_matches('"').to_owned(),
+    })
 }
 
 /// Returns whether a text is not empty and follows section 1.5.4 of MQTT 5.

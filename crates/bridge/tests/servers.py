@@ -119,8 +119,8 @@ class Process:
 
 
 class Bridge(Process):
-    def __init__(self, case, tables, name="bridge", enroute=""):
-        text = f"[enroute]\nbrokers = ['{case.broker.address}']\n{enroute}\n{tables}"
+    def __init__(self, case, tables, name="bridge", enroute="", broker=None):
+        text = f"[enroute]\nbrokers = ['{(broker or case.broker).address}']\n{enroute}\n{tables}"
         (case.directory / f"{name}.toml").write_text(text)
         super().__init__(case, name, [BRIDGE, f"{name}.toml"])
 
@@ -138,10 +138,11 @@ class Bridge(Process):
 
 
 class Broker(Process):
-    def __init__(self, case):
+    def __init__(self, case, name="enroute", arguments=()):
         port = case.reserve_port()
         self.case, self.address, self.options = case, f"127.0.0.1:{port}", []
-        super().__init__(case, "enroute", [ENROUTE, "run", "--listen", self.address, "--data-dir", "data"], port)
+        command = [ENROUTE, "run", "--listen", self.address, "--data-dir", f"{name}-data", *arguments]
+        super().__init__(case, name, command, port)
         self.start()
 
     def call(self, *arguments, stdin=b""):

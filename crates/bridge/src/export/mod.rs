@@ -29,11 +29,21 @@ const RECOVERY_TIME: Duration = Duration::from_secs(5);
 
 /// The events to export, and their form.
 pub(crate) struct Export {
-    pub(crate) filter: Filter,
+    pub(crate) selection: Selection,
     pub(crate) max_in_flight: u16,
     pub(crate) envelope: bool,
     /// Whether an empty message stays empty. A webhook has no topic, so it gets the attributes instead.
     pub(crate) keeps_empty: bool,
+    /// The destination, if it is a Kafka topic. It may get what the same bridge has imported from another topic.
+    pub(crate) kafka_topic: Option<String>,
+}
+
+pub(crate) enum Selection {
+    /// The filter of the bridge's own durable subscription.
+    Filter(Filter),
+    /// The name of a filter set.
+    #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
+    Set(String),
 }
 
 /// Identifies one attempt to send an event. Later attempts have greater tickets.
@@ -140,14 +150,17 @@ impl<D: Destination> Forwarder<'_, D> {
         let (client, name, options) = (self.route.client, self.route.subscription(), self.options);
         let attach = async || {
             client.connected().await?;
-            let consumer = client.consumer(options.filter.clone()).durable(&name).shared();
+            let consumer = match &options.selection {
+                Selection::Filter(filter) => client.consumer(filter.clone()).durable(&name).shared(),
+                Selection::Set(set) => client.filter_set(set).await?.consumer(),
+            };
             Ok(consumer.max_in_flight((options.max_in_flight + LOOKAHEAD).min(MAX_IN_FLIGHT)).ignore_losses().await?)
         };
         self.route.connect(attach).await
     }
 
     fn accept(&mut self, message: Message) -> Result<(), Failure> {
-        match Outgoing::new(&message, self.route.name, self.options.envelope, self.options.keeps_empty) {
+        match Outgoing::new(&message, self.route.name, self.options) {
             Some(outgoing) => self.window.push((message, outgoing), Instant::now()),
             None => message.ack_nowait()?,
         }

@@ -131,6 +131,7 @@ impl Importer<'_> {
                 addressing: Addressing::Topic,
                 address,
                 headers,
+                metadata: Vec::new(),
                 payload,
                 options,
                 defect,

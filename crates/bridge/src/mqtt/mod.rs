@@ -13,6 +13,7 @@ use crate::import::MAX_BATCH;
 use crate::message::Addressing;
 use crate::template::{Template, is_mqtt_text};
 use crate::tls::TlsSettings;
+use enroute_client::Filter;
 use serde::Deserialize;
 use std::path::Path;
 
@@ -34,6 +35,7 @@ pub(crate) struct MqttSettings {
 #[serde(deny_unknown_fields)]
 struct ImportSettings {
     topics: Vec<String>,
+    advertise: Option<String>,
     #[serde(default)]
     retain: bool,
 }
@@ -54,6 +56,7 @@ pub(crate) struct Mqtt {
     pub(crate) name: String,
     /// The topic filters to subscribe to.
     pub(crate) import: Option<Vec<String>>,
+    pub(crate) advertise: Option<Filter>,
     pub(crate) export: Option<(Export, Template)>,
     /// Whether each direction keeps the retain flag.
     imports_retain: bool,
@@ -80,6 +83,7 @@ impl MqttSettings {
             password: self.password.map(|secret| secret.read(directory)).transpose()?,
             imports_retain: self.import.as_ref().is_some_and(|import| import.retain),
             exports_retain: self.export.as_ref().is_some_and(|export| export.retain),
+            advertise: config::advertisement(self.import.as_ref().and_then(|it| it.advertise.as_deref()))?,
             import: self.import.map(ImportSettings::load).transpose()?,
             export: self.export.map(ExportSettings::load).transpose()?,
             name: self.name,
@@ -100,7 +104,8 @@ impl ImportSettings {
 
 impl ExportSettings {
     fn load(self) -> Result<(Export, Template), Failure> {
-        let export = config::export(&self.filter, self.max_in_flight.unwrap_or(MAX_BATCH), self.envelope)?;
+        let export =
+            config::export(config::selection(&self.filter)?, self.max_in_flight.unwrap_or(MAX_BATCH), self.envelope)?;
         Ok((export, Template::parse(&self.topic, Addressing::Topic).map_err(Failure::permanent)?))
     }
 }

@@ -99,6 +99,7 @@ impl Source for Importer<'_> {
                 addressing: Addressing::Subject,
                 address: message.subject.to_string(),
                 headers: headers.collect(),
+                metadata: Vec::new(),
                 payload: message.payload,
                 options: Default::default(),
                 defect: None,

@@ -12,6 +12,7 @@ use crate::message::Addressing;
 use crate::template::{Template, is_subject};
 use crate::tls::TlsSettings;
 use async_nats::ConnectOptions;
+use enroute_client::Filter;
 use serde::Deserialize;
 use std::path::Path;
 use std::time::Duration;
@@ -38,6 +39,7 @@ pub(crate) struct NatsSettings {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Import {
     stream: Option<String>,
+    advertise: Option<String>,
     subject: Option<String>,
     #[serde(default, deserialize_with = "enroute_session::units::optional_duration")]
     ack_wait: Option<Duration>,
@@ -56,6 +58,7 @@ struct ExportSettings {
 pub(crate) struct Nats {
     pub(crate) name: String,
     pub(crate) import: Option<Import>,
+    pub(crate) advertise: Option<Filter>,
     pub(crate) export: Option<(Export, Template)>,
     endpoint: Endpoint,
     login: Login,
@@ -103,6 +106,7 @@ impl NatsSettings {
         Ok(Nats {
             name: self.name,
             endpoint: Endpoint::load(&self.url, ["nats", "tls"], self.tls, directory)?.without_path()?,
+            advertise: config::advertisement(self.import.as_ref().and_then(|it| it.advertise.as_deref()))?,
             import: self.import,
             export: self.export.map(ExportSettings::load).transpose()?,
             login,
@@ -119,7 +123,7 @@ impl Import {
         } else if has_jetstream && !self.stream.as_deref().is_some_and(is_stream) {
             Err("`import.stream` must name a JetStream stream; set `jetstream = false` for core NATS")
         } else if !has_jetstream && (self.subject.is_none() || self.stream.is_some() || self.ack_wait.is_some()) {
-            Err("without JetStream, `import` needs `subject` and takes no other setting")
+            Err("without JetStream, `import` needs `subject` and takes neither `stream` nor `ack_wait`")
         } else if self.ack_wait.is_some_and(|wait| !(Duration::from_secs(1)..=MAX_ACK_WAIT).contains(&wait)) {
             Err("`import.ack_wait` must be from 1s to 1h")
         } else {
@@ -130,7 +134,8 @@ impl Import {
 
 impl ExportSettings {
     fn load(self) -> Result<(Export, Template), Failure> {
-        let export = config::export(&self.filter, self.max_in_flight.unwrap_or(MAX_BATCH), self.envelope)?;
+        let export =
+            config::export(config::selection(&self.filter)?, self.max_in_flight.unwrap_or(MAX_BATCH), self.envelope)?;
         Ok((export, Template::parse(&self.subject, Addressing::Subject).map_err(Failure::permanent)?))
     }
 }

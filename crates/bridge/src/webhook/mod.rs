@@ -97,7 +97,11 @@ impl WebhookSettings {
             name: self.name,
             export: Export {
                 keeps_empty: false,
-                ..config::export(&self.filter, self.max_in_flight.unwrap_or(DEFAULT_IN_FLIGHT), self.envelope)?
+                ..config::export(
+                    config::selection(&self.filter)?,
+                    self.max_in_flight.unwrap_or(DEFAULT_IN_FLIGHT),
+                    self.envelope,
+                )?
             },
             endpoint,
             client: Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector),

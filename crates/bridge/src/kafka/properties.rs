@@ -1,0 +1,141 @@
+//! The configuration of librdkafka: the user's properties, and those on which the bridge's guarantees depend.
+
+use crate::config::Secret;
+use crate::failure::Failure;
+use hyper::http::uri::Authority;
+use rdkafka::ClientConfig;
+use rdkafka::config::{FromClientConfig, RDKafkaLogLevel};
+use rdkafka::consumer::BaseConsumer;
+use rdkafka::error::KafkaError;
+use rdkafka::producer::BaseProducer;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const CONSUMER: [(&str, &str); 2] = [("enable.auto.commit", "false"), ("auto.offset.reset", "error")];
+const PRODUCER_DEFAULTS: [(&str, &str); 3] = [
+    // With these two, librdkafka's retries neither repeat nor reorder records, however long an outage lasts.
+    ("enable.idempotence", "true"),
+    ("message.timeout.ms", "0"),
+    // A key goes to the same partition as with Kafka's Java client.
+    ("partitioner", "murmur2_random"),
+];
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = r#"expected a string, an integer, a boolean, { file = "PATH" } or { env = "NAME" }"#)]
+pub(super) enum Property {
+    Flag(bool),
+    Number(i64),
+    Text(Secret),
+    /// TOML reads a dotted name without quotes as nested tables.
+    Nested(BTreeMap<String, Property>),
+}
+
+pub(super) struct Properties {
+    brokers: String,
+    values: BTreeMap<String, String>,
+}
+
+impl Properties {
+    pub(super) fn load(
+        bridge: &str,
+        brokers: &[String],
+        table: BTreeMap<String, Property>,
+        directory: &Path,
+    ) -> Result<Properties, Failure> {
+        if brokers.is_empty() || !brokers.iter().all(|broker| is_address(broker)) {
+            return Err(Failure::permanent("`brokers` must be a list of HOST:PORT"));
+        }
+        let values = BTreeMap::from([("client.id".to_owned(), format!("enroute-{bridge}"))]);
+        let mut properties = Properties { brokers: brokers.join(","), values };
+        table.into_iter().try_for_each(|(name, property)| properties.add(&name, property, directory))?;
+        properties.check_security()?;
+        Ok(properties)
+    }
+
+    fn add(&mut self, name: &str, property: Property, directory: &Path) -> Result<(), Failure> {
+        let mut value = match property {
+            Property::Flag(flag) => flag.to_string(),
+            Property::Number(number) => number.to_string(),
+            Property::Text(secret) => secret.read(directory)?,
+            Property::Nested(table) => {
+                return table.into_iter().try_for_each(|(rest, it)| self.add(&format!("{name}.{rest}"), it, directory));
+            }
+        };
+        if let Some(hint) = refusal(name, &value) {
+            return Err(Failure::permanent(format_args!("the bridge sets the property {name:?} itself")).hint(hint));
+        }
+        if name.ends_with(".location") && value != "probe" {
+            value = directory.join(value).display().to_string();
+        }
+        // The alias must replace the default, because properties are applied in no particular order.
+        let name = if name == "delivery.timeout.ms" { "message.timeout.ms" } else { name };
+        self.values.insert(name.to_owned(), value);
+        Ok(())
+    }
+
+    /// librdkafka would ignore such properties, and connect without encryption or without a login.
+    fn check_security(&self) -> Result<(), Failure> {
+        let protocol = self.values.get("security.protocol").map(|it| it.to_ascii_lowercase()).unwrap_or_default();
+        let is_unused =
+            |name: &&String| ["ssl", "sasl"].iter().any(|it| name.starts_with(it) && !protocol.contains(it));
+        let Some(name) = self.values.keys().find(is_unused) else { return Ok(()) };
+        let failure = Failure::permanent(format_args!("the property {name:?} has no effect with this protocol"));
+        Err(failure.hint("set \"security.protocol\" to SSL, SASL_SSL or SASL_PLAINTEXT"))
+    }
+
+    pub(super) fn of_consumer(&self, group: &str) -> Result<ClientConfig, Failure> {
+        let mut config = self.validated::<BaseConsumer>(&CONSUMER)?;
+        config.set("group.id", group);
+        Ok(config)
+    }
+
+    pub(super) fn of_producer(&self) -> Result<ClientConfig, Failure> {
+        self.validated::<BaseProducer>(&PRODUCER_DEFAULTS)
+    }
+
+    fn validated<C: FromClientConfig>(&self, defaults: &[(&str, &str)]) -> Result<ClientConfig, Failure> {
+        let defaults = defaults.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        let mut config: ClientConfig = defaults.chain(self.values.clone()).collect();
+        // A client without brokers reads the certificates and checks the combination of properties, but cannot connect.
+        config.create::<C>().map_err(invalid)?;
+        let is_debugging = self.values.contains_key("debug");
+        let level = if is_debugging { RDKafkaLogLevel::Debug } else { RDKafkaLogLevel::Critical };
+        // The property applies while the client is being created.
+        config.set_log_level(level).set("log_level", (level as i32).to_string());
+        config.set("bootstrap.servers", &self.brokers);
+        Ok(config)
+    }
+}
+
+fn is_address(text: &str) -> bool {
+    let is_complete = |it: Authority| !it.host().is_empty() && it.port().is_some();
+    !text.contains(['@', ',']) && text.parse().is_ok_and(is_complete)
+}
+
+/// Returns a hint if a property could break the bridge's guarantees, or has a setting of its own.
+fn refusal(name: &str, value: &str) -> Option<&'static str> {
+    match name.strip_prefix("topic.").unwrap_or(name) {
+        "bootstrap.servers" | "metadata.broker.list" => Some("use `brokers`"),
+        "group.id" => Some("use `import.group`"),
+        "auto.offset.reset" => Some("use `import.start`"),
+        "enable.auto.commit" | "auto.commit.enable" | "enable.auto.offset.store" | "enable.partition.eof" => {
+            Some("an import commits an offset when Enroute has stored the record")
+        }
+        "acks" | "request.required.acks" if ["all", "-1"].contains(&value) => None,
+        "acks" | "request.required.acks" | "delivery.report.only.error" | "transactional.id" => {
+            Some("an export acknowledges an event when all in-sync replicas have its record")
+        }
+        _ => None,
+    }
+}
+
+/// Describes why a client cannot be created.
+pub(super) fn invalid(error: KafkaError) -> Failure {
+    let reason = match error {
+        // The whole error includes the value, which may be a secret.
+        KafkaError::ClientConfig(_, reason, ..) | KafkaError::ClientCreation(reason) => reason,
+        error => error.to_string(),
+    };
+    Failure::permanent(reason).at("invalid `properties`")
+}
