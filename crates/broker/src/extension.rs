@@ -16,6 +16,9 @@ pub struct ConfigExt {
     pub retention: RetentionPolicy,
     /// The size limit of the log, if it has one. It limits the filter sets, which every checkpoint holds.
     pub retention_size: Option<u64>,
+    /// The age limit of the log, if it has one. Only this project's driver sets it, and it may change.
+    #[doc(hidden)]
+    pub retention_age: Option<Duration>,
     /// The map of retained messages.
     pub retained: RetainedConfig,
     /// Whether a leaf broker keeps the durable events that no other broker wants in its log, instead of sending them

@@ -41,7 +41,7 @@ pub use extension::{
     ReplyExt, StartPosition, StatusExt, chain_digest,
 };
 pub use extension::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
-pub use extension::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};
+pub use extension::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilter, SetCommand};
 pub use extension::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use extension::{
     OpenMode, OpenSession, SessionChange, SessionCommand, SessionEntry, SessionInfo, SessionNotice, SessionPage,

@@ -148,6 +148,7 @@ impl EventLoop {
         let mut config = ConfigExt::default();
         config.retention = context.local.settings.retention_policy;
         config.retention_size = Some(context.local.settings.log_bytes);
+        config.retention_age = Some(context.local.settings.max_age());
         config.keep_unwanted_local = context.local.settings.keep_unwanted_local;
         config.client_ids = context.local.settings.client_ids;
         if context.local.settings.archive {

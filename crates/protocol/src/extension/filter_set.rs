@@ -1,6 +1,6 @@
 //! Filter sets: durable subscriptions with many named filters.
 
-use crate::{DurableOptions, Refusal, RejectionKind};
+use crate::{DurableOptions, Position, Refusal, RejectionKind};
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -14,6 +14,8 @@ const MAX_NAME_BYTES: usize = 255;
 #[non_exhaustive]
 pub enum SetCommand {
     /// Creates the set, unless it exists. The reply is that of a subscription.
+    ///
+    /// Without `within` and options, a new set is provisional: until its first filter, another `Create` can give it both.
     Create {
         /// The filter that must cover all filters of the set. By default, it matches what the client may read.
         within: Option<Filter>,
@@ -46,6 +48,32 @@ pub enum SetCommand {
         /// The last name of the previous page.
         after: Option<Arc<str>>,
     },
+    /// Like `Create` without options, for a client whose rights only a gateway knows. Since release 0.1.4.
+    Open {
+        /// The events that the client may read.
+        readable: Filter,
+    },
+    /// Rejects a message for some of its names, and acknowledges the others. The reply is `Stored`. Since release 0.1.4.
+    Fail {
+        /// The position of the message.
+        at: Position,
+        /// The names that have failed.
+        names: Vec<NameHash>,
+        /// The reason for a dead letter.
+        reason: String,
+    },
+}
+
+/// Identifies a name among those of one message. A collision only causes a needless retry.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NameHash(u64);
+
+impl NameHash {
+    /// Hashes a name. Logs store the result, so it never changes.
+    pub fn of(name: &str) -> NameHash {
+        NameHash(xxhash_rust::xxh3::xxh3_64(name.as_bytes()))
+    }
 }
 
 /// The filters of one [`SetCommand::Put`].

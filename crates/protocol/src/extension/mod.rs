@@ -32,7 +32,7 @@ mod status;
 pub use durable::{
     Attachment, DurableCommand, DurableInfo, DurableOptions, DurablePage, FilterChange, PeekedEvent, StartPosition,
 };
-pub use filter_set::{FilterBatch, FilterPage, NamedFilter, RefusedFilter, SetCommand};
+pub use filter_set::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilter, SetCommand};
 pub use fleet::{FleetBroker, FleetInvitation, FleetRefusal, FleetStatus, Presence, Standing};
 pub use keyed::KeyedEvent;
 pub use mqtt::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};

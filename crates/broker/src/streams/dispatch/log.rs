@@ -107,8 +107,7 @@ impl Streams {
     /// Handles the result of a read.
     pub(crate) fn on_fetched(&mut self, read: u64, fetched: Fetched, local: &mut Recipients, net: &mut Network) {
         net.cx.check_delays_soon();
-        let Some(owner) = self.journal.finish_read(read) else { return };
-        let found = self.journal.decode_read(fetched, &mut net.cx);
+        let Some((owner, found)) = self.journal.finish_read(read, fetched, &mut net.cx) else { return };
         match owner {
             ReadOwner::Response => self.sources.on_read(read, &found, outlets!(self), net),
             ReadOwner::ArchiveScan => self.replays.on_read_for_scan(read, found, base!(self), net),
@@ -121,7 +120,7 @@ impl Streams {
             ReadOwner::StandIn => {}
             ReadOwner::Session => self.durables.on_session_read(read, found, &mut self.journal, &mut net.cx),
             ReadOwner::Consumers => self.durables.on_consumers_read(read, found, &mut self.journal, net),
-            ReadOwner::Scan => self.durables.on_scan_read(read, found, lower!(self), net),
+            ReadOwner::BacklogScan | ReadOwner::Scan => self.durables.on_scan_read(read, found, lower!(self), net),
         }
     }
 
@@ -131,7 +130,9 @@ impl Streams {
         let needed = match self.journal.owner_of_read(read)? {
             ReadOwner::Response => only(self.sources.filter_of_response(read)?),
             ReadOwner::ArchiveScan => only((self.replays.filter_of_scan(read)?, false)),
-            ReadOwner::Consumers | ReadOwner::Scan => self.durables.filters_of_read(read, &self.journal)?,
+            ReadOwner::Consumers | ReadOwner::BacklogScan | ReadOwner::Scan => {
+                self.durables.filters_of_read(read, &self.journal)?
+            }
             // These select entries by their source or their position, which no filter can test.
             ReadOwner::Follower(_) | ReadOwner::StandIn | ReadOwner::Session => return None,
         };

@@ -101,7 +101,7 @@ impl Peek {
             && !is_expired(event, age)
         {
             let mut peeked = PeekedEvent::new(id, age, event.unshared().as_bytes().clone());
-            peeked.matched = entry.record.matched().to_vec();
+            peeked.matched = journal.remaining_names(&self.caller.name, entry.at, &entry.record.matched()).to_vec();
             self.bytes += event.as_bytes().len() + size_of_names(&peeked.matched);
             self.events.push(peeked);
         }

@@ -23,7 +23,7 @@
 //! | [`Consumers`](consumers::Consumers) | the attached clients, their open events and their reads |
 //! | [`Backfills`](backfills::Backfills) | the replays for subscriptions that start in the past |
 //! | [`Counting`](counting::Counting) | the backlogs whose size is unknown |
-//! | [`Retention`](retention::Retention) | the sweep of the oldest segment, and the subscriptions that keep it |
+//! | [`Retention`](retention::Retention) | the sweep of the oldest segment, the subscriptions that keep it, and the [carrying] of sets |
 //!
 //! Consumers append dead letters, and backfills append older events. Such an event can reach five of the lower owners, so
 //! those are lent together, as [`Stores`](stores::Stores).
@@ -39,6 +39,7 @@
 //! - A leaf's feed turns its messages into such arrivals and into gaps. Its state is in the layers below.
 
 mod backfills;
+mod carrying;
 mod compat;
 mod consumers;
 mod counting;
@@ -58,6 +59,7 @@ mod sessions;
 mod sets;
 mod stores;
 mod subscriptions;
+mod sweep;
 mod tables;
 
 pub(crate) use consumers::StoredEvent;

@@ -4,24 +4,27 @@
 //! it: it reads the segment and counts each subscription's unacknowledged events. Under [`RetentionPolicy::Evict`]
 //! those are recorded as lost. Under [`RetentionPolicy::Refuse`] they keep the segment, and a full log refuses
 //! publishers. Either way, the cursors of subscriptions that had nothing in the segment move past it, so they see no
-//! false gap.
+//! false gap. The messages of a filter set with a worker are [carried](super::carrying) instead, by a second scan.
 
+use super::carrying::{Copier, full_sets, sets_to_carry};
 use super::consumers::Consumers;
 use super::homes::Homes;
 use super::lower::Lower;
 use super::scan::Scan;
 use super::sessions::SessionStore;
-use super::subscriptions::{SubscriptionStore, Waiting};
-use crate::common::is_expired;
+use super::sets::FilterSets;
+use super::sweep::{Blocker, Kept, Sweep, losses_of};
 use crate::context::Context;
 use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::invariants::{Checked, ensure};
-use crate::streams::journal::{Entry, Eviction, Journal, LogRecord, OnCommit, Subscription};
+use crate::streams::journal::{Entry, Eviction, Journal};
 use crate::streams::sources::Sources;
-use crate::{After, Gap, Position, Problem, Refusal, RejectionKind, RetentionPolicy, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::subscribers::ANY_TIME;
+use crate::{Position, Problem, Refusal, RejectionKind, RetentionPolicy, Time};
+use enroute_filter::Event;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,20 +47,9 @@ pub(super) struct Retention {
     last_eviction: Option<LastEviction>,
     /// The last time at which a leaf broker deleted events that it may not have sent.
     last_unsent_eviction: Option<Time>,
-}
-
-#[derive(Debug)]
-struct Kept {
-    blockers: Vec<Blocker>,
-    swept_at: Time,
-}
-
-/// A subscription that keeps a segment.
-#[derive(Debug)]
-struct Blocker {
-    name: Arc<str>,
-    /// Its last unacknowledged event in that segment.
-    last: Position,
+    copier: Copier,
+    /// See [`full_sets`].
+    full_sets: BTreeSet<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -71,111 +63,9 @@ struct LastEviction {
 pub(super) enum Decision {
     /// Another sweep is running, or the segment is not stored yet.
     Wait,
-    /// The last sweep still holds, so the segment stays.
+    /// The last sweep still holds, or copying has to wait, so the segment stays.
     Keep,
     Sweep(Scan<Sweep>),
-}
-
-/// One scan of a segment.
-#[derive(Debug)]
-pub(super) struct Sweep {
-    upto: Position,
-    /// The last entry that had been appended at the start.
-    started: Position,
-    tallies: BTreeMap<Arc<str>, Tally>,
-    /// The position of the last loss that is recorded in the segment.
-    last_missing: Option<Position>,
-    /// The gaps of open delays in the segment.
-    delays: Vec<Delay>,
-    has_unreadable: bool,
-}
-
-#[derive(Debug, Default)]
-struct Tally {
-    /// The events that were open at the start. They count only if they still are unacknowledged at the end.
-    open: BTreeSet<Position>,
-    found: u64,
-    /// The last of the events that were found.
-    last: Option<Position>,
-    expired: u64,
-    dead_letters: u64,
-}
-
-/// The stored gap of an open delay.
-#[derive(Clone, Copy, Debug)]
-struct Delay {
-    at: Position,
-    gap: Gap,
-}
-
-/// The effect that deleting a segment has on one subscription.
-struct Loss {
-    eviction: Eviction,
-    /// Its last unacknowledged event in the segment.
-    last: Option<Position>,
-}
-
-impl Sweep {
-    /// The end of the segment.
-    pub(super) fn upto(&self) -> Position {
-        self.upto
-    }
-
-    pub(super) fn note_unreadable(&mut self) {
-        self.has_unreadable = true;
-    }
-
-    pub(super) fn visit(
-        &mut self,
-        entry: &Entry,
-        subscriptions: &mut SubscriptionStore,
-        journal: &Journal,
-        cx: &Context,
-    ) {
-        match &entry.record {
-            LogRecord::GapForAll(gap) if journal.log_history().is_delay(*gap) => {
-                self.delays.push(Delay { at: entry.at, gap: *gap })
-            }
-            // The events of this delay have arrived.
-            LogRecord::GapForAll(gap) if gap.is_unreachable() && !journal.log_history().was_unreachable(gap.after) => {}
-            LogRecord::GapForAll(_) => self.last_missing = Some(entry.at),
-            record if let Some((name, ..)) = record.as_dead_letter() => {
-                let subscription = journal.ledger().subscriptions.get(name);
-                let is_pending = subscription.is_some_and(|it| it.details.redelivered_upto < entry.at);
-                if let Some(tally) = self.tallies.get_mut(name) {
-                    tally.dead_letters += u64::from(is_pending);
-                }
-            }
-            _ => {
-                for Waiting { name, age } in subscriptions.backlogs_with(entry, journal, cx) {
-                    let Some(tally) = self.tallies.get_mut(&name).filter(|it| !it.open.contains(&entry.at)) else {
-                        continue;
-                    };
-                    match entry.event.as_ref().is_some_and(|event| is_expired(event, age)) {
-                        true => tally.expired += 1,
-                        false => (tally.found, tally.last) = (tally.found + 1, Some(entry.at)),
-                    }
-                }
-            }
-        }
-    }
-
-    /// Whether a subscription that reaches into the segment was changed or moved during the sweep.
-    pub(super) fn has_moved_back(&self, journal: &Journal) -> bool {
-        let mut subscriptions = journal.ledger().subscriptions.values();
-        subscriptions.any(|it| it.defined_at > self.started && it.cursor() < self.upto)
-    }
-
-    /// Stores the open delays of a segment again, for the subscriptions that have not acknowledged them.
-    fn keep_delays(&self, consumers: &Consumers, journal: &mut Journal, cx: &mut Context) {
-        for &Delay { at, gap } in &self.delays {
-            for name in self.tallies.keys() {
-                if journal.ledger().subscriptions.get(name).is_some_and(|it| it.cursor() < at) {
-                    consumers.record_gap(name, gap, journal, cx);
-                }
-            }
-        }
-    }
 }
 
 impl Retention {
@@ -194,7 +84,23 @@ impl Retention {
     /// Whether events from other brokers have to wait. They do only for local subscriptions: two full brokers that keep
     /// events for each other would otherwise never read them.
     fn holds_back_sources(&self) -> bool {
-        self.is_full && self.kept.as_ref().is_some_and(|kept| !kept.blockers.is_empty())
+        self.is_full && self.kept.as_ref().is_some_and(|kept| !kept.blockers.is_empty()) || self.has_full_sets()
+    }
+
+    pub(super) fn has_full_sets(&self) -> bool {
+        !self.full_sets.is_empty()
+    }
+
+    pub(super) fn review_full_sets(&mut self, consumers: &Consumers, journal: &mut Journal, cx: &Context) {
+        self.full_sets = full_sets(consumers, journal, cx);
+        journal.set_blocked(self.holds_back_sources());
+    }
+
+    /// The end of the segment that makes the log full, if a set that keeps it can now be carried.
+    pub(super) fn segment_to_review(&self, consumers: &Consumers, journal: &Journal, cx: &Context) -> Option<Position> {
+        let Kept { upto, blockers, .. } = self.kept.as_ref().filter(|_| self.is_full)?;
+        let sets = sets_to_carry(*upto, consumers, journal, cx);
+        blockers.iter().any(|blocker| sets.contains(&blocker.name)).then_some(*upto)
     }
 
     /// The cause of a full log, for a message.
@@ -221,6 +127,26 @@ impl Retention {
         )))
     }
 
+    /// As [`Retention::check_room`], and also refuses an event that a full set matches.
+    pub(super) fn check_event(
+        &self,
+        event: &Event,
+        sets: &mut FilterSets,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Result<(), Refusal> {
+        if self.has_full_sets()
+            && let Some(hit) = sets.matches(event, ANY_TIME).iter().find(|hit| self.full_sets.contains(&hit.set))
+        {
+            cx.counters_ext.refused_log_full += 1;
+            let cause = describe_full_set(&hit.set);
+            return Err(
+                RejectionKind::LogFull.refusal(format_args!("{cause}; publish again when its workers have caught up"))
+            );
+        }
+        self.check_room(event.as_bytes().len(), journal, cx)
+    }
+
     /// Decides on the segment that ends at `upto`. Consumers open none of its events while a sweep counts them for
     /// eviction.
     pub(super) fn on_due(
@@ -236,10 +162,17 @@ impl Retention {
         if self.is_sweeping || upto > journal.last_stored() {
             return Decision::Wait;
         }
+        let sets = match is_over_size {
+            // The eviction is on record already, and must not take what it has carried.
+            _ if upto <= journal.evicted_upto() => journal.carried_backlogs().into_keys().collect(),
+            true => sets_to_carry(upto, consumers, journal, cx),
+            false => BTreeSet::new(),
+        };
         let subscriptions = &journal.ledger().subscriptions;
-        let still_blocks =
-            |Blocker { name, last }: &Blocker| subscriptions.get(name).is_some_and(|it| it.cursor() < *last);
-        if let Some(Kept { blockers, swept_at }) = &mut self.kept {
+        let still_blocks = |Blocker { name, last }: &Blocker| {
+            !sets.contains(name) && subscriptions.get(name).is_some_and(|it| it.cursor() < *last)
+        };
+        if let Some(Kept { blockers, swept_at, .. }) = &mut self.kept {
             blockers.retain(still_blocks);
             let is_kept = (is_needed_elsewhere || !blockers.is_empty()) && cx.now < *swept_at + SWEEP_INTERVAL;
             journal.set_blocked(self.holds_back_sources());
@@ -248,34 +181,31 @@ impl Retention {
                 return Decision::Keep;
             }
         }
-        let last_missing = journal.ledger().last_missing;
-        let may_lose = |it: &Subscription| {
-            let has_backlog = it.waiting > 0 || it.details.needs_count || it.cursor() < last_missing;
-            it.cursor() < upto && has_backlog || it.details.dead_letters > 0
-        };
-        let mut sweep = Sweep {
-            upto,
-            started: journal.last_appended(),
-            tallies: BTreeMap::new(),
-            last_missing: None,
-            delays: Vec::new(),
-            has_unreadable: false,
-        };
-        let mut after = upto;
-        for (name, subscription) in journal.ledger().subscriptions.iter().filter(|(_, it)| may_lose(it)) {
-            let open = consumers.open_upto(name, upto);
-            sweep.tallies.insert(name.clone(), Tally { open, ..Tally::default() });
-            after = after.min(subscription.cursor());
-            if subscription.details.dead_letters > 0 {
-                after = after.min(subscription.details.redelivered_upto);
+        if !sets.is_empty() {
+            // The workers' output does not wait for the copies.
+            if self.kept.take_if(|kept| kept.blockers.is_empty() && !is_needed_elsewhere).is_some() {
+                self.set_full(false, journal, cx);
+            }
+            if self.kept.is_none() && self.copier.must_wait(journal, cx) {
+                return Decision::Keep;
             }
         }
         self.is_sweeping = true;
         if cx.config_ext.retention == RetentionPolicy::Evict {
             consumers.pause_upto(upto);
         }
-        let after = After::Position(after.max(journal.ledger().evicted_upto));
-        Decision::Sweep(Scan { after, end: upto, task: sweep })
+        Decision::Sweep(Sweep::scan(upto, sets, consumers, journal))
+    }
+
+    /// Carries the messages among some entries of a swept segment. Returns `None` if the disk has no room.
+    pub(super) fn carry(
+        &mut self,
+        sweep: &mut Sweep,
+        entries: Vec<Entry>,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) -> Option<()> {
+        self.copier.copy(entries, &mut sweep.carried, journal, cx)
     }
 
     /// Allows the next sweep.
@@ -294,22 +224,20 @@ impl Retention {
         net: &mut Network,
     ) {
         let losses = losses_of(sweep, lower.journal, &net.cx);
-        let blocker = |loss: &Loss| Some(Blocker { name: loss.eviction.name.clone(), last: loss.last? });
-        let blockers: Vec<_> = losses.iter().filter(|loss| loss.eviction.events > 0).filter_map(blocker).collect();
-        if net.cx.config_ext.retention == RetentionPolicy::Refuse && (!blockers.is_empty() || is_needed_elsewhere) {
-            self.kept = Some(Kept { blockers, swept_at: net.cx.now });
+        self.kept = sweep.kept(&losses, is_needed_elsewhere, &net.cx);
+        if self.kept.is_some() {
             self.set_full(self.is_over_size, lower.journal, &mut net.cx);
         } else {
             sweep.keep_delays(consumers, lower.journal, &mut net.cx);
             let losses = losses.into_iter().map(|loss| loss.eviction).collect();
-            self.evict(sweep.upto, losses, consumers, sessions, lower, net);
+            self.evict(sweep, losses, consumers, sessions, lower, net);
         }
     }
 
     /// Records the deletion and allows it. That does not wait for the disk, which may need the room.
     fn evict(
         &mut self,
-        upto: Position,
+        &Sweep { upto, ref carried, .. }: &Sweep,
         losses: Vec<Eviction>,
         consumers: &mut Consumers,
         sessions: &mut SessionStore,
@@ -340,14 +268,14 @@ impl Retention {
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
         }
         sessions.evict_queued(upto, lower.journal, &mut net.cx);
-        consumers.discard_all_upto(upto, net.cx.now);
+        let mut spared = carried.sets.clone();
         if lower.journal.ledger().subscriptions.is_empty() {
             lower.journal.note_evicted(upto);
         } else if upto > lower.journal.ledger().evicted_upto {
-            lower.journal.append(&LogRecord::Evicted { upto, losses }, None, OnCommit::Nothing, &mut net.cx);
+            spared = lower.journal.append_eviction(upto, losses, carried.clone(), &mut net.cx);
         }
+        consumers.discard_all_upto(upto, &spared, net.cx.now);
         net.cx.out.push(Output::Release { upto });
-        self.kept = None;
         self.set_full(false, lower.journal, &mut net.cx);
     }
 
@@ -376,6 +304,10 @@ impl Retention {
                 "run the consumers, purge or delete an abandoned subscription, or raise retention_size",
             )
         });
+        let full = full.or_else(|| {
+            let remedy = "add workers, purge the set, or raise retention_size";
+            Some(Problem::new("log_full", describe_full_set(self.full_sets.first()?), remedy))
+        });
         let unsent = self.last_unsent_eviction.filter(|at| cx.now < *at + EVICTION_ALERT_TIME).map(|_| {
             let remedy =
                 "restore the uplink, raise retention_size or retention_age, or set retention_policy = \"refuse\"";
@@ -383,6 +315,10 @@ impl Retention {
         });
         evicted.into_iter().chain(unsent).chain(full)
     }
+}
+
+fn describe_full_set(name: &str) -> String {
+    format!("the log is full for the filter set '{name}', and refuses the durable events that it matches")
 }
 
 /// Records how far the reachable brokers with durable subscriptions have read. The next checkpoint stores it.
@@ -410,21 +346,4 @@ pub(super) fn is_needed_elsewhere(
     let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
     sessions.has_queued_upto(upto)
         || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.pacer, net))
-}
-
-/// The effects of deleting the segment.
-fn losses_of(sweep: &Sweep, journal: &Journal, cx: &Context) -> Vec<Loss> {
-    let loss_of = |(name, tally): (&Arc<str>, &Tally)| {
-        let subscription = journal.ledger().subscriptions.get(name)?;
-        let cursor = subscription.cursor();
-        let open: Vec<_> = tally.open.iter().copied().filter(|at| !subscription.acked.has(*at)).collect();
-        let events = open.len() as u64 + if Some(cursor) < tally.last { tally.found } else { 0 };
-        let expired = if cursor < sweep.upto { tally.expired } else { 0 };
-        let has_gap = events > 0 || Some(cursor) < sweep.last_missing || sweep.has_unreadable && cursor < sweep.upto;
-        let gap = has_gap.then(|| Gap { after: cx.own_id(cursor), until: cx.own_id(sweep.upto) });
-        let eviction = Eviction { name: name.clone(), events, expired, dead_letters: tally.dead_letters, gap };
-        let last = tally.last.max(open.last().copied());
-        (has_gap || expired + tally.dead_letters > 0).then_some(Loss { eviction, last })
-    };
-    sweep.tallies.iter().filter_map(loss_of).collect()
 }

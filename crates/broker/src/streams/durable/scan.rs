@@ -32,7 +32,7 @@ impl<T> Scan<T> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Complete,
-    /// The disk does not return the entries at the moment.
+    /// The disk does not return the entries at the moment, or does not take their copies.
     Unreadable,
 }
 
@@ -70,8 +70,15 @@ impl<T> Scans<T> {
     }
 
     /// Reads the next piece of a scan.
-    pub(super) fn read(&mut self, scan: Scan<T>, bytes: usize, journal: &mut Journal, cx: &mut Context) {
-        self.reading.insert(journal.start_read(ReadOwner::Scan, scan.after, bytes, cx), scan);
+    pub(super) fn read(
+        &mut self,
+        scan: Scan<T>,
+        owner: ReadOwner,
+        bytes: usize,
+        journal: &mut Journal,
+        cx: &mut Context,
+    ) {
+        self.reading.insert(journal.start_read(owner, scan.after, bytes, cx), scan);
     }
 
     pub(super) fn task_of_read(&self, read: u64) -> Option<&T> {

@@ -28,6 +28,8 @@ pub(super) enum Task {
     StopExpecting,
     /// More filters of deleted sets are freed.
     FreeSets,
+    /// Sets whose backlogs were too large may accept events again.
+    ReviewFullSets,
     /// The task of one subscription or session.
     Named(Arc<str>, NamedTask),
 }

@@ -68,7 +68,7 @@ pub(crate) enum LogRecord {
     Defined { name: Arc<str>, filter: Filter, settings: Settings, seek: Option<Seek> },
     /// A subscription's backlog was counted again.
     Counted { name: Arc<str>, waiting: u64, oldest: Option<Time> },
-    /// Retention deleted the log up to a position.
+    /// Retention deleted the log up to a position. An event is a note that lists [bundles](super::bundles).
     Evicted { upto: Position, losses: Vec<Eviction> },
     /// Events that this one subscription may have wanted are lost.
     GapForOne { name: Arc<str>, gap: Gap },
@@ -116,7 +116,7 @@ pub(crate) enum LogRecord {
     Dispensable(BTreeSet<BrokerId>),
     /// A filter set was created. It is a subscription, whose filter `within` covers all of its named filters.
     SetCreated { name: Arc<str>, within: Filter, settings: Settings },
-    /// Filters of a set were put, each encoded with its time, or removed.
+    /// Filters of a set were put, each encoded with its time, or removed. A [bundle](super::bundles) has this form too.
     SetEdited { name: Arc<str>, edits: Vec<(Arc<str>, Option<Bytes>)> },
     /// A message of a set was queued, or became a dead letter.
     SetMessage(super::sets::SetMessage),

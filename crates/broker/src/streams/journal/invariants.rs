@@ -15,6 +15,10 @@ impl Journal {
                 && self.unstored_match_bytes == actions().map(|it| it.match_bytes()).sum::<usize>(),
             "the size of the unstored entries is miscounted"
         );
+        for (set, at) in self.ledger.notes.failed_names.messages() {
+            let is_waiting = self.ledger.subscriptions.get(set).is_some_and(|it| !it.acked.has(at));
+            ensure!(is_waiting, "failed names of {set} have outlived their message");
+        }
         Ok(())
     }
 }

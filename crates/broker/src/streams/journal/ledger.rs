@@ -231,7 +231,7 @@ impl Subscription {
         }
     }
 
-    fn evict(&mut self, eviction: &Eviction) {
+    pub(super) fn evict(&mut self, eviction: &Eviction) {
         self.waiting = self.waiting.saturating_sub(eviction.events + eviction.expired);
         self.oldest = self.oldest.filter(|_| self.waiting > 0);
         self.details.evicted += eviction.events;
@@ -446,6 +446,7 @@ impl Ledger {
     pub(super) fn apply(&mut self, at: Position, record: &LogRecord, event: Option<&Event>) {
         self.scope.apply(record, event);
         self.archive.apply(at, record);
+        self.notes.forget_obsolete(at, record);
         self.reliable_scope.take_if(|_| is_loss(record));
         let concerns_readers = match self.lineage.runs.is_empty() {
             true => self.publishes && matches!(record, LogRecord::Run(_)),
@@ -508,15 +509,7 @@ impl Ledger {
                 (subscription.waiting, subscription.oldest) = (*waiting, *oldest);
                 subscription.details.needs_count = false;
             }),
-            LogRecord::Evicted { upto, losses } => {
-                self.evicted_upto = *upto;
-                for subscription in self.subscriptions.values_mut() {
-                    subscription.acked.add((Position::default(), *upto));
-                }
-                for eviction in losses {
-                    self.change(&eviction.name, |subscription| subscription.evict(eviction));
-                }
-            }
+            LogRecord::Evicted { upto, losses } => self.apply_eviction(*upto, losses, event),
             LogRecord::GapForOne { name, gap } if name.is_empty() => self.apply_delay(*gap),
             LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
                 subscription.add_gap(*gap);
@@ -608,7 +601,7 @@ impl Ledger {
         subscription
     }
 
-    fn change(&mut self, name: &str, change: impl FnOnce(&mut Subscription)) {
+    pub(super) fn change(&mut self, name: &str, change: impl FnOnce(&mut Subscription)) {
         if let Some(subscription) = self.subscriptions.get_mut(name) {
             change(subscription);
         }

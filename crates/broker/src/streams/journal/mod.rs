@@ -11,11 +11,13 @@
 mod acked;
 mod archive;
 mod bookkeeping;
+mod bundles;
 mod commit;
 mod contacts;
 mod delays;
 mod directory;
 mod entry;
+mod failed_names;
 mod fencing;
 mod filter_table;
 mod history;
@@ -47,11 +49,13 @@ mod tests;
 mod unlogged;
 
 pub(crate) use acked::before;
+pub(crate) use bundles::Carried;
 pub(crate) use commit::{Deferral, OnCommit};
 pub(crate) use contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, is_retired};
 pub(crate) use delays::{DelayChange, is_table};
 pub use entry::LOG_FORMAT;
 pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, read_entry};
+pub(crate) use failed_names::MAX_MESSAGE_NAMES;
 pub(crate) use filter_table::{FilterTable, row_size};
 pub(crate) use keys::KeyRecord;
 pub(crate) use ledger::{Ledger, MAX_PENDING_GAPS, Subscription};

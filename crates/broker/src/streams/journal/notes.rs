@@ -1,17 +1,20 @@
 //! The state that releases before 0.1.4 do not know, stored so that they can still open the log.
 //!
 //! A **note** is the payload of the event of an entry that stores no cursors. A checkpoint has all notes in a last
-//! block, to which no section refers. An earlier release ignores both, and without them a gap only reaches more readers.
+//! block, to which no section refers. An earlier release ignores both. Without them, a gap reaches more readers, a set
+//! retries all names of a message, and the messages in [bundles](super::bundles) are reported as lost.
 
+use super::bundles::{Bundles, Carried};
 use super::entry::{decode, encode};
+use super::failed_names::FailedNames;
 use super::{Journal, LogRecord, OnCommit};
 use crate::context::Context;
 use crate::envelope::{Origin, Profile};
-use crate::{BrokerId, Position};
+use crate::{BrokerId, NameHash, Position};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The first byte of the block.
@@ -22,6 +25,10 @@ const BLOCK_FORMAT: u8 = 1;
 pub(crate) struct Notes {
     pub(crate) profiles: BTreeMap<BrokerId, Profile>,
     pub(crate) partial_outages: BTreeMap<Origin, PartialOutage>,
+    pub(super) failed_names: FailedNames,
+    pub(super) bundles: Bundles,
+    /// The sets that have had neither options nor filters.
+    pub(super) provisional_sets: BTreeSet<Arc<str>>,
 }
 
 /// A gap without an end that only some durable subscriptions have been given.
@@ -39,12 +46,36 @@ pub(crate) struct PartialOutage {
 pub(super) enum Note {
     Profile(BrokerId, Box<Profile>),
     PartialOutage(Origin, Option<PartialOutage>),
+    FailedNames {
+        set: Arc<str>,
+        at: Position,
+        names: Vec<NameHash>,
+    },
+    Provisional {
+        set: Arc<str>,
+        is_provisional: bool,
+    },
+    /// It is the event of an eviction, which applies it.
+    Carried(Carried),
+}
+
+impl Note {
+    pub(super) fn from_event(event: &Event) -> Option<Note> {
+        Some(decode(&event.payload())?.0)
+    }
+
+    /// Returns `None` if it exceeds the limit of a payload.
+    pub(super) fn to_event(&self) -> Option<Event> {
+        let mut bytes = Vec::new();
+        encode(self, &mut bytes);
+        Event::builder().payload(bytes).build().ok()
+    }
 }
 
 impl Notes {
     /// Applies the note in an entry's event. One of a later release has no effect.
     pub(super) fn apply(&mut self, event: &Event) {
-        if let Some((note, _)) = decode(&event.payload()) {
+        if let Some(note) = Note::from_event(event) {
             self.insert(note);
         }
     }
@@ -54,6 +85,26 @@ impl Notes {
             Note::Profile(leaf, profile) => _ = self.profiles.insert(leaf, *profile),
             Note::PartialOutage(origin, Some(outage)) => _ = self.partial_outages.insert(origin, outage),
             Note::PartialOutage(origin, None) => _ = self.partial_outages.remove(&origin),
+            Note::FailedNames { set, at, names } => self.failed_names.insert(set, at, names),
+            Note::Provisional { set, is_provisional: true } => _ = self.provisional_sets.insert(set),
+            Note::Provisional { set, is_provisional: false } => _ = self.provisional_sets.remove(&set),
+            Note::Carried(_) => {}
+        }
+    }
+
+    /// Drops the notes about sets that an entry makes obsolete.
+    pub(super) fn forget_obsolete(&mut self, at: Position, record: &LogRecord) {
+        let start = Position::default();
+        match record {
+            LogRecord::AckedRange { name, range, .. } => self.failed_names.forget(name, *range),
+            LogRecord::Acknowledged { name, upto, .. } => self.failed_names.forget(name, (start, *upto)),
+            LogRecord::Defined { name, seek: Some(_), .. } => self.failed_names.forget(name, (start, at)),
+            LogRecord::SetEdited { name, .. } => _ = self.provisional_sets.remove(name),
+            LogRecord::Deleted { name } => {
+                self.failed_names.forget(name, (start, at));
+                self.provisional_sets.remove(name);
+            }
+            _ => {}
         }
     }
 
@@ -72,9 +123,7 @@ impl Notes {
 
 impl Journal {
     pub(super) fn append_note(&mut self, note: &Note, cx: &mut Context) {
-        let mut bytes = Vec::new();
-        encode(note, &mut bytes);
-        if let Ok(event) = Event::builder().payload(bytes).build() {
+        if let Some(event) = note.to_event() {
             self.append(&LogRecord::Cursors(Vec::new()), Some(&event), OnCommit::Nothing, cx);
         }
     }

@@ -1,9 +1,9 @@
-//! The table of pending reads from the log.
+//! The table of pending reads from the log. Those of backlogs also find the messages in [bundles](super::bundles).
 
-use super::Journal;
+use super::{Journal, ReadResult, before};
 use crate::context::Context;
 use crate::output::Output;
-use crate::{After, BrokerId};
+use crate::{After, BrokerId, Fetched, Position};
 use std::collections::BTreeMap;
 
 /// The owner that gets the result of a read, and keeps its own details under the read's number.
@@ -22,32 +22,89 @@ pub(crate) enum ReadOwner {
     StandIn,
     Session,
     Consumers,
-    /// A scan for a task other than delivery.
+    /// A scan of backlogs for a task other than delivery.
+    BacklogScan,
+    /// A scan of the entries that the log still has.
     Scan,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    pending: BTreeMap<u64, ReadOwner>,
+    pending: BTreeMap<u64, Read>,
     last: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Read {
+    owner: ReadOwner,
+    after: After,
+    bytes: usize,
+    place: Place,
+}
+
+/// The place where a read finds its first entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    Log(After),
+    Bundle { at: Position, last: Position },
 }
 
 impl Journal {
     /// Starts a read from the log, and returns its number.
     pub(crate) fn start_read(&mut self, owner: ReadOwner, after: After, bytes: usize, cx: &mut Context) -> u64 {
         self.reads.last += 1;
-        let read = self.reads.last;
-        self.reads.pending.insert(read, owner);
-        cx.out.push(Output::Fetch { read, after, bytes, filter: None });
-        read
+        self.fetch(self.reads.last, Read { owner, after, bytes, place: self.place_to_read(owner, after) }, cx);
+        self.reads.last
     }
 
+    fn place_to_read(&self, owner: ReadOwner, after: After) -> Place {
+        let bundles = &self.ledger.notes.bundles;
+        match (owner, after) {
+            (ReadOwner::Consumers | ReadOwner::BacklogScan, After::Position(after)) if !bundles.is_empty() => {
+                let rest = Place::Log(After::Position(after.max(self.ledger.evicted_upto)));
+                bundles.after(after).map_or(rest, |bundle| Place::Bundle { at: bundle.at, last: bundle.last })
+            }
+            _ => Place::Log(after),
+        }
+    }
+
+    fn fetch(&mut self, number: u64, read: Read, cx: &mut Context) {
+        let (after, bytes) = match read.place {
+            Place::Log(after) => (after, read.bytes),
+            Place::Bundle { at, .. } => (After::Position(before(at)), 1),
+        };
+        self.reads.pending.insert(number, read);
+        cx.out.push(Output::Fetch { read: number, after, bytes, filter: None });
+    }
+
+    /// The owner whose filter applies to a read. No filter applies to a bundle.
     pub(crate) fn owner_of_read(&self, read: u64) -> Option<ReadOwner> {
-        self.reads.pending.get(&read).copied()
+        self.reads.pending.get(&read).filter(|read| matches!(read.place, Place::Log(_))).map(|read| read.owner)
     }
 
-    /// Ends a read whose result has arrived, and returns its owner.
-    pub(crate) fn finish_read(&mut self, read: u64) -> Option<ReadOwner> {
-        self.reads.pending.remove(&read)
+    /// Returns the owner and the result of a read. If its entries have moved meanwhile, it starts again instead.
+    pub(crate) fn finish_read(
+        &mut self,
+        number: u64,
+        fetched: Fetched,
+        cx: &mut Context,
+    ) -> Option<(ReadOwner, ReadResult)> {
+        let read = self.reads.pending.remove(&number)?;
+        let place = self.place_to_read(read.owner, read.after);
+        if place != read.place {
+            self.fetch(number, Read { place, ..read }, cx);
+            return None;
+        }
+        let mut found = self.decode_read(fetched, cx);
+        // Without entries or a loss, the read has failed, and its owner repeats it.
+        if let (Place::Bundle { at, last }, After::Position(after)) = (place, read.after)
+            && (found.lost.is_some() || !found.entries.is_empty())
+        {
+            let messages = found.entries.first().filter(|entry| entry.at == at).and_then(|it| self.unpack_bundle(it));
+            let lost = messages.is_none().then(|| (last, cx.uptime()));
+            let entries = messages.into_iter().flatten().filter(|message| message.at > after).collect();
+            found = ReadResult { entries, is_end: false, lost };
+        }
+        Some((read.owner, found))
     }
 }

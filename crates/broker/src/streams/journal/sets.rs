@@ -1,7 +1,9 @@
 //! The entries of filter sets.
 
 use super::entry::{LOG_FORMAT, LogRecord};
+use super::notes::Note;
 use super::{Journal, Ledger};
+use crate::context::Context;
 use crate::{EventId, Position, Refusal, RejectionKind};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -93,6 +95,17 @@ impl Ledger {
 impl Journal {
     pub(crate) fn is_set(&self, name: &str) -> bool {
         self.ledger().is_set(name)
+    }
+
+    /// Whether a set has had neither options nor filters, as when a worker has created it.
+    pub(crate) fn is_provisional(&self, name: &str) -> bool {
+        self.ledger.notes.provisional_sets.contains(name) && self.is_set(name)
+    }
+
+    pub(crate) fn set_provisional(&mut self, set: &Arc<str>, is_provisional: bool, cx: &mut Context) {
+        if self.ledger.notes.provisional_sets.contains(set) != is_provisional {
+            self.append_note(&Note::Provisional { set: set.clone(), is_provisional }, cx);
+        }
     }
 
     /// Checks that the log's format has entries for sets.

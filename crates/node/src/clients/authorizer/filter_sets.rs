@@ -23,10 +23,10 @@ impl ClientAuthorizer {
         if !self.rights.permit.may_use_set(name) {
             return Err(self.audit_foreign_set(name));
         }
-        if let SetCommand::Create { within: Some(within), .. } = command {
+        if let SetCommand::Create { within: Some(within), .. } | SetCommand::Open { readable: within } = command {
             self.permitted(self.rights.permit.subscribe_exact(within), Some(within))?;
         }
-        let may_create = matches!(command, SetCommand::Create { .. } | SetCommand::Put(_));
+        let may_create = matches!(command, SetCommand::Create { .. } | SetCommand::Open { .. } | SetCommand::Put(_));
         if may_create && !self.subscriptions.has(name, Kind::Durable) {
             self.register(Kind::Durable, name, &Filter::never())?;
         }

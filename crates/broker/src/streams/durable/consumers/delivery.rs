@@ -79,7 +79,11 @@ impl Consumers {
             return false;
         };
         let (id, tries, age) = (open.id, open.tries, open.age + journal.age_with_downtime(at, open.stored, &net.cx));
-        if is_expired(&event, age) {
+        let matched = journal.remaining_names(name, at, &open.matched);
+        if matched.is_empty() && !open.matched.is_empty() {
+            // Each name has succeeded in some attempt.
+            self.end_event(name, at, journal, &mut net.cx);
+        } else if is_expired(&event, age) {
             net.cx.counters_ext.expired += 1;
             self.end_event(name, at, journal, &mut net.cx);
         } else if subscription.defined_at > at && !subscription.filter.matches(&event) {
@@ -88,7 +92,7 @@ impl Consumers {
         } else if open.failures >= subscription.details.settings.max_attempts {
             self.dead_letter(name, at, Incoming { id, age, event: &event }, stores, journal, net);
         } else {
-            let subscriptions = std::iter::once(name).chain(&*open.matched).cloned().collect();
+            let subscriptions = std::iter::once(name).chain(&*matched).cloned().collect();
             if let Some(consumer) = self.by_name.get_mut(name) {
                 consumer.mark_in_flight(at, client, net.cx.now);
             }

@@ -210,9 +210,9 @@ impl Consumers {
         }
     }
 
-    /// Closes the events of all subscriptions up to a position.
-    pub(super) fn discard_all_upto(&mut self, upto: Position, now: Time) {
-        for set in self.by_name.values_mut() {
+    /// Closes the events of all subscriptions up to a position, except for the `spared` ones.
+    pub(super) fn discard_all_upto(&mut self, upto: Position, spared: &BTreeSet<Arc<str>>, now: Time) {
+        for (_, set) in self.by_name.iter_mut().filter(|(name, _)| !spared.contains(*name)) {
             set.discard_upto(upto, now);
         }
     }
@@ -222,8 +222,12 @@ impl Consumers {
         self.paused_upto = Some(upto);
     }
 
-    pub(super) fn resume(&mut self, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
+    pub(super) fn end_pause(&mut self) {
         self.paused_upto = None;
+    }
+
+    pub(super) fn resume(&mut self, stores: &mut Stores, journal: &mut Journal, net: &mut Network) {
+        self.end_pause();
         for name in self.by_name.keys().cloned().collect::<Vec<_>>() {
             self.dispatch(&name, stores, journal, net);
         }
@@ -288,6 +292,11 @@ impl Consumers {
     /// The time when the oldest open event of a subscription was stored.
     pub(super) fn oldest(&self, name: &str) -> Option<Time> {
         self.by_name.get(name)?.oldest()
+    }
+
+    /// The mean size of the events that the consumers of a subscription have opened, with their names.
+    pub(super) fn mean_bytes(&self, name: &str) -> Option<u64> {
+        self.by_name.get(name).and_then(|set| set.opened_bytes.checked_div(set.opened))
     }
 
     pub(super) fn counts(&self, name: &str, now: Time) -> Counts {

@@ -13,7 +13,7 @@ use crate::streams::durable::requests::Caller;
 use crate::streams::durable::schedule::{DISK_RETRY_DELAY, NamedTask, Schedule};
 use crate::streams::durable::stores::{Incoming, Stores};
 use crate::streams::journal::{Journal, LogRecord, OnCommit};
-use crate::{ClientId, EventId, Position, Refusal, Reply, Time};
+use crate::{ClientId, EventId, Position, Refusal, Time};
 use enroute_filter::{Event, Limits};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,19 +21,25 @@ use std::time::Duration;
 const MAX_REASON_BYTES: usize = 256;
 
 impl Consumers {
+    /// Refuses a rejection from a client that does not share the subscription.
+    pub(crate) fn check_may_nack(&self, Caller { client, name, .. }: &Caller) -> Result<(), Refusal> {
+        let is_attached = self.by_name.get(name).is_some_and(|it| it.is_shared && it.has(*client));
+        if is_attached { Ok(()) } else { Err(Refusal::TakenOver { name: name.clone() }) }
+    }
+
     /// Handles a consumer's negative acknowledgement.
     pub(crate) fn on_nack(
         &mut self,
-        &Caller { client, request, ref name }: &Caller,
+        &Caller { client, ref name, .. }: &Caller,
         at: Position,
         reason: &str,
         stores: &mut Stores,
         journal: &mut Journal,
         net: &mut Network,
     ) {
-        let consumer = self.by_name.get_mut(name).filter(|it| it.is_shared && it.has(client));
-        let Some((consumer, subscription)) = consumer.zip(journal.ledger().subscriptions.get(name)) else {
-            return net.cx.refuse(client, request, Refusal::TakenOver { name: name.clone() });
+        let Some((consumer, subscription)) = self.by_name.get_mut(name).zip(journal.ledger().subscriptions.get(name))
+        else {
+            return;
         };
         let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
         match consumer.refuse(client, at, reason, &subscription.details.settings, net.cx.now) {
@@ -41,7 +47,6 @@ impl Consumers {
             Some(backoff) => stores.schedule.add_for(net.cx.now + backoff, name, NamedTask::Retry(at), &mut net.cx),
             None => {}
         }
-        net.cx.reply(client, request, Reply::Stored);
         self.dispatch(name, stores, journal, net);
     }
 
@@ -77,7 +82,8 @@ impl Consumers {
             return stores.schedule.add_for(net.cx.now + DISK_RETRY_DELAY, name, NamedTask::Retry(at), &mut net.cx);
         }
         let Some(open) = consumer.get(at) else { return };
-        let (matched, reason) = (open.matched.clone(), open.reason.clone().unwrap_or_default());
+        let (matched, reason) =
+            (journal.remaining_names(name, at, &open.matched), open.reason.clone().unwrap_or_default());
         consumer.given_up += 1;
         net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {

@@ -12,7 +12,7 @@ use crate::streams::durable::stores::stores;
 use crate::streams::journal::Journal;
 use crate::streams::replay::Key;
 use crate::streams::sources::Sources;
-use crate::{BrokerId, ClientId, Position, RequestId};
+use crate::{BrokerId, ClientId, Position, Reply, RequestId};
 use std::sync::Arc;
 
 /// Consumers.
@@ -49,6 +49,10 @@ impl Durables {
         net: &mut Network,
     ) {
         let caller = Caller { client, request, name: name.clone() };
+        if let Err(refusal) = self.consumers.check_may_nack(&caller) {
+            return net.cx.refuse(client, request, refusal);
+        }
+        net.cx.reply(client, request, Reply::Stored);
         self.consumers.on_nack(&caller, at, reason, stores!(self), journal, net);
     }
 

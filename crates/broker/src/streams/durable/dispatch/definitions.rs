@@ -138,6 +138,7 @@ impl Durables {
                 self.when_stored(OnCommit::Confirm(client, request, filter), lower, net);
             }
         }
+        self.review_full_log(lower, net);
         Ok(())
     }
 
@@ -163,7 +164,8 @@ impl Durables {
         let is_drained = existing.is_some_and(|it| it.is_drained(lower.journal.ledger().last_missing));
         let seek = seek.or((has_new_filter && is_drained).then_some(Seek::End));
         let has_new_key = existing.is_some_and(|it| it.details.settings.key != settings.key);
-        if has_new_key || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
+        // A provisional set has had no message, so its workers can stay.
+        if has_new_key && !lower.journal.is_provisional(name) || seek.as_ref().is_some_and(|seek| *seek != Seek::End) {
             self.consumers.end(name, None, &mut net.cx);
         }
         if is_new {

@@ -8,6 +8,7 @@ mod feed;
 mod gaps;
 mod publish;
 mod recovery;
+mod retention;
 mod scans;
 mod sessions;
 mod sets;
@@ -84,7 +85,7 @@ impl Durables {
         self.consumers.check_invariants(&self.schedule, journal)?;
         self.backfills.check_invariants(&self.schedule, journal, replays)?;
         self.counting.check_invariants(&self.schedule)?;
-        let has_sweep = self.scans.tasks().any(|task| matches!(task, ScanTask::Sweep(_)));
+        let has_sweep = self.scans.tasks().any(|task| matches!(task, ScanTask::Sweep(_) | ScanTask::Carry(_)));
         self.retention.check_invariants(has_sweep, &self.consumers)?;
         ensure!(self.dropped.is_empty() || self.schedule.has(&Task::Dropped), "dropped events are not reported");
         Ok(())
@@ -124,6 +125,10 @@ impl Durables {
                     && let Err(refusal) = journal.check_log()
                 {
                     scan.task.refuse(refusal, cx);
+                    if matches!(scan.task, ScanTask::Carry(_)) {
+                        self.retention.end_sweep();
+                        self.consumers.end_pause();
+                    }
                 }
             }
             other => journal.refuse_action(&other, cx),
@@ -244,6 +249,7 @@ impl Durables {
                 Task::Distribute(read) => self.consumers.distribute_read(read, stores!(self), lower.journal, net),
                 Task::StopExpecting => self.consumers.stop_expecting(),
                 Task::FreeSets => self.sets.free_deleted(&mut self.schedule, net),
+                Task::ReviewFullSets => self.review_full_sets(lower, net),
                 Task::Named(name, task) => self.run_named_task(&name, task, lower, net),
             }
         }

@@ -68,9 +68,9 @@ impl Durables {
                 return Ok(());
             }
         };
-        match self.retention.check_room(event.as_bytes().len(), lower.journal, &mut net.cx) {
+        match self.retention.check_event(event, &mut self.sets, lower.journal, &mut net.cx) {
             // A successor may have the acknowledgements that make room.
-            Err(refusal) if self.retention.is_full() => {
+            Err(refusal) if self.retention.is_full() || self.retention.has_full_sets() => {
                 lower.journal.refuse_fenced(client, request, refusal, &mut net.cx);
                 return Ok(());
             }
@@ -119,7 +119,7 @@ impl Durables {
         local.clients.admit_event(client, &event, net)?;
         self.retained.check_retained(&event, lower.journal, &mut net.cx)?;
         lower.journal.check_storage(event.as_bytes().len(), &net.cx)?;
-        self.retention.check_room(event.as_bytes().len(), lower.journal, &mut net.cx)?;
+        self.retention.check_event(&event, &mut self.sets, lower.journal, &mut net.cx)?;
         let names = self.subscriptions.add_to_backlog(&event, lower.journal, &net.cx);
         let record = LogRecord::PublishedOnce(key);
         let action = OnCommit::Publish(client, request, event.unshared(), names);

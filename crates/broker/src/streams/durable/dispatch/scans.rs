@@ -8,11 +8,11 @@ use crate::streams::durable::counting::{Count, needs_count};
 use crate::streams::durable::inspect::{Locate, Located, Peek, Redeliver, check_outcome};
 use crate::streams::durable::lower::Lower;
 use crate::streams::durable::requests::Caller;
-use crate::streams::durable::retention::{Decision, Sweep, is_needed_elsewhere};
 use crate::streams::durable::scan::{Outcome, Scan};
 use crate::streams::durable::stores::stores;
-use crate::streams::journal::{Entry, Journal, OnCommit, READ_BYTES, ReadResult};
-use crate::{After, Position, Refusal, ReplyExt, StartPosition};
+use crate::streams::durable::sweep::Sweep;
+use crate::streams::journal::{Entry, Journal, OnCommit, READ_BYTES, ReadOwner, ReadResult};
+use crate::{After, Refusal, ReplyExt, StartPosition};
 use std::sync::Arc;
 
 /// The size of a read for retention, which has to keep up with the publishers.
@@ -24,6 +24,7 @@ const MAX_SCANS: usize = 64;
 pub(super) enum ScanTask {
     Count(Count),
     Sweep(Sweep),
+    Carry(Sweep),
     Peek(Peek),
     Locate(Locate),
     Redeliver(Redeliver),
@@ -36,7 +37,9 @@ impl ScanTask {
         let caller = match self {
             ScanTask::Peek(peek) => peek.caller(),
             ScanTask::Redeliver(redeliver) => redeliver.caller(),
-            ScanTask::Count(_) | ScanTask::Sweep(_) | ScanTask::Locate(_) | ScanTask::Adopt(_) => return,
+            ScanTask::Count(_) | ScanTask::Sweep(_) | ScanTask::Carry(_) | ScanTask::Locate(_) | ScanTask::Adopt(_) => {
+                return;
+            }
         };
         cx.refuse(caller.client, caller.request, refusal);
     }
@@ -45,7 +48,7 @@ impl ScanTask {
 /// All scans.
 impl Durables {
     /// Starts a scan when all appended entries are stored.
-    fn scan_when_stored(&mut self, scan: Scan<ScanTask>, lower: &mut Lower, net: &mut Network) {
+    pub(super) fn scan_when_stored(&mut self, scan: Scan<ScanTask>, lower: &mut Lower, net: &mut Network) {
         self.scans.queue(scan);
         self.when_stored(OnCommit::Scan, lower, net);
     }
@@ -55,8 +58,13 @@ impl Durables {
         if scan.is_at_end() {
             return self.finish_scan(scan.task, Outcome::Complete, lower, net);
         }
-        let bytes = if matches!(scan.task, ScanTask::Sweep(_)) { SWEEP_READ_BYTES } else { READ_BYTES };
-        self.scans.read(scan, bytes, lower.journal, &mut net.cx);
+        let (owner, bytes) = match scan.task {
+            ScanTask::Sweep(_) => (ReadOwner::BacklogScan, SWEEP_READ_BYTES),
+            ScanTask::Carry(_) => (ReadOwner::Scan, SWEEP_READ_BYTES),
+            ScanTask::Count(_) | ScanTask::Peek(_) => (ReadOwner::BacklogScan, READ_BYTES),
+            ScanTask::Locate(_) | ScanTask::Redeliver(_) | ScanTask::Adopt(_) => (ReadOwner::Scan, READ_BYTES),
+        };
+        self.scans.read(scan, owner, bytes, lower.journal, &mut net.cx);
     }
 
     pub(super) fn on_read_for_scan(
@@ -80,12 +88,16 @@ impl Durables {
         if let Some(lost) = lost {
             match &mut scan.task {
                 ScanTask::Count(count) => count.note_lost(lost),
-                ScanTask::Sweep(sweep) => sweep.note_unreadable(),
+                ScanTask::Sweep(sweep) | ScanTask::Carry(sweep) => sweep.note_unreadable(),
                 ScanTask::Locate(locate) => locate.note_lost(lost),
                 ScanTask::Peek(_) | ScanTask::Redeliver(_) | ScanTask::Adopt(_) => {}
             }
         }
         scan.after = After::Position(last);
+        if let Scan { after, end, task: ScanTask::Carry(task) } = scan {
+            let entries = found.entries.into_iter().take_while(|entry| entry.at <= end).collect();
+            return self.carry(Scan { after, end, task }, entries, lower, net);
+        }
         for entry in found.entries.iter().take_while(|entry| entry.at <= scan.end) {
             if !self.visit(&mut scan.task, entry, lower.journal, &mut net.cx) {
                 return self.finish_scan(scan.task, Outcome::Complete, lower, net);
@@ -99,6 +111,8 @@ impl Durables {
         match task {
             ScanTask::Count(count) => count.visit(entry, &mut self.subscriptions, journal, cx),
             ScanTask::Sweep(sweep) => sweep.visit(entry, &mut self.subscriptions, journal, cx),
+            // It takes whole reads.
+            ScanTask::Carry(_) => {}
             ScanTask::Adopt(scan) => self.adoptions.visit(scan, entry, &mut self.subscriptions, journal, cx),
             ScanTask::Peek(peek) => return peek.visit(entry, journal, cx),
             ScanTask::Locate(locate) => return locate.visit(entry, journal, cx),
@@ -110,7 +124,8 @@ impl Durables {
     fn finish_scan(&mut self, task: ScanTask, outcome: Outcome, lower: &mut Lower, net: &mut Network) {
         match task {
             ScanTask::Count(count) => self.finish_count(count, outcome, lower, net),
-            ScanTask::Sweep(sweep) => self.finish_sweep(&sweep, outcome, lower, net),
+            ScanTask::Sweep(sweep) if outcome == Outcome::Complete => self.on_swept(sweep, lower, net),
+            ScanTask::Sweep(sweep) | ScanTask::Carry(sweep) => self.finish_sweep(&sweep, outcome, lower, net),
             ScanTask::Adopt(scan) => {
                 self.adoptions.finish_scan(scan, outcome);
                 self.scan_for_adoption(lower, net);
@@ -238,56 +253,5 @@ impl Durables {
             self.consumers.dispatch(&name, stores!(self), lower.journal, net);
         }
         self.count_backlogs(lower, net);
-    }
-}
-
-/// Retention.
-impl Durables {
-    pub(crate) fn on_retention_due(
-        &mut self,
-        upto: Position,
-        is_over_size: bool,
-        lower: &mut Lower,
-        net: &mut Network,
-    ) {
-        lower.sources.report_skipped_events(upto, lower.pacer, net);
-        let is_needed = is_needed_elsewhere(upto, &self.sessions, &self.lookups.homes, lower, net);
-        let was_full = self.retention.is_full();
-        match self.retention.on_due(upto, is_over_size, is_needed, &mut self.consumers, lower.journal, &mut net.cx) {
-            Decision::Keep if was_full => self.resume_sources(lower, net),
-            Decision::Keep | Decision::Wait => {}
-            Decision::Sweep(scan) => self.continue_scan(scan.map(ScanTask::Sweep), lower, net),
-        }
-    }
-
-    fn finish_sweep(&mut self, sweep: &Sweep, outcome: Outcome, lower: &mut Lower, net: &mut Network) {
-        self.retention.end_sweep();
-        // After a failed read, the driver's next reminder starts another sweep.
-        if outcome == Outcome::Complete && !sweep.has_moved_back(lower.journal) {
-            let is_needed = is_needed_elsewhere(sweep.upto(), &self.sessions, &self.lookups.homes, lower, net);
-            let was_full = self.retention.is_full();
-            self.retention.apply_sweep(sweep, is_needed, &mut self.consumers, &mut self.sessions, lower, net);
-            if was_full {
-                self.resume_sources(lower, net);
-            }
-        }
-        self.consumers.resume(stores!(self), lower.journal, net);
-    }
-
-    pub(crate) fn on_disk_room(&mut self, bytes: u64, lower: &mut Lower, net: &mut Network) {
-        let was_holding_back = lower.journal.holds_back_sources();
-        lower.journal.set_room(bytes, &mut net.cx);
-        if was_holding_back {
-            self.resume_sources(lower, net);
-        }
-    }
-
-    /// Asks other brokers for the events that had to wait, unless they still have to.
-    fn resume_sources(&mut self, lower: &mut Lower, net: &mut Network) {
-        if !lower.journal.holds_back_sources() {
-            lower.leaf_streams.acknowledge_feed(lower.journal, net);
-            self.acknowledge_backfills(lower, net);
-            self.report_dropped(lower.journal, &mut net.cx);
-        }
     }
 }

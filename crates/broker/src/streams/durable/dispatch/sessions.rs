@@ -34,7 +34,7 @@ impl Durables {
             }
             if journal.has_log() {
                 journal.check_storage(event.as_bytes().len(), cx)?;
-                self.retention.check_room(event.as_bytes().len(), journal, cx)?;
+                self.retention.check_event(event, &mut self.sets, journal, cx)?;
             }
             self.retained.check_retained_limits(event, journal, cx)?;
         }

@@ -3,10 +3,12 @@
 use super::Durables;
 use crate::interest::Network;
 use crate::streams::durable::lower::Lower;
-use crate::streams::durable::requests::{Caller, check_readable, unsupported};
+use crate::streams::durable::requests::{Caller, check_readable, unsupported, with_options};
 use crate::streams::durable::sets::{Edited, check_batch, check_existing};
-use crate::streams::journal::OnCommit;
-use crate::{DurableOptions, Refusal, RejectionKind, ReplyExt, SetCommand};
+use crate::streams::durable::stores::stores;
+use crate::streams::journal::{Journal, OnCommit};
+use crate::{DurableOptions, NameHash, Position, Refusal, RejectionKind, Reply, ReplyExt, SetCommand};
+use enroute_covering::filter_covers;
 use enroute_filter::Filter;
 use std::sync::Arc;
 
@@ -20,31 +22,26 @@ impl Durables {
         lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
-        lower.journal.check_log()?;
-        match lower.journal.ledger().subscriptions.get(&set) {
-            Some(existing) if existing.set.is_some() => check_readable(&set, &existing.filter, readable)?,
-            Some(_) => {
-                let message = format!("'{set}' is a durable subscription, and not a filter set; choose another name");
-                return Err(RejectionKind::AlreadyExists.refusal(message));
-            }
-            None if matches!(command, SetCommand::Create { .. } | SetCommand::Put(_)) => {}
-            None => return Err(Refusal::UnknownName { name: set }),
-        }
+        check_set(&set, &command, readable, lower.journal)?;
         let is_edit = matches!(command, SetCommand::Put(_) | SetCommand::Remove { .. });
         let reply = match command {
-            SetCommand::Create { within, options } => {
-                let within = self.create_set(&set, within, options, readable, lower, net)?;
+            SetCommand::Create { .. } | SetCommand::Open { .. } | SetCommand::Confirm => {
+                let within = match &command {
+                    SetCommand::Create { within, options } if defines_set(&command) => {
+                        self.create_set(&set, within.as_ref(), options.clone(), readable, lower, net)?
+                    }
+                    SetCommand::Open { readable } => self.open_set(&set, Some(readable), lower, net)?,
+                    _ => self.open_set(&set, readable, lower, net)?,
+                };
                 self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
                 return Ok(());
             }
-            SetCommand::Confirm => {
-                let within = lower.journal.check_durable(&set)?.filter.clone();
-                self.when_stored(OnCommit::Confirm(client, request, within), lower, net);
-                return Ok(());
+            SetCommand::Fail { at, names, reason } => {
+                return self.fail_names(&Caller { client, request, name: set }, at, names, &reason, lower, net);
             }
             SetCommand::Put(batch) => {
                 check_batch(&batch, lower.journal, &mut net.cx)?;
-                let within = self.create_set(&set, None, DurableOptions::default(), readable, lower, net)?;
+                let within = self.open_set(&set, readable, lower, net)?;
                 let Edited { refused, added } =
                     self.sets.put_filters(set, &within, batch, self.sessions.bytes(), lower, net);
                 if !added.is_empty() {
@@ -75,23 +72,90 @@ impl Durables {
         Ok(())
     }
 
-    /// Creates a set unless it exists, and returns the filter that covers it.
+    /// Creates a provisional set unless the set exists, and returns the filter that covers it.
+    fn open_set(
+        &mut self,
+        name: &Arc<str>,
+        readable: Option<&Filter>,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> Result<Arc<Filter>, Refusal> {
+        if !lower.journal.is_set(name) {
+            let within = readable.cloned().unwrap_or_else(Filter::always);
+            self.sets.create(name, &within, DurableOptions::default(), true, lower, net)?;
+            self.subscriptions.note_created(name, net.cx.now);
+        }
+        Ok(lower.journal.check_durable(name)?.filter.clone())
+    }
+
+    /// Creates a set with options, or gives them to a provisional one. Returns the filter that covers it.
     fn create_set(
         &mut self,
         name: &Arc<str>,
-        within: Option<Filter>,
+        within: Option<&Filter>,
         options: DurableOptions,
         readable: Option<&Filter>,
         lower: &mut Lower,
         net: &mut Network,
     ) -> Result<Arc<Filter>, Refusal> {
-        if let Some(existing) = lower.journal.ledger().subscriptions.get(name) {
-            check_existing(name, existing, within, options)?;
-            return Ok(existing.filter.clone());
+        match lower.journal.ledger().subscriptions.get(name) {
+            None => {
+                self.sets.create(name, within.or(readable).unwrap_or(&Filter::always()), options, false, lower, net)?;
+                self.subscriptions.note_created(name, net.cx.now);
+            }
+            Some(existing) if lower.journal.is_provisional(name) => {
+                let settings = with_options(&existing.details.settings, options)?;
+                // The worker's filter stays if it can, because the worker may not be allowed a wider one.
+                let within = within.or(readable.filter(|readable| !filter_covers(readable, &existing.filter)));
+                let within = within.map_or_else(|| existing.filter.clone(), |it| Arc::new(it.clone()));
+                self.define(name, &within, settings, None, lower, net);
+                lower.journal.set_provisional(name, false, &mut net.cx);
+            }
+            Some(existing) => check_existing(name, existing, within, options)?,
         }
-        let within = within.or_else(|| readable.cloned()).unwrap_or_else(Filter::always);
-        self.sets.create(name, &within, options, lower, net)?;
-        self.subscriptions.note_created(name, net.cx.now);
-        Ok(Arc::new(within))
+        Ok(lower.journal.check_durable(name)?.filter.clone())
+    }
+
+    /// Rejects a message for some of its names, and replies when the success of the others is stored.
+    fn fail_names(
+        &mut self,
+        caller: &Caller,
+        at: Position,
+        names: Vec<NameHash>,
+        reason: &str,
+        lower: &mut Lower,
+        net: &mut Network,
+    ) -> Result<(), Refusal> {
+        self.consumers.check_may_nack(caller)?;
+        lower.journal.keep_only_names(&caller.name, at, names, &mut net.cx)?;
+        self.when_stored(OnCommit::Reply(caller.client, caller.request, Reply::Stored), lower, net);
+        self.consumers.on_nack(caller, at, reason, stores!(self), lower.journal, net);
+        Ok(())
+    }
+}
+
+/// Whether a command creates a set with a filter or options of its own.
+fn defines_set(command: &SetCommand) -> bool {
+    matches!(command, SetCommand::Create { within, options } if within.is_some() || *options != DurableOptions::default())
+}
+
+/// Refuses a command unless its client may use the set, or the command can create it.
+fn check_set(
+    set: &Arc<str>,
+    command: &SetCommand,
+    readable: Option<&Filter>,
+    journal: &Journal,
+) -> Result<(), Refusal> {
+    journal.check_log()?;
+    match journal.ledger().subscriptions.get(set) {
+        // It has nothing to reveal, and is about to get a filter that the client may read.
+        Some(_) if defines_set(command) && journal.is_provisional(set) => Ok(()),
+        Some(existing) if existing.set.is_some() => check_readable(set, &existing.filter, readable),
+        Some(_) => {
+            let message = format!("'{set}' is a durable subscription, and not a filter set; choose another name");
+            Err(RejectionKind::AlreadyExists.refusal(message))
+        }
+        None if matches!(command, SetCommand::Create { .. } | SetCommand::Open { .. } | SetCommand::Put(_)) => Ok(()),
+        None => Err(Refusal::UnknownName { name: set.clone() }),
     }
 }

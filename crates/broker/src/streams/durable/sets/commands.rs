@@ -45,11 +45,11 @@ pub(crate) struct Edited {
 pub(crate) fn check_existing(
     name: &str,
     existing: &Subscription,
-    within: Option<Filter>,
+    within: Option<&Filter>,
     options: DurableOptions,
 ) -> Result<(), Refusal> {
     let (filter, settings) = (&existing.filter, &existing.details.settings);
-    if within.is_some_and(|it| it != **filter) || with_options(settings, options)? != *settings {
+    if within.is_some_and(|it| *it != **filter) || with_options(settings, options)? != *settings {
         let message = format!("the filter set '{name}' already exists with other options; update it instead");
         return Err(RejectionKind::AlreadyExists.refusal(message));
     }
@@ -63,6 +63,7 @@ impl FilterSets {
         name: &Arc<str>,
         within: &Filter,
         options: DurableOptions,
+        is_provisional: bool,
         lower: &mut Lower,
         net: &mut Network,
     ) -> Result<(), Refusal> {
@@ -74,6 +75,8 @@ impl FilterSets {
         let settings = with_options(&Settings::default(), options)?;
         self.add_set(name, net.cx.config.leaf);
         lower.readers.store_cursors(lower.journal, &mut net.cx);
+        // The note goes first, so that no crash leaves the set without it.
+        lower.journal.set_provisional(name, is_provisional, &mut net.cx);
         let record = LogRecord::SetCreated { name: name.clone(), within: within.clone(), settings };
         lower.journal.append(&record, None, OnCommit::Nothing, &mut net.cx);
         announce_home(name, true, net);

@@ -3,7 +3,8 @@
 //! 1. An event is matched once, when it is appended. Each set that it matches gets a **message**: a further entry with
 //!    the event and the names. An edit therefore applies from its position in the log, and never changes the backlog.
 //! 2. A long list of names is split over several messages.
-//! 3. The backlog of a set consists of its messages. Delivery, retries and retention are those of any subscription.
+//! 3. The backlog of a set consists of its messages. They are delivered like the events of any subscription, but a
+//!    retry can have fewer names, and retention [carries](super::carrying) them.
 //! 4. No other event and no edit comes between an event and its messages. A crash can therefore cut off only those of
 //!    the last event, and [recovery] appends them.
 //! 5. A delayed event skips the filters that the [clock] shows to be newer.
@@ -22,7 +23,7 @@ pub(super) use recovery::{CutOff, LastEvent};
 use super::schedule::{Schedule, Task};
 use crate::context::Context;
 use crate::interest::Network;
-use crate::streams::journal::{Journal, LogRecord, OnCommit, SetMessage, Stage};
+use crate::streams::journal::{Journal, LogRecord, MAX_MESSAGE_NAMES, OnCommit, SetMessage, Stage};
 use crate::{EventId, Time};
 use enroute_filter::Event;
 use index::Member;
@@ -64,7 +65,8 @@ pub(super) fn messages(hits: &[Hit], id: EventId, age: Duration, event: &Event) 
         let mut rest = &names[..];
         while !rest.is_empty() {
             let part;
-            (part, rest) = rest.split_at(fitting(rest, MESSAGE_NAME_BYTES.max(event.as_bytes().len())));
+            (part, rest) =
+                rest.split_at(fitting(rest, MESSAGE_NAME_BYTES.max(event.as_bytes().len())).min(MAX_MESSAGE_NAMES));
             let stage = Stage::New { has_more: !rest.is_empty() };
             messages.push(SetMessage { set: set.clone(), id, age, matched: part.into(), stage });
         }

@@ -1,5 +1,8 @@
 //! Filter sets.
 
+mod carrying;
+mod failed_names;
+
 use super::eviction::{evict, seal};
 use crate::support::*;
 use enroute_broker::*;
@@ -48,6 +51,27 @@ impl Home {
         let mut attachment = Attachment::default();
         attachment.shared = Some(ConsumerLimits::default());
         _ = self.manage(client, DurableCommand::Attach(attachment));
+        self.messages(client)
+    }
+
+    /// The position of a worker's message.
+    fn position(&self, client: u64, index: usize) -> Position {
+        self.world.inboxes[&(self.id, ClientId(client))].durable[index].0
+    }
+
+    fn ack(&mut self, client: u64, index: usize) {
+        let command = Command::Acknowledge { name: "alerts".into(), upto: self.position(client, index) };
+        assert_eq!(self.world.await_command(self.id, client, command), Reply::Stored);
+    }
+
+    fn fail(&mut self, client: u64, at: Position, names: &[&str]) -> Reply {
+        let names = names.iter().copied().map(NameHash::of).collect();
+        let command = SetCommand::Fail { at, names, reason: "no address".into() }.into();
+        self.world.call(self.id, client, CommandExt::FilterSet { name: "alerts".into(), command }).unwrap_err()
+    }
+
+    /// All messages that a worker has received.
+    fn messages(&mut self, client: u64) -> Vec<String> {
         self.world.advance(SETTLE_TIME);
         let describe = |it: &Delivery| format!("{} {}", int(&decode(&it.event), "x"), it.subscriptions[1..].join(" "));
         self.world.inboxes[&(self.id, ClientId(client))].durable.iter().map(|(_, it)| describe(it)).collect()
@@ -305,4 +329,28 @@ fn a_dead_letter_reveals_no_matched_name() {
     let [(_, letter)] = &home.world.inboxes[&(home.id, ClientId(5))].durable[..] else { panic!("not one letter") };
     assert!(!format!("{:?}", decode(&letter.event)).contains(&names[0]));
     assert_eq!(home.show().dead_letters, 1);
+}
+
+#[test]
+fn only_a_set_without_options_and_filters_is_adopted() {
+    let mut options = DurableOptions::default();
+    (options.key, options.max_attempts) = (Some("x".into()), Some(3));
+    let create = |within| SetCommand::Create { within: Some(parse(within)), options: options.clone() };
+    let plain = SetCommand::Create { within: None, options: DurableOptions::default() };
+    for first in [plain, SetCommand::Open { readable: parse("x < 9") }] {
+        let mut home = Home::new();
+        _ = home.call(first);
+        seal(&mut home.world, home.id);
+        home.restart(0);
+        home.consume(1);
+        assert!(matches!(home.call(create("x > 0")), Err(Reply::InForce { .. })));
+        assert_eq!(rejection(home.call(create("x > 1"))), RejectionKind::AlreadyExists);
+        home.put(&["a"], "x = 1");
+        home.publish(1);
+        assert_eq!(home.messages(1), ["1 a"], "the worker has stayed");
+        assert_eq!((&*home.show().filter, home.show().max_attempts), ("x > 0", 3));
+    }
+    let mut home = Home::new();
+    home.put(&["a"], "x = 1");
+    assert_eq!(rejection(home.call(create("x > 0"))), RejectionKind::AlreadyExists);
 }
