@@ -5,7 +5,9 @@
 //!
 //! 1. A message lists a name only if some candidate matches.
 //! 2. An acknowledged durable event is delivered for each name whose candidates all match, in only one message.
-//! 3. A redelivery has the same names, and none follows a confirmed acknowledgement.
+//! 3. A redelivery has the same names, except for those that a worker has processed. No name follows its confirmed
+//!    acknowledgement.
+//! 4. A name counts as delivered only when a worker has processed it.
 
 use super::reliable::ReliableEvent;
 use super::{Checked, require};
@@ -31,7 +33,10 @@ pub(crate) struct SetOracle {
     messages: BTreeMap<Position, Vec<Arc<str>>>,
     /// The message of each pair of a publication and a name.
     delivered: BTreeMap<(usize, Arc<str>), Position>,
-    pub(crate) acknowledged: BTreeSet<Position>,
+    /// The names of each message that a worker has processed.
+    pub(crate) processed: BTreeSet<(Position, Arc<str>)>,
+    /// Those for which the broker has confirmed that.
+    pub(crate) acknowledged: BTreeSet<(Position, Arc<str>)>,
 }
 
 impl SetOracle {
@@ -73,9 +78,13 @@ impl SetOracle {
         (number, event): (usize, &Event),
         known: Option<&ReliableEvent>,
     ) -> Checked {
-        require(!self.acknowledged.contains(&at), "redelivered an acknowledged message")?;
+        let is_acknowledged = |name: &Arc<str>| self.acknowledged.contains(&(at, name.clone()));
+        require(!names.iter().any(is_acknowledged), "redelivered an acknowledged name")?;
         require(!names.is_empty() && names.is_sorted_by(|a, b| a < b), "delivered no sorted list of names")?;
-        require(self.messages.entry(at).or_insert_with(|| names.to_vec()) == names, "changed the names of a message")?;
+        let first = self.messages.entry(at).or_insert_with(|| names.to_vec());
+        let expected =
+            first.iter().filter(|name| names.contains(name) || !self.processed.contains(&(at, Arc::clone(name))));
+        require(expected.eq(names), "changed the names of a message")?;
         for name in names {
             require(self.verdicts(name, number, event, known).contains(&true), "named a filter that does not match")?;
             let first = *self.delivered.entry((number, name.clone())).or_insert(at);
@@ -88,6 +97,9 @@ impl SetOracle {
     pub(crate) fn required(&self, number: usize, known: &ReliableEvent) -> Vec<(Arc<str>, bool)> {
         let names =
             self.versions.keys().filter(|it| !self.verdicts(it, number, &known.event, Some(known)).contains(&false));
-        names.map(|name| (name.clone(), self.delivered.contains_key(&(number, name.clone())))).collect()
+        let is_processed = |name: &Arc<str>| {
+            self.delivered.get(&(number, name.clone())).is_some_and(|at| self.processed.contains(&(*at, name.clone())))
+        };
+        names.map(|name| (name.clone(), is_processed(name))).collect()
     }
 }

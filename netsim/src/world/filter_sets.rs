@@ -1,5 +1,5 @@
 //! The users of filter sets. A broker's set has an editor, which repeats an edit that a crash has interrupted, and two
-//! workers, which reject some messages and crash on others.
+//! workers, which reject some messages, fail some names of others, and sometimes crash.
 
 use crate::World;
 use crate::oracle::filter_sets::SetOracle;
@@ -8,7 +8,7 @@ use crate::oracle::require;
 use enroute_broker::output::Output;
 use enroute_broker::{
     Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, DurableOptions, Input,
-    InputExt, NamedFilter, Position, Refusal, Reply, ReplyExt, RequestId, SetCommand,
+    InputExt, NameHash, NamedFilter, Position, Refusal, Reply, ReplyExt, RequestId, SetCommand,
 };
 use enroute_filter::{Event, Filter, Limits};
 use rand::RngExt;
@@ -42,13 +42,22 @@ struct Set {
     connections: BTreeSet<ClientId>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 enum Request {
     Create,
     Edit,
     Confirm,
-    Acknowledge(Position),
+    Acknowledge(Vec<(Position, Arc<str>)>),
     Other,
+}
+
+impl Set {
+    /// Records a worker's success with some names, and returns the purpose of the request that reports it.
+    fn process(&mut self, at: Position, names: Vec<Arc<str>>) -> Request {
+        let names: Vec<_> = names.into_iter().map(|name| (at, name)).collect();
+        self.oracle.processed.extend(names.clone());
+        Request::Acknowledge(names)
+    }
 }
 
 impl FilterSets {
@@ -144,7 +153,7 @@ impl World {
             Output::Reply { reply: Reply::Refused(Refusal::StorageFailed { .. }), .. } | Output::Gap { .. } => {}
             Output::Reply { request, reply: Reply::Stored | Reply::InForce { .. } | Reply::Partial { .. }, .. }
             | Output::ReplyExt { request, reply: ReplyExt::Count(_) | ReplyExt::RefusedFilters(_), .. } => {
-                self.on_set_reply(host, client, self.filter_sets.requests[request.0 as usize - 1]);
+                self.on_set_reply(host, client, self.filter_sets.requests[request.0 as usize - 1].clone());
             }
             output => self.complain(format!("an unexpected output for a filter set: {output:?}")),
         }
@@ -166,7 +175,7 @@ impl World {
                 self.oracle.history.count("set_edits");
                 self.send_next_edit(host, client);
             }
-            Request::Acknowledge(at) => _ = set.oracle.acknowledged.insert(at),
+            Request::Acknowledge(names) => set.oracle.acknowledged.extend(names),
             Request::Other => {}
         }
     }
@@ -178,10 +187,14 @@ impl World {
         let checked = self.filter_sets.at(host).oracle.deliver(at, names, (number, &event), known);
         self.report(format_args!("for publication {number}, {}", name_of(host)), checked);
         let work = Duration::from_millis(self.random.random_range(0..MAX_WORK_MS));
-        self.later(work, Box::new(move |world| world.settle_set_message(host, worker, at)));
+        if self.hosts[host].disk.log.released_upto() >= Some(at) {
+            self.oracle.history.count("set_messages_carried");
+        }
+        let names = names.to_vec();
+        self.later(work, Box::new(move |world| world.settle_set_message(host, worker, at, names)));
     }
 
-    fn settle_set_message(&mut self, host: usize, client: ClientId, at: Position) {
+    fn settle_set_message(&mut self, host: usize, client: ClientId, at: Position, names: Vec<Arc<str>>) {
         let (purpose, command) = match self.random.random_range(0..10) {
             _ if !self.filter_sets.at(host).connections.contains(&client) => return,
             0 => {
@@ -191,10 +204,21 @@ impl World {
                 return self.start_set_worker(host);
             }
             1 => (Request::Other, Command::Refuse { name: name_of(host), at, reason: "not now".into() }),
-            _ => (Request::Acknowledge(at), Command::Acknowledge { name: name_of(host), upto: at }),
+            2..6 => return self.fail_some_names(host, client, at, names),
+            _ => (self.filter_sets.at(host).process(at, names), Command::Acknowledge { name: name_of(host), upto: at }),
         };
         let request = self.filter_sets.request(purpose);
         self.feed(host, Input::Command { client, request, command });
+    }
+
+    fn fail_some_names(&mut self, host: usize, client: ClientId, at: Position, names: Vec<Arc<str>>) {
+        let (failed, done): (Vec<_>, Vec<_>) = names.into_iter().partition(|_| self.random.random_bool(0.5));
+        if !failed.is_empty() && !done.is_empty() {
+            self.oracle.history.count("set_partial_failures");
+        }
+        let names = failed.iter().map(|name| NameHash::of(name)).collect();
+        let purpose = self.filter_sets.at(host).process(at, done);
+        self.send_to_set(host, client, purpose, SetCommand::Fail { at, names, reason: "not these".into() });
     }
 
     /// Lets the workers finish, and checks that no match is missing.

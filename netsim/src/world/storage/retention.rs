@@ -11,6 +11,9 @@ use std::time::Duration;
 /// The interval at which the driver checks the limits and repeats its request.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The size limit from which a broker that refuses derives its budget for the backlogs of sets.
+const NOMINAL_SIZE: u64 = 256 << 10;
+
 /// The retention settings of one broker.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Retention {
@@ -28,6 +31,7 @@ impl Retention {
     pub(crate) fn config(&self, run: RunConfig, has_archive: bool) -> ConfigExt {
         let mut config = ConfigExt::default();
         (config.retention, config.run) = (self.policy, Some(run));
+        config.retention_size = (self.policy == RetentionPolicy::Refuse).then_some(NOMINAL_SIZE);
         config.boot_clock = Some((1, Default::default()));
         config.archive = has_archive.then(Default::default);
         config
