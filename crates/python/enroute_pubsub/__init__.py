@@ -11,7 +11,7 @@
 """
 
 from . import _native, aio
-from ._blocking import Client, Delivery, FilterSet, LiveQuery, Node, Publisher, Subscription, connect, node
+from ._blocking import Client, Delivery, FilterSet, Hit, LiveQuery, Node, Publisher, Subscription, connect, node
 from ._errors import (
     AccessDeniedError,
     ClosedError,
@@ -28,7 +28,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._filter import Filter
-from ._filter_set import PutReport
+from ._filter_set import PutReport, ReplaceReport
 from ._live import Change
 from ._model import Connection, Event, Gap, Message, Receipt
 from ._values import register_converter
@@ -50,6 +50,7 @@ __all__ = [
     "FilterSet",
     "ForkedError",
     "Gap",
+    "Hit",
     "IncompleteHistoryError",
     "InvalidArgumentError",
     "LiveQuery",
@@ -61,6 +62,7 @@ __all__ = [
     "PutReport",
     "Receipt",
     "RefusedError",
+    "ReplaceReport",
     "Subscription",
     "TimedOutError",
     "UnavailableError",

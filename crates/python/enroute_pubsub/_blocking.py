@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
-from ._errors import ForkedError, error
+from ._errors import ClosedError, ForkedError, error
 from ._filter import Filter
-from ._filter_set import BaseFilterSet, NamedFilters, PutReport, list_limit
+from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all
+from ._hit import BaseHit
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._options import (
@@ -117,6 +118,32 @@ class Delivery(BaseDelivery):
         """Acknowledges the event, and waits until the broker can no longer redeliver it."""
         deadline = Deadline(timeout)
         block(self._ack(), deadline)
+
+
+class Hit(BaseHit, Delivery):
+    """A message of a filter set. Its acknowledgement covers the `matched` names, except for those that have failed.
+
+    The broker retries only those, and finally makes them a dead letter. `nack`, and an exception that leaves
+    `with hit:`, reject all names.
+    """
+
+    def publish_each(self, build: Callable[[str], Data | None]) -> None:
+        """Publishes the durable event `build(name)` for each name, in batches, and waits until they are stored.
+
+        A name is skipped if `build` returns None. It fails if `build` raises or its event is not stored. The events
+        have idempotency keys, so a redelivery within ten minutes publishes none of them twice.
+        """
+        for name, publication in self._publications(build):
+            with self.attempt(name):
+                block(publication)
+
+    def __exit__(
+        self, kind: type[BaseException] | None, exception: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._must_wait(exception):
+            with suppress(ClosedError, ForkedError):
+                self.ack()
+        super().__exit__(kind, exception, traceback)
 
 
 class Subscription(BaseSubscription[M]):
@@ -250,6 +277,7 @@ class FilterSet(BaseFilterSet):
         """Creates the set with options. Otherwise the first `put`, `put_many` or `consume` creates it.
 
         The set refuses filters that `within` does not cover. The other options are those of `Client.create_durable`.
+        A set that has had neither options nor filters takes these options, so a worker may start first.
         """
         options = durable_options(key, max_attempts, backoff, max_backoff)
         block(self._native.create(optional_filter(within, None), options))
@@ -267,6 +295,14 @@ class FilterSet(BaseFilterSet):
         for batch in self._batches(filters, report):
             report._add(*block(self._native.put_many(batch)))
         return report
+
+    def replace(self, prefix: str, filters: NamedFilters) -> ReplaceReport:
+        """Makes the filters whose names start with a prefix equal to these, and writes only the differences.
+
+        The names include the prefix. If the iteration raises or a filter is invalid, the call raises and removes
+        nothing. Without filters, it removes all names below the prefix.
+        """
+        return ReplaceReport(*block(self._native.replace(prefix, list(parse_all(filters)))))
 
     def remove(self, name: str) -> bool:
         """Removes a filter, and returns whether it existed."""
@@ -287,13 +323,13 @@ class FilterSet(BaseFilterSet):
             for name, parsed in page:
                 yield name, Filter._of(parsed)
 
-    def consume(self, *, max_in_flight: int = 16, ack_wait: Duration | None = None) -> Subscription[Delivery]:
+    def consume(self, *, max_in_flight: int = 16, ack_wait: Duration | None = None) -> Subscription[Hit]:
         """Attaches as one of several workers, as `Client.shared` does. A delivery's `matched` lists its filters.
 
         An event that matches very many filters arrives several times, each time with other names.
         """
         consumer = block(self._native.consume(sharing(max_in_flight, ack_wait, None)))
-        return Subscription(self._client, consumer, Delivery, "shared")
+        return Subscription(self._client, consumer, Hit, "shared")
 
 
 class Client(BaseClient):

@@ -30,7 +30,7 @@ from ._options import (
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-M = TypeVar("M", bound=Message)
+M = TypeVar("M", bound=Message, covariant=True)
 Kind: TypeAlias = Literal["plain", "durable", "shared", "group"]
 GapFields: TypeAlias = tuple[str, str, str, bool]
 GapHandler: TypeAlias = Callable[[Gap], object]
@@ -234,6 +234,9 @@ class BaseDelivery(Message):
         if self._subscription._kind == "durable":
             self._subscription._failed.acknowledge(self)
         self._is_settled = True
+        return self._send_ack()
+
+    def _send_ack(self) -> _native.Operation[None]:
         return self._message.ack()
 
     def __enter__(self) -> Self:

@@ -35,6 +35,33 @@ class PutReport:
         self.refused.update((name, error(code, cause)) for name, code, cause in refused)
 
 
+@dataclass(frozen=True, slots=True)
+class ReplaceReport:
+    """The result of `FilterSet.replace`.
+
+    Attributes:
+        stored: The number of filters that were new or different.
+        unchanged: The number of filters that the set already had.
+        removed: The number of filters that were removed.
+    """
+
+    stored: int
+    unchanged: int
+    removed: int
+
+
+def parse_all(filters: NamedFilters) -> Iterator[tuple[str, _native.Filter]]:
+    """Yields all filters, or raises an error that names the first invalid one."""
+    if isinstance(filters, str | bytes):
+        raise error("invalid_argument", "the filters must be a dict, or pairs of a name and a filter")
+    for name, filter in filters.items() if isinstance(filters, Mapping) else filters:
+        try:
+            yield name, parse_filter(filter, None)
+        except FilterError as failure:
+            failure.cause = f"filter {name!r}: {failure.cause}"
+            raise
+
+
 def list_limit(limit: int | None) -> int:
     return count("limit", 2**32 - 1 if limit is None else limit)
 

@@ -13,16 +13,17 @@ cancelled publish may or may not have published its event.
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from . import _lifetime, _native
 from ._core import BaseClient, BaseDelivery, BaseNode, BasePublisher, BaseSubscription, GapHandler, M, plain_message
-from ._errors import ForkedError, error
+from ._errors import ClosedError, ForkedError, error
 from ._filter import Filter
-from ._filter_set import BaseFilterSet, NamedFilters, PutReport, list_limit
+from ._filter_set import BaseFilterSet, NamedFilters, PutReport, ReplaceReport, list_limit, parse_all
+from ._hit import BaseHit
 from ._live import BaseLiveQuery, Change, query_of, table_of
 from ._model import Event, Message, Receipt
 from ._opening import opening
@@ -52,7 +53,18 @@ from ._wait import NEVER, Deadline, must_yield, suspend, yield_now
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["Client", "Delivery", "FilterSet", "LiveQuery", "Node", "Publisher", "Subscription", "connect", "node"]
+__all__ = [
+    "Client",
+    "Delivery",
+    "FilterSet",
+    "Hit",
+    "LiveQuery",
+    "Node",
+    "Publisher",
+    "Subscription",
+    "connect",
+    "node",
+]
 
 
 @opening
@@ -109,6 +121,24 @@ class Delivery(BaseDelivery):
     async def __aexit__(
         self, kind: type[BaseException] | None, exception: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self.__exit__(kind, exception, traceback)
+
+
+class Hit(BaseHit, Delivery):
+    """A message of a filter set. Its acknowledgement covers the `matched` names, except for those that have failed."""
+
+    async def publish_each(self, build: Callable[[str], Data | None]) -> None:
+        """Publishes the durable event `build(name)` for each name, in batches, and waits until they are stored."""
+        for name, publication in self._publications(build):
+            with self.attempt(name):
+                await suspend(publication)
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, exception: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._must_wait(exception):
+            with suppress(ClosedError, ForkedError):
+                await self.ack()
         self.__exit__(kind, exception, traceback)
 
 
@@ -254,6 +284,15 @@ class FilterSet(BaseFilterSet):
             report._add(*await suspend(self._native.put_many(batch)))
         return report
 
+    async def replace(self, prefix: str, filters: NamedFilters) -> ReplaceReport:
+        """Makes the filters whose names start with a prefix equal to these, and writes only the differences."""
+        parsed = []
+        for named in parse_all(filters):
+            parsed.append(named)
+            if must_yield():
+                await yield_now()
+        return ReplaceReport(*await suspend(self._native.replace(prefix, parsed)))
+
     async def remove(self, name: str) -> bool:
         """Removes a filter, and returns whether it existed."""
         return await suspend(self._native.remove(name))
@@ -274,10 +313,10 @@ class FilterSet(BaseFilterSet):
                 yield name, Filter._of(parsed)
 
     @opening
-    async def consume(self, *, max_in_flight: int = 16, ack_wait: Duration | None = None) -> Subscription[Delivery]:
+    async def consume(self, *, max_in_flight: int = 16, ack_wait: Duration | None = None) -> Subscription[Hit]:
         """Attaches as one of several workers, as `Client.shared` does. A delivery's `matched` lists its filters."""
         consumer = await suspend(self._native.consume(sharing(max_in_flight, ack_wait, None)))
-        return Subscription(self._client, consumer, Delivery, "shared")
+        return Subscription(self._client, consumer, Hit, "shared")
 
 
 class Client(BaseClient):

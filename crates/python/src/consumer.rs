@@ -25,6 +25,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The broker's confirmation of an acknowledgement.
 type Confirmation = Shared<BoxFuture<'static, Result<(), ClientError>>>;
 
+/// The result of sending an outcome, with its confirmation if the broker gives one.
+type Sent = Result<Option<BoxFuture<'static, Result<(), ClientError>>>, ClientError>;
+
 /// The state that a consumer shares with its messages and its client.
 pub(crate) struct ConsumerState {
     client: Client,
@@ -231,6 +234,10 @@ impl Message {
         self.delivery.id.to_string()
     }
 
+    fn subscription(&self) -> &str {
+        self.delivery.subscriptions.first().map_or("", |name| name)
+    }
+
     /// A filter set lists the matching names after its own.
     fn matched(&self) -> Vec<&str> {
         self.delivery.subscriptions.iter().skip(1).map(|name| &**name).collect()
@@ -246,13 +253,15 @@ impl Message {
 
     /// Acknowledges the message now. The operation waits for the confirmation, and need not be polled.
     fn ack(&self) -> Result<Operation, Failure> {
-        let ticket = self.ticket.get()?;
-        let mut slot = ticket.confirmation.lock();
-        let confirmation = match &*slot {
-            Some(confirmation) => confirmation.clone(),
-            None => slot.insert(ticket.send_ack()?).clone(),
-        };
-        Ok(Operation::unit(async move { Ok(confirmation.await?) }))
+        self.ticket.get()?.settle(|handle| Ok(handle.ack()?.map(FutureExt::boxed)))
+    }
+
+    /// As `ack`, but rejects the message of a set for some of its names.
+    fn nack_names(&self, names: Vec<String>, reason: &str) -> Result<Operation, Failure> {
+        self.ticket.get()?.settle(|handle| {
+            handle.check_names(&self.delivery, &names)?;
+            Ok(Some(handle.nack_names(&self.delivery, &names, reason)))
+        })
     }
 
     fn nack(&self, reason: &str) -> Result<(), Failure> {
@@ -273,10 +282,20 @@ impl Message {
 }
 
 impl Ticket {
-    fn send_ack(&self) -> Result<Confirmation, Failure> {
+    /// Sends an outcome unless one has been sent, and returns the wait for its confirmation.
+    fn settle(&self, send: impl FnOnce(AckHandle) -> Sent) -> Result<Operation, Failure> {
+        let mut slot = self.confirmation.lock();
+        let confirmation = match &*slot {
+            Some(confirmation) => confirmation.clone(),
+            None => slot.insert(self.send_ack(send)?).clone(),
+        };
+        Ok(Operation::unit(async move { Ok(confirmation.await?) }))
+    }
+
+    fn send_ack(&self, send: impl FnOnce(AckHandle) -> Sent) -> Result<Confirmation, Failure> {
         let mut inner = self.consumer.inner.lock();
         let confirmation = match (inner.unsettled.remove(&self.number), &inner.source) {
-            (Some(handle), _) => handle.ack()?,
+            (Some(handle), _) => send(handle)?,
             (None, Some(source)) if source.can_nack() => {
                 return Err(Failure::invalid("the message has already been rejected or released"));
             }
@@ -286,7 +305,7 @@ impl Ticket {
             }
         };
         let Some(confirmation) = confirmation else { return Ok(ready(Ok(())).boxed().shared()) };
-        let confirmation = confirmation.boxed().shared();
+        let confirmation = confirmation.shared();
         // The future repeats the acknowledgement after a reconnect, but only while it is polled.
         let (repeating, unconfirmed) = (confirmation.clone(), self.consumer.acks.subscribe());
         runtime()?.spawn(repeating.map(move |_| drop(unconfirmed)).boxed());

@@ -76,6 +76,15 @@ impl FilterSet {
         })
     }
 
+    /// The result is the numbers of stored, unchanged and removed filters.
+    fn replace(&self, prefix: String, filters: Vec<(String, Bound<'_, Filter>)>) -> Result<Operation, Failure> {
+        let filters: Vec<_> = filters.into_iter().map(|(name, filter)| (name, filter.get().parsed())).collect();
+        self.call(|set| async move {
+            let report = set.replace(&prefix, filters).await?;
+            Ok((report.stored, report.unchanged, report.removed))
+        })
+    }
+
     fn remove(&self, name: String) -> Result<Operation, Failure> {
         self.call(|set| async move { set.remove(&name).await })
     }

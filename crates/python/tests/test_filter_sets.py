@@ -108,3 +108,45 @@ with hits.next(30) as hit:
             with pytest.raises(AssertionError, match="KeyError"):
                 other.python("-c", program, address)
         assert [other.python("-c", program, address).stdout for _ in range(2)] == ["ann\n", "bob\n"]
+
+
+def test_a_prefix_is_replaced_unless_its_input_fails(client: enroute.Client) -> None:
+    def interrupted():
+        yield "a/1", "n = 7"
+        raise OSError("the database has gone")
+
+    alerts = client.filter_set("alerts")
+    assert alerts.replace("", {"a/1": "n = 1", "a/2": "n = 2", "b/1": "n = 1"}) == enroute.ReplaceReport(3, 0, 0)
+    with pytest.raises(OSError, match="database"):
+        alerts.replace("a/", interrupted())
+    for name, filter in ("a/typo", "n >"), ("b/foreign", "n = 1"):
+        with pytest.raises(enroute.EnrouteError, match=name):
+            alerts.replace("a/", {name: filter})
+    assert alerts.replace("a/", {"a/1": "n = 1", "a/3": "n = 3"}) == enroute.ReplaceReport(1, 1, 1)
+    assert alerts.replace("", alerts.list()) == enroute.ReplaceReport(0, 3, 0)
+    assert alerts.replace("a/", {}).removed == 2
+    assert list(dict(alerts.list())) == ["b/1"]
+
+
+def test_asyncio_retries_only_the_failed_names(broker: Broker) -> None:
+    async def main() -> None:
+        async with enroute.aio.connect(broker.address) as client:
+            alerts = client.filter_set("alerts")
+            hits = await alerts.consume()
+            await alerts.create("n > 0", backoff=0.001)
+            await client.create_durable("out", "owner IS NOT NULL")
+            events = {"x" * 255: {"owner": "x"}, "skipped": None, "invalid": {"owner": object()}}
+            await alerts.replace("", dict.fromkeys([*events, "unknown"], "n = 1"))
+            await client.publish({"n": 1}, durable=True)
+            hit = await hits.next(WAIT)
+            await hit.publish_each(events.__getitem__)
+            hit.nack()
+            events["x" * 255]["attempt"] = 2
+            async with await hits.next(WAIT) as hit:
+                await hit.publish_each(events.__getitem__)
+                with pytest.raises(enroute.InvalidArgumentError, match="not among"):
+                    hit.fail("other")
+            assert (await hits.next(WAIT)).matched == list(hit.failed) == ["invalid", "unknown"]
+            assert (await client.durable_info("out"))["waiting"] == 1
+
+    asyncio.run(main())

@@ -23,7 +23,9 @@ export interface Fetched {
 /** The acknowledgements and rejections of one call. */
 class Settlement {
   readonly ack: number[] = [];
-  readonly nack: { number: number; reason: string | undefined }[] = [];
+  readonly nack: { number: number; reason: string | undefined; names: string[] | undefined }[] = [];
+  /** Whether it has failed names. Several such lists could exceed the size of a call. */
+  hasNames = false;
   resolve: (isConfirmed: boolean) => void = () => undefined;
   readonly isConfirmed = new Promise<boolean>((resolve) => (this.resolve = resolve));
 }
@@ -87,8 +89,12 @@ export class Attachment {
     return this.#settle((settlement) => settlement.ack.push(number));
   }
 
-  nack(number: number, reason: string | undefined): Promise<boolean> {
-    return this.#settle((settlement) => settlement.nack.push({ number, reason }));
+  /** With `names`, the other names of a set's message are acknowledged. */
+  nack(number: number, reason: string | undefined, names?: string[]): Promise<boolean> {
+    return this.#settle((settlement) => {
+      settlement.nack.push({ number, reason, names });
+      settlement.hasNames ||= names !== undefined;
+    });
   }
 
   /** A reply has a call of its own, because the broker can refuse it, which must not affect other events. */
@@ -121,7 +127,7 @@ export class Attachment {
   #settle(add: (settlement: Settlement) => void): Promise<boolean> {
     if (this.hasEnded) return Promise.resolve(false);
     let settlement = this.#settlements.at(-1);
-    if (!settlement || settlement.ack.length + settlement.nack.length >= MAX_SETTLEMENT) {
+    if (!settlement || settlement.hasNames || settlement.ack.length + settlement.nack.length >= MAX_SETTLEMENT) {
       this.#settlements.push((settlement = new Settlement()));
     }
     add(settlement);

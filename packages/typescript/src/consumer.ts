@@ -16,6 +16,7 @@ import {
 import { type Filter, filterFields } from "./filter.js";
 import { Jobs } from "./jobs.js";
 import { type JsonObject, stringify, stringifyEvent } from "./json.js";
+import { Outcomes } from "./recipients.js";
 import { type Transport, atLeast, durationText } from "./transport.js";
 
 export interface ConsumerOptions extends ReceiveOptions {
@@ -91,19 +92,29 @@ const CLOSE_TIMEOUT = 10_000;
 /** A nack's reason is cut to this length, because an error's text can be very long. */
 const MAX_REASON_LENGTH = 1_000;
 
+function reasonText(reason: unknown): string | undefined {
+  if (reason === undefined) return undefined;
+  const printable = reason as { toString(): string };
+  // The cut can split a surrogate pair, which the broker would refuse.
+  return String(printable).slice(0, MAX_REASON_LENGTH).replace(/\p{Surrogate}/gu, "\ufffd");
+}
+
 function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Target, jobs: Jobs): Message<T> {
   const { number, redeliveries = 0, request: isRequest = false } = event;
+  const outcomes = target.shared && event.matched ? new Outcomes(event.matched) : undefined;
+  const sendAck = (): Promise<boolean> => {
+    const failed = outcomes?.finish() ?? [];
+    if (failed[0] === undefined) return attachment.ack(number);
+    return attachment.nack(number, reasonText(outcomes?.failed.get(failed[0])), failed);
+  };
   const message: Message<T> = {
     ...deliveryOf<T>(event),
     redeliveries,
     isRequest,
-    ack: ({ signal } = {}) => abortable(jobs.settle(message, () => attachment.ack(number)), signal),
+    ack: ({ signal } = {}) => abortable(jobs.settle(message, sendAck), signal),
     async nack(reason, { signal } = {}) {
       if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be rejected", "use shared()");
-      // The cut can split a surrogate pair, which the broker would refuse.
-      const text = reason === undefined ? reason : String(reason).slice(0, MAX_REASON_LENGTH);
-      const send = (): Promise<boolean> => attachment.nack(number, text?.replace(/\p{Surrogate}/gu, "\ufffd"));
-      return abortable(jobs.settle(message, send), signal);
+      return abortable(jobs.settle(message, () => attachment.nack(number, reasonText(reason))), signal);
     },
     release() {
       if (!target.shared) throw new InvalidInputError("not_shared", "this event cannot be released", "use shared()");
@@ -116,7 +127,7 @@ function messageOf<T>(event: NumberedEvent, attachment: Attachment, target: Targ
       return attachment.reply(number, reply, options);
     },
   };
-  return message;
+  return outcomes ? Object.defineProperties(message, outcomes.members) : message;
 }
 
 /** Fetches events on demand, and attaches again when the gateway has forgotten the consumer. */

@@ -40,6 +40,15 @@ export type {
   RequestOptions,
   TopicOptions,
 } from "./publish.js";
-export type { FilterEntry, FilterSet, MatchedMessage, PutReport, SetConsumerOptions } from "./sets.js";
+export type { Recipients } from "./recipients.js";
+export type {
+  FilterEntry,
+  FilterSet,
+  Hit,
+  MatchedMessage,
+  PutReport,
+  ReplaceReport,
+  SetConsumerOptions,
+} from "./sets.js";
 export type { SubscribeOptions, Subscription } from "./subscription.js";
 export type { ClientOptions } from "./transport.js";

@@ -8,6 +8,7 @@ import type { Receiver } from "./event.js";
 import { type Filter, type Params, filterFields } from "./filter.js";
 import { type JsonObject, stringify } from "./json.js";
 import { eventQuery, pathSegment, splitBySize } from "./publish.js";
+import type { Recipients } from "./recipients.js";
 import type { Call, Transport } from "./transport.js";
 
 /** A filter to store under a name. */
@@ -28,11 +29,22 @@ export interface PutReport {
   unconfirmedBrokers: string[];
 }
 
+/** The result of `replace`. */
+export interface ReplaceReport extends Pick<PutReport, "warnings" | "unconfirmedBrokers"> {
+  /** The number of filters that were new or different. */
+  stored: number;
+  unchanged: number;
+  removed: number;
+}
+
 /** An event of a filter set. */
 export interface MatchedMessage<T = JsonObject> extends SharedMessage<T> {
   /** The names of the filters that matched. A very long list is divided among messages with the same `id`. */
   matched: string[];
 }
+
+/** An event of a filter set, whose names can fail one by one. */
+export interface Hit<T = JsonObject> extends MatchedMessage<T>, Recipients {}
 
 export type SetConsumerOptions = Omit<SharedOptions, "params" | "force">;
 
@@ -46,7 +58,9 @@ interface WireReport extends Pick<PutReport, "stored" | "warnings"> {
 /** The gateway's limit on the filters of one call. */
 const BATCH_FILTERS = 1_000;
 /** An entry beyond this size is invalid, and could make the gateway or a proxy refuse its whole call. */
-const MAX_ENTRY_LENGTH = 256 << 10;
+const MAX_ENTRY_LENGTH = 640 << 10;
+/** The milliseconds that each filter adds to the timeout of `replace`. */
+const TIME_PER_FILTER = 2;
 
 function checkName(name: string): string {
   if (typeof name === "string" && !/\p{Surrogate}/u.test(name)) return name;
@@ -113,6 +127,27 @@ export class FilterSet {
     return report;
   }
 
+  /**
+   * Makes the filters whose names start with `prefix` equal to `entries`, and writes only the differences. The names
+   * include the prefix. If the iteration throws or a filter is invalid, this rejects and removes nothing. The entries
+   * travel in one request of at most 16 MiB.
+   */
+  async replace(
+    prefix: string,
+    entries: Iterable<FilterEntry> | AsyncIterable<FilterEntry>,
+    options: Abortable = {},
+  ): Promise<ReplaceReport> {
+    checkOptions(options, ["signal"]);
+    if (typeof entries !== "object") throw new InvalidInputError("option", "there is no list", "pass an array");
+    const filters: string[] = [];
+    for await (const entry of entries) filters.push(encodeEntry(entry));
+    const body = `{"prefix":${JSON.stringify(checkName(prefix))},"filters":[${filters.join(",")}]}`;
+    const call = { body, signal: options.signal, wait: TIME_PER_FILTER * filters.length };
+    type Replaced = Omit<ReplaceReport, "unconfirmedBrokers"> & { missing: string[] };
+    const { missing, ...report } = await this.#call<Replaced>("POST", "/replace", call);
+    return { ...report, unconfirmedBrokers: missing };
+  }
+
   /** Removes a filter, and returns whether it existed. After a retry, that can be `false` although it did. */
   async remove(name: string, { signal }: Abortable = {}): Promise<boolean> {
     const query: [string, string][] = [["name", checkName(name)]];
@@ -140,10 +175,10 @@ export class FilterSet {
   }
 
   /** Joins the workers that share the set's events, as `Client.shared` does. */
-  async consume<T = JsonObject>(options: SetConsumerOptions = {}): Promise<Receiver<MatchedMessage<T>>> {
+  async consume<T = JsonObject>(options: SetConsumerOptions = {}): Promise<Receiver<Hit<T>>> {
     checkOptions(options, ["signal", "onGap", "ackWait", "maxInFlight", "key", "jobTimeout"]);
     await this.create({ signal: options.signal });
-    return (await this.#consume<T>(options)) as Receiver<MatchedMessage<T>>;
+    return (await this.#consume<T>(options)) as Receiver<Hit<T>>;
   }
 
   async #putBatch(batch: string[], report: PutReport, { signal }: Abortable): Promise<void> {
@@ -157,7 +192,7 @@ export class FilterSet {
     }
   }
 
-  #call<T = object>(method: Call["method"], action: string, rest: Pick<Call, "body" | "query" | "signal">): Promise<T> {
+  #call<T = object>(method: Call["method"], action: string, rest: Partial<Call>): Promise<T> {
     const path = `v1/sets/${pathSegment(this.name)}${action}`;
     return this.#transport.json<T>({ method, path, isIdempotent: true, ...rest });
   }

@@ -85,3 +85,37 @@ fn an_import_warns_and_the_status_names_its_most_expensive_filter() {
     let status = broker.run(&["status", "--json"], "").json();
     assert_eq!(status["extension"]["most_expensive"]["name"], "filter 'slow' of the set 'alerts'");
 }
+
+#[test]
+fn a_prefix_is_replaced_only_by_a_complete_and_valid_list() {
+    let scratch = TempDir::new("set-replace");
+    let broker = Broker::start(&["--data-dir", &scratch.path("data")]);
+    let replace = |prefix: &str, more: &[&str], input: &str| {
+        broker.run(&[&["set", "replace", "alerts", prefix, "--file", "-"], more].concat(), input)
+    };
+    let array = |filters: &[(&str, &str)]| {
+        Value::from_iter(filters.iter().map(|(name, filter)| json!({ "name": name, "filter": filter }))).to_string()
+    };
+    let list = || broker.run(&["set", "list", "alerts"], "").succeeds().stdout;
+    let words: Vec<_> = (0..40).map(|n| format!("title CONTAINS WORD 'w{n}' OR text LIKE '%w{n}%'")).collect();
+    let search = format!("n > 0 AND (city = 'a' OR zip = 1 OR area = 2) AND ({})", words.join(" OR "));
+    broker.run(&["set", "create", "alerts", "--within", "n > 0"], "").succeeds();
+    replace("", &[], &array(&[("a/1", &search), ("a/2", "n = 2"), ("a/3", "n = 3"), ("ab/1", "n = 1")])).succeeds();
+    let listed = list();
+    assert!(replace("", &["--count", "4"], &listed).succeeds().stderr.contains("left 4 unchanged"));
+
+    let (next, first_line) = (array(&[("a/2", "n = 2"), ("a/3", "n = 9")]), listed.lines().next().unwrap());
+    for truncated in ["", first_line, next.trim_end_matches(']')] {
+        replace("a/", &[], truncated).fails("not a complete JSON array");
+    }
+    replace("a/", &["--count", "3"], first_line).fails("1 filter instead of 3");
+    for (name, filter) in [("a/typo", "n >"), ("a/wide", "TRUE"), ("b/foreign", "n = 1")] {
+        replace("a/", &[], &array(&[(name, filter)])).fails(name);
+    }
+    assert_eq!(list(), listed);
+
+    let done = replace("a/", &[], &format!("\u{feff}{next}\r\n")).succeeds();
+    assert!(done.stderr.contains("stored 1 filter in 'alerts', removed 1 and left 1 unchanged"), "{}", done.stderr);
+    replace("a/", &[], "[]").succeeds();
+    assert_eq!(list(), "{\"name\":\"ab/1\",\"filter\":\"n = 1\"}\n");
+}

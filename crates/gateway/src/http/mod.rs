@@ -66,6 +66,7 @@ fn routes() -> Routes {
         ("/v1/durable/{name}/redeliver", post(durable::redeliver)),
         ("/v1/sets/{name}", put(sets::create)),
         ("/v1/sets/{name}/filters", get(sets::list).put(sets::put).post(sets::put_many).delete(sets::remove)),
+        ("/v1/sets/{name}/replace", post(sets::replace)),
         ("/v1/sets/{name}/match", post(sets::matches)),
         ("/v1/explain", get(explain::explain).post(explain::explain)),
         ("/v1/trace", get(trace::trace)),

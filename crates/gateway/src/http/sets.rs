@@ -2,7 +2,7 @@
 
 use super::durable::{Definition, Target, authorize_change, show_if_exists};
 use super::filters::{BoundFilter, Params, PartJson};
-use super::input::{Object, check_range, read_options};
+use super::input::{Object, check_range, read_options, read_options_within};
 use super::{json, output, publish};
 use crate::access::Caller;
 use crate::problem::Problem;
@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use enroute_filter::Filter;
 use enroute_protocol::Refusal;
-use enroute_session::filter_set::FilterSet;
+use enroute_session::filter_set::{FilterSet, ReplaceReport};
 use enroute_session::{ClientError, DurableOptions};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -20,10 +20,19 @@ use serde_json::{Value, json};
 
 /// The most filters in one request or page.
 const MAX_FILTERS: u64 = 1_000;
+/// The largest list that replaces a prefix. It comes in one request, so that a part of it can remove nothing.
+const MAX_REPLACEMENT_BYTES: usize = 16 << 20;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Batch {
+    filters: Vec<Object<Entry>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Replacement {
+    prefix: String,
     filters: Vec<Object<Entry>>,
 }
 
@@ -67,14 +76,18 @@ impl Entry {
     }
 }
 
-/// Opens the set. Reading it needs the right to change it, because its filters are as private as their users.
-async fn open(target: &Target, may_create: bool) -> Result<FilterSet, Problem> {
+/// Reading a set needs the right to change it, because its filters are as private as their users.
+fn authorize(target: &Target) -> Result<(), Problem> {
     // The size of a set has no quota per user.
     if target.caller.grant().is_some() {
         return Err(Problem::new(StatusCode::FORBIDDEN, "not_allowed", "a user with a JWT may not use filter sets")
             .hint("let your backend edit the set, with a token of its own"));
     }
-    authorize_change(&target.caller, &target.name)?;
+    authorize_change(&target.caller, &target.name)
+}
+
+async fn open(target: &Target, may_create: bool) -> Result<FilterSet, Problem> {
+    authorize(target)?;
     Ok(target.connect(may_create).await?.into())
 }
 
@@ -86,7 +99,7 @@ fn default_scope(caller: &Caller) -> Result<Option<Filter>, Problem> {
 async fn open_to_put(target: &Target) -> Result<FilterSet, Problem> {
     let set = open(target, true).await?;
     if target.caller.is_restricted_reader() && show_if_exists(set.queue()).await?.is_none() {
-        set.create(default_scope(&target.caller)?, DurableOptions::default()).await?;
+        set.open_within(target.caller.authorize_exclusive(Filter::always())?).await?;
     }
     Ok(set)
 }
@@ -112,12 +125,16 @@ pub(super) async fn create(target: Target, headers: HeaderMap, body: Body) -> Re
     }
     let (within, options) = (definition.filter(&target.caller)?, definition.options()?);
     let set = open(&target, true).await?;
+    let is_provisional = within.is_none() && options == DurableOptions::default();
     let (status, within) = match show_if_exists(set.queue()).await? {
         Some(_) => (StatusCode::OK, within),
         None if within.is_some() => (StatusCode::CREATED, within),
         None => (StatusCode::CREATED, default_scope(&target.caller)?),
     };
-    set.create(within, options).await?;
+    match within {
+        Some(readable) if is_provisional => set.open_within(readable).await?,
+        within => set.create(within, options).await?,
+    };
     Ok((status, json(&set.queue().show().await?)).into_response())
 }
 
@@ -152,6 +169,26 @@ pub(super) async fn put_many(target: Target, headers: HeaderMap, body: Body) -> 
     }
     let missing = output::missing([report.subscribed]);
     Ok(json(&json!({ "stored": report.stored, "refused": refused, "warnings": warnings, "missing": missing })))
+}
+
+pub(super) async fn replace(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
+    target.parameters.only(&[])?;
+    // Only those who may edit the set can make the gateway hold a body of this size.
+    authorize(&target)?;
+    let replacement: Replacement = read_options_within(&headers, body, MAX_REPLACEMENT_BYTES).await?;
+    let (mut filters, mut warnings) = (Vec::new(), Vec::new());
+    for Object(entry) in replacement.filters {
+        let (filter, messages) = entry.prepare(&target.caller).map_err(|it| it.with("name", entry.name.as_str()))?;
+        warnings.extend(messages.iter().map(|message| json!({ "name": entry.name, "message": message })));
+        filters.push((entry.name, filter));
+        tokio::task::yield_now().await;
+    }
+    let ReplaceReport { stored, unchanged, removed, subscribed, .. } =
+        open_to_put(&target).await?.replace(&replacement.prefix, filters).await?;
+    let missing = output::missing([subscribed]);
+    Ok(json(
+        &json!({ "stored": stored, "unchanged": unchanged, "removed": removed, "warnings": warnings, "missing": missing }),
+    ))
 }
 
 pub(super) async fn remove(target: Target) -> Result<Response, Problem> {

@@ -226,3 +226,24 @@ async fn closing_counts_an_attempt_for_each_held_message_and_none_for_prefetched
         worker.close().await;
     }
 }
+
+#[tokio::test]
+async fn a_restricted_client_adopts_a_set_replaces_it_at_its_limit_and_fails_a_name() {
+    let rules = RULES.replace("narrow = true", "narrow = true\nlimits = { subscriptions = 2 }");
+    let node = Rules::new(&rules).node("replaced-sets").await;
+    let admin = client(&node).await;
+    drop(admin.filter_set("orders").await.unwrap().consumer().await.unwrap());
+    let own = user(&node, "positive").await.filter_set("orders").await.unwrap();
+    own.create(Some(filter("n > 0")), Default::default()).await.unwrap();
+    let list = |names: &str| names.chars().map(|name| (name.to_string(), filter("n = 1"))).collect();
+    own.replace("", list("ab")).await.unwrap();
+    assert!(own.replace("", list("cde")).await.is_err());
+    assert_eq!(own.replace("", list("bc")).await.map(|it| (it.stored, it.removed)).unwrap(), (1, 1));
+
+    let mut worker = own.consumer().await.unwrap();
+    within("publish", admin.publish_as(Mode::Durable, event(1))).await.unwrap();
+    let mut next = async || within("a message", worker.next()).await.unwrap().unwrap();
+    assert!(next().await.nack_names(&["a"], "it has not matched").await.is_err());
+    next().await.nack_names(&["c"], "no address").await.unwrap();
+    assert_eq!(next().await.matched(), ["c".into()]);
+}

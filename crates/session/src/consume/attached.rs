@@ -1,12 +1,13 @@
 //! The common part of all consumers that acknowledge events: durable subscriptions, queue groups and replays.
 
-use super::handle::subscribed;
+use super::handle::{mismatch, subscribed};
 use super::losses::{Loss, Losses};
 use crate::client::expect_stored;
+use crate::filter_set::explain_older_broker;
 use crate::mailbox::Mailbox;
-use crate::{Client, ClientError, Delivery, Subscribed};
+use crate::{Client, ClientError, Delivery, Response, Subscribed};
 use enroute_filter::Filter;
-use enroute_protocol::{BrokerId, Command, CommandExt, EventId, Position};
+use enroute_protocol::{BrokerId, Command, CommandExt, EventId, NameHash, Position, SetCommand};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -171,7 +172,8 @@ impl ConsumerQueues {
             }
             // After an ack timeout, the broker can redeliver an event that is still buffered here.
             if let Some(same) = contents.items.iter_mut().find(|it| (it.broker, it.at) == (broker, at)) {
-                same.tries = received.tries;
+                // The message of a set may have fewer names now.
+                (same.tries, same.delivery) = (received.tries, received.delivery);
                 return;
             }
         }
@@ -349,6 +351,38 @@ impl Attached {
                         reply = client.command_pipelined(command.clone());
                     }
                     _ => return result,
+                }
+            }
+        }
+    }
+
+    /// As [`Attached::acknowledge`], except for some names of a set's message. If the broker refuses that, the future
+    /// rejects the whole message, which would otherwise stay in flight.
+    pub(crate) fn fail_names(
+        &self,
+        broker: BrokerId,
+        at: Position,
+        names: Vec<NameHash>,
+        reason: &str,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send + use<> {
+        let (client, name) = (self.client.clone(), self.name.clone());
+        let reject_all = Command::Refuse { name: name.clone(), at, reason: reason.into() };
+        let command = Box::new(SetCommand::Fail { at, names, reason: reason.into() });
+        let command = CommandExt::FilterSet { name, command };
+        let mut reply = client.command_ext_pipelined(command.clone());
+        async move {
+            loop {
+                match reply.await {
+                    Ok(Response::Reply(reply)) => return expect_stored(reply),
+                    Ok(response) => return Err(mismatch(response)),
+                    Err(ClientError::Disconnected { .. }) if client.connected().await? == broker => {
+                        reply = client.command_ext_pipelined(command.clone());
+                    }
+                    Err(error @ ClientError::Disconnected { .. }) => return Err(error),
+                    Err(error) => {
+                        client.command_nowait(reject_all);
+                        return Err(explain_older_broker(error));
+                    }
                 }
             }
         }

@@ -1,10 +1,16 @@
 //! Settling an event at the broker.
 
-use crate::ClientError;
 use crate::consume::attached::{Attached, Kind};
-use enroute_protocol::{BrokerId, Command, Position};
+use crate::{ClientError, Delivery};
+use enroute_protocol::{BrokerId, Command, NameHash, Position};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// The longest reason that a broker accepts.
+const MAX_REASON_BYTES: usize = 255;
 
 /// The part of a [`Message`](super::Message) that settles it, for Enroute's own front ends. Their released interfaces
 /// acknowledge as the protocol does, which is cumulatively for the only consumer of a durable subscription.
@@ -79,6 +85,44 @@ impl AckHandle {
         self.reject(reason);
     }
 
+    /// Checks that names can be [failed](AckHandle::nack_names) in this handle's delivery.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] unless the consumer shares a filter set, and the delivery has all of the names.
+    pub fn check_names(&self, delivery: &Delivery, names: &[impl AsRef<str>]) -> Result<(), ClientError> {
+        let matched = delivery.subscriptions.get(1..).filter(|matched| self.can_nack() && !matched.is_empty());
+        let matched = matched.ok_or_else(not_a_worker)?;
+        match names.iter().map(AsRef::as_ref).find(|name| matched.binary_search_by(|it| (**it).cmp(name)).is_err()) {
+            Some(name) => {
+                Err(ClientError::invalid(format_args!("{name:?} is not among the matched names of the message")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// See [`Message::nack_names`](super::Message::nack_names). The caller has [checked](AckHandle::check_names) them.
+    pub fn nack_names<N: AsRef<str>>(
+        mut self,
+        delivery: &Delivery,
+        names: &[N],
+        reason: &str,
+    ) -> BoxFuture<'static, Result<(), ClientError>> {
+        let names: BTreeSet<_> = names.iter().map(|name| NameHash::of(name.as_ref())).collect();
+        let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
+        if names.is_empty() {
+            return super::message::acknowledge(Ok(Some(self))).boxed();
+        }
+        if names.len() + 1 == delivery.subscriptions.len() {
+            self.reject(reason);
+            return std::future::ready(Ok(())).boxed();
+        }
+        self.is_settled = true;
+        let (attached, broker, at) = (self.attached.clone(), self.broker, self.at);
+        // A redelivery of a message that is still held would count as a duplicate.
+        drop(self);
+        attached.fail_names(broker, at, names.into_iter().collect(), reason).boxed()
+    }
+
     /// See [`Message::release`](super::Message::release).
     pub fn release(mut self) {
         self.is_settled = true;
@@ -136,6 +180,10 @@ impl Drop for AckHandle {
             self.attached.count_abandoned();
         }
     }
+}
+
+pub(super) fn not_a_worker() -> ClientError {
+    ClientError::invalid("only a shared consumer of a filter set can fail single names")
 }
 
 fn consumer_closed() -> ClientError {

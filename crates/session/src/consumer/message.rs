@@ -1,6 +1,7 @@
 //! The message of every kind of consumer.
 
 use super::AckHandle;
+use super::ack::not_a_worker;
 use crate::{ClientError, Delivery};
 use enroute_filter::Event;
 use enroute_protocol::EventId;
@@ -102,6 +103,25 @@ impl Message {
         Ok(())
     }
 
+    /// Rejects the message of a filter set for some of its [names](Message::matched), and acknowledges it for the
+    /// others. Only the `failed` names are retried, and finally become a dead letter. Without any, this is
+    /// [`ack`](Message::ack). Await the future, which resolves when the broker has stored the outcome.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] if the message lacks one of the names, or if the broker is older than release 0.1.4.
+    /// After any error, all names may be retried.
+    pub fn nack_names<N: AsRef<str>>(
+        self,
+        failed: &[N],
+        reason: &str,
+    ) -> impl Future<Output = Result<(), ClientError>> + Send + use<N> {
+        let sent = self.handle.ok_or_else(not_a_worker).and_then(|handle| {
+            handle.check_names(&self.delivery, failed)?;
+            Ok(handle.nack_names(&self.delivery, failed, reason))
+        });
+        async move { sent?.await }
+    }
+
     /// Leaves the event unprocessed without using up a delivery attempt, for a consumer that is about to stop. The
     /// event stays in flight until the consumer is dropped, and then goes to another one.
     pub fn release(self) {
@@ -134,7 +154,9 @@ impl Message {
 }
 
 /// Acknowledges now, and returns a future for the result.
-fn acknowledge(handle: Result<Option<AckHandle>, ClientError>) -> impl Future<Output = Result<(), ClientError>> + Send {
+pub(super) fn acknowledge(
+    handle: Result<Option<AckHandle>, ClientError>,
+) -> impl Future<Output = Result<(), ClientError>> + Send {
     let sent = handle.and_then(|handle| {
         let Some(handle) = handle else { return Ok(None) };
         handle.check_attached()?;

@@ -14,7 +14,10 @@
 //! # }
 //! ```
 
+mod replace;
+
 pub use enroute_protocol::{FilterPage, NamedFilter, RefusedFilter};
+pub use replace::ReplaceReport;
 
 use crate::consume::handle::{count, mismatch, subscribed};
 use crate::consumer::ConsumerBuilder;
@@ -83,12 +86,24 @@ impl FilterSet {
     }
 
     /// Creates the set. This is needed only to choose options, because putting or consuming creates it too. If it exists
-    /// and a given value differs, the broker refuses with [`RejectionKind::AlreadyExists`].
+    /// and a given value differs, the broker refuses with [`RejectionKind::AlreadyExists`]. A set that has had neither
+    /// options nor filters takes the values instead, so a worker may start first.
     ///
     /// The set accepts only filters that `within` covers, and only clients that may read all events of `within`. By
     /// default, those are the events that this client may read.
     pub async fn create(&self, within: Option<Filter>, options: DurableOptions) -> Result<Subscribed, ClientError> {
         subscribed(self.send(SetCommand::Create { within, options }).await?)
+    }
+
+    /// Creates the set without options for a user of a gateway, who may read only some events.
+    #[doc(hidden)]
+    pub async fn open_within(&self, readable: Filter) -> Result<Subscribed, ClientError> {
+        match self.send(SetCommand::Open { readable: readable.clone() }).await {
+            Err(error) if is_unknown_command(&error, "`open`") => {
+                self.create(Some(readable), DurableOptions::default()).await
+            }
+            response => subscribed(response?),
+        }
     }
 
     /// Adds a filter, or replaces the one of this name, which has 1 to 255 bytes. Returns when the filter is stored and
@@ -194,14 +209,20 @@ fn checked_size(named: &NamedFilter) -> Result<usize, Refusal> {
     Ok(named.name.len() + encoded.len())
 }
 
-/// Release 0.1.2 answers with a list of the commands that it knows, and earlier ones have no extension commands.
-fn explain_older_broker(error: ClientError) -> ClientError {
-    let is_older = match &error {
-        ClientError::Refused(refusal) => refusal
-            .rejection()
-            .is_some_and(|it| it.kind == RejectionKind::Unsupported && it.message.contains("`filter_set`")),
-        error => matches!(error, ClientError::Unsendable(enroute_wire::WireError::Older { .. })),
+/// Since release 0.1.2, a broker names the command that it does not know.
+fn is_unknown_command(error: &ClientError, quoted: &str) -> bool {
+    let ClientError::Refused(refusal) = error else { return false };
+    refusal.rejection().is_some_and(|it| it.kind == RejectionKind::Unsupported && it.message.contains(quoted))
+}
+
+pub(crate) fn explain_older_broker(error: ClientError) -> ClientError {
+    let lacks_extensions = matches!(error, ClientError::Unsendable(enroute_wire::WireError::Older { .. }));
+    let message = if lacks_extensions || is_unknown_command(&error, "`filter_set`") {
+        "this broker does not support filter sets; upgrade it to release 0.1.3 or later"
+    } else if is_unknown_command(&error, "variant `fail`") {
+        "this broker cannot retry single names, so it retries the whole message; upgrade it to release 0.1.4 or later"
+    } else {
+        return error;
     };
-    let message = "this broker does not support filter sets; upgrade it to release 0.1.3 or later";
-    if is_older { RejectionKind::Unsupported.refusal(message).into() } else { error }
+    RejectionKind::Unsupported.refusal(message).into()
 }

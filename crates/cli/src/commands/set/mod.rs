@@ -1,21 +1,21 @@
 //! `enroute set`: edits and inspects the filters of a filter set.
 
+mod input;
+
 use crate::commands::durable::{DeliveryOptions, open, report_done};
 use crate::connection::{BrokerOption, close_session};
 use crate::event_text::EventOptions;
-use crate::failure::{Context, Failure};
+use crate::failure::Failure;
 use crate::filter_text::{self, Parameters};
-use crate::input::{Lines, Source, json_argument};
+use crate::input::json_argument;
 use crate::output::{Output, tell};
 use crate::table::counted;
 use crate::values;
 use clap::{Args, Subcommand};
-use enroute_client::filter_set::FilterSet;
+use enroute_client::filter_set::{FilterSet, ReplaceReport};
 use enroute_client::{ClientError, Refusal};
-use enroute_filter::Filter;
-use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use input::{FilterLine, FilterList};
+use std::path::PathBuf;
 
 #[derive(Subcommand)]
 pub(crate) enum SetCommand {
@@ -31,6 +31,8 @@ pub(crate) enum SetCommand {
     },
     /// Add or replace filters, creating the set if needed
     Put(Put),
+    /// Make the filters below a prefix equal to a list, writing only the differences
+    Replace(Replace),
     /// Remove a filter
     Remove {
         #[command(flatten)]
@@ -87,12 +89,20 @@ pub(crate) struct Put {
     parameters: Parameters,
 }
 
-/// A line of `list` and of `put --file`.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FilterLine {
-    name: String,
-    filter: String,
+#[derive(Args)]
+pub(crate) struct Replace {
+    #[command(flatten)]
+    target: Target,
+    /// The start of the names to replace, such as acme/; "" is the whole set
+    prefix: String,
+    /// Read a JSON array of {"name":…,"filter":…}; - is standard input. A bad or truncated input changes nothing
+    #[arg(long)]
+    file: PathBuf,
+    /// Read exactly this many lines, as `set list` prints them, instead of an array
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    #[command(flatten)]
+    parameters: Parameters,
 }
 
 pub(crate) fn run(command: SetCommand) -> Result<(), Failure> {
@@ -106,6 +116,7 @@ pub(crate) fn run(command: SetCommand) -> Result<(), Failure> {
             })
         }
         SetCommand::Put(options) => put(options),
+        SetCommand::Replace(options) => replace(options),
         SetCommand::Remove { target, name } => {
             target.run(async |set| match set.remove(&name).await.map_err(target.failed("edit"))? {
                 true => Ok(()),
@@ -128,7 +139,8 @@ pub(crate) fn run(command: SetCommand) -> Result<(), Failure> {
 
 fn put(Put { target, name, filter, file, parameters }: Put) -> Result<(), Failure> {
     let mut filters: Vec<_> = name.into_iter().zip(parameters.parse_all(filter.as_slice())?).collect();
-    let skipped = file.map_or(Ok(0), |file| read_filters(&file, &parameters, &mut filters))?;
+    let list = file.map(|file| FilterList::from_lines(&file, &parameters)).transpose()?.unwrap_or_default();
+    filters.extend(list.filters);
     target.run(async |set| {
         let report = set.put_many(filters).await.map_err(target.failed("edit"))?;
         for refused in &report.refused {
@@ -136,46 +148,34 @@ fn put(Put { target, name, filter, file, parameters }: Put) -> Result<(), Failur
         }
         let done = format!("stored {} in '{}'", counted(report.stored, "filter", "filters"), set.name());
         report_done(set.queue(), &done, &report.subscribed);
-        match skipped + report.refused.len() as u64 {
+        match list.invalid + report.refused.len() as u64 {
             0 => Ok(()),
             bad => Err(Failure::new(format!("{} not stored", counted(bad, "filter was", "filters were")))),
         }
     })
 }
 
-/// Appends the filters of a file, reports its warnings and its bad lines, and returns the number of the latter.
-fn read_filters(file: &Path, parameters: &Parameters, filters: &mut Vec<(String, Filter)>) -> Result<u64, Failure> {
-    let parse = |text: &str| {
-        let FilterLine { name, filter: text } = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        let filter = parameters.bindings().parse(&text).map_err(|error| format!("filter {name:?}: {error}"))?;
-        Ok::<_, String>((name, filter, parameters.warnings(&text)))
+fn replace(Replace { target, prefix, file, count, parameters }: Replace) -> Result<(), Failure> {
+    let list = match count {
+        Some(_) => FilterList::from_lines(&file, &parameters)?,
+        None => FilterList::from_array(&file, &parameters)?,
     };
-    let (mut lines, mut skipped, mut places) = (Lines::of(Source::open(Some(file))?.text()?), 0, HashMap::new());
-    while let Some(line) = lines.next().context("cannot read the filters")? {
-        if line.text.as_ref().is_ok_and(|text| text.trim().is_empty()) {
-            continue;
-        }
-        let starts_array = line.text.as_ref().is_ok_and(|text| text.trim_start().starts_with('['));
-        match line.text.and_then(parse) {
-            Ok((name, filter, mut warnings)) => {
-                let place = *places.entry(name.clone()).or_insert(filters.len());
-                warnings
-                    .extend((place < filters.len()).then(|| "it replaces an earlier line with this name".to_owned()));
-                for warning in warnings {
-                    tell(format_args!("warning: line {}: filter {name:?}: {warning}", line.number));
-                }
-                if place < filters.len() { filters[place].1 = filter } else { filters.push((name, filter)) }
-            }
-            Err(reason) => {
-                tell(format_args!("line {}: {reason}", line.number));
-                if starts_array && skipped == 0 && filters.is_empty() {
-                    tell(format_args!("hint: write one object on each line; `jq -c '.[]'` converts a JSON array"));
-                }
-                skipped += 1;
-            }
-        }
+    if list.invalid > 0 {
+        let invalid = counted(list.invalid, "filter is", "filters are");
+        return Err(Failure::new(format!("{invalid} invalid, so the set is unchanged")));
     }
-    Ok(skipped)
+    if let Some(count) = count.filter(|count| *count != list.valid) {
+        let found = counted(list.valid, "filter", "filters");
+        return Err(Failure::new(format!("the input has {found} instead of {count}, so the set is unchanged")));
+    }
+    target.run(async |set| {
+        let ReplaceReport { stored, unchanged, removed, subscribed, .. } =
+            set.replace(&prefix, list.filters).await.map_err(target.failed("edit"))?;
+        let stored = counted(stored, "filter", "filters");
+        let done = format!("stored {stored} in '{}', removed {removed} and left {unchanged} unchanged", set.name());
+        report_done(set.queue(), &done, &subscribed);
+        Ok(())
+    })
 }
 
 async fn list(target: &Target, set: &FilterSet, prefix: &str) -> Result<(), Failure> {

@@ -88,6 +88,8 @@ struct Reply {
 struct Nack {
     number: Count,
     reason: Option<String>,
+    /// The names that have failed, if the other names of a set's message have succeeded.
+    names: Option<Vec<String>>,
 }
 
 impl Handle {
@@ -198,7 +200,7 @@ pub(crate) async fn call(
         publish::authorize(&caller, &event).map_err(in_reply)?;
         replies.push((number, event));
     }
-    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| (nack.number.0, nack.reason)).collect();
+    let nacks = body.nack.into_iter().flatten().map(|Object(nack)| nack).collect();
     let acks = body.ack.into_iter().flatten().map(|Count(number)| number).collect();
     let settlement = Settlement { acks, nacks, replies, after };
     // The task must stay free for other calls, so the confirmations are awaited here.

@@ -1,5 +1,6 @@
 //! The events that a consumer has numbered, and how they are fetched and settled.
 
+use super::Nack;
 use super::source::Settings;
 use crate::access::Caller;
 use crate::http::output::{self, Content};
@@ -39,8 +40,7 @@ type Received = (Delivery, Option<AckHandle>);
 /// The outcomes that a client reports, by event number.
 pub(super) struct Settlement {
     pub(super) acks: Vec<u64>,
-    /// The rejected events, each with its reason.
-    pub(super) nacks: Vec<(u64, Option<String>)>,
+    pub(super) nacks: Vec<Nack>,
     pub(super) replies: Vec<(u64, Event)>,
     /// The last number that the client has received.
     pub(super) after: u64,
@@ -177,10 +177,13 @@ impl Consumer {
         self.gaps.retain(|(before, _)| highest <= *before);
         let mut confirmations: Vec<_> =
             replies.into_iter().filter_map(|(number, event)| self.reply(number, event)).collect();
-        for (number, reason) in nacks {
-            if let Some((_, Some(handle))) = self.unsettled.remove(&number) {
+        for Nack { number, reason, names } in nacks {
+            if let Some((delivery, Some(handle))) = self.unsettled.remove(&number.0) {
                 let reason = reason.as_deref().unwrap_or("the consumer rejected the event");
-                handle.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]);
+                match names {
+                    Some(names) => confirmations.push(handle.nack_names(&delivery, &names, reason)),
+                    None => handle.nack(&reason[..reason.floor_char_boundary(MAX_REASON_BYTES)]),
+                }
             }
         }
         for handle in self.take_acknowledged(&acks) {
@@ -224,7 +227,7 @@ impl Consumer {
     /// Refuses a settlement that this consumer cannot apply. Returns its highest number.
     fn check(&self, Settlement { acks, nacks, replies, after }: &Settlement) -> Result<u64, Problem> {
         let conflict = |kind: &str, detail: String| Problem::new(StatusCode::CONFLICT, kind, detail);
-        let numbers = acks.iter().chain(nacks.iter().map(|it| &it.0)).chain(replies.iter().map(|it| &it.0));
+        let numbers = acks.iter().chain(nacks.iter().map(|it| &it.number.0)).chain(replies.iter().map(|it| &it.0));
         let highest = *numbers.fold(after, Ord::max);
         if highest > self.last_number {
             return Err(conflict("unknown_number", format!("this consumer has not returned the number {highest}"))
@@ -233,6 +236,11 @@ impl Consumer {
         if !nacks.is_empty() && !self.source.can_nack() {
             return Err(conflict("not_shared", "only a shared durable consumer can reject events".to_owned())
                 .hint("create the consumer with durable and shared"));
+        }
+        for Nack { number, names, .. } in nacks {
+            if let (Some(names), Some((delivery, Some(handle)))) = (names, self.unsettled.get(&number.0)) {
+                handle.check_names(delivery, names).map_err(|error| conflict("not_matched", error.to_string()))?;
+            }
         }
         let is_event = |number: &u64| self.unsettled.get(number).is_some_and(|(event, _)| !event.is_request());
         match replies.iter().find(|(number, _)| is_event(number)) {
