@@ -1,17 +1,20 @@
 """Turns each match into a notification for the alert's owner. Any number of workers can run."""
 
-import logging
+from functools import partial
 
 import enroute_pubsub as enroute
 
+#: A notification is stored once for each recipient, so it has only what the page shows.
+SHOWN = "carrier", "flight", "dest", "dep_delay"
+
+
+def notification(hit: enroute.Hit, name: str) -> dict[str, object]:
+    owner, alert = name.split("/", 1)
+    flight = {field: hit.data.get(field) for field in SHOWN}
+    return {"kind": "notification", "owner": owner, "alert": alert, "flight": flight}
+
+
 with enroute.connect() as client:
     for hit in client.filter_set("alerts").consume():
-        try:
-            with hit:  # After an exception, the broker retries the hit, and finally makes it a dead letter.
-                for name in hit.matched:
-                    owner, alert = name.split("/", 1)
-                    notification = {"kind": "notification", "owner": owner, "alert": alert, "flight": hit.data}
-                    # The key keeps a retry from notifying twice.
-                    client.publish(notification, idempotency_key=f"{hit.id} {name}")
-        except Exception:
-            logging.exception("attempt %d for event %s has failed", hit.attempts, hit.id)
+        with hit:  # The broker retries only the names that fail, and finally makes them a dead letter.
+            hit.publish_each(partial(notification, hit))
