@@ -8,7 +8,7 @@ use crate::oracle::shared::InFlight;
 use crate::world::clients::PendingRequest;
 use crate::{Ticket, World};
 use enroute_broker::{
-    Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, FilterChange, Position,
+    Attachment, ClientId, Command, CommandExt, ConsumerLimits, Delivery, DurableCommand, FilterChange, Input, Position,
     Refusal, RejectionKind, Reply, Time,
 };
 use enroute_filter::Filter;
@@ -81,12 +81,16 @@ impl DurableRequest {
 
 impl World {
     /// Attaches a client to a durable subscription, exclusively or shared, and creates it if needed. Returns `None`
-    /// while the client is disconnected or a seek is pending, and attaches afterwards.
+    /// while the client is disconnected or the request has to wait, and attaches afterwards.
     pub fn subscribe_durably(&mut self, client: usize, name: &str, filter: Filter, shares: bool) -> Option<Ticket> {
         self.oracle.disturb();
         let place = self.clients.durable_id(client, name);
         self.clients[client].consumer.wanted.insert(place.1.clone(), Some((filter.clone(), shares)));
         let session = self.clients[client].session.filter(|_| !self.clients.seeks.contains_key(&place))?;
+        if self.is_suspended(place.0) && self.oracle.durable.has_consumer(&place, session.0) {
+            self.when_awake(place.0, move |world| world.repeat_attachment(client, session, &place));
+            return None;
+        }
         self.clients[client].consumer.positions.remove(name);
         let is_unchanged = self.oracle.durable.confirmed_filter(&place) == Some(&filter);
         self.oracle.durable.attach(&place, self.net.is_leaf(place.0), client, session.0, &filter, shares);
@@ -101,6 +105,17 @@ impl World {
         attachment.key = key;
         (attachment.filter, attachment.shared, attachment.change) = (Some(filter), shared, FilterChange::Force);
         self.ask_ext(client, answer, CommandExt::Durable { name, command: DurableCommand::Attach(attachment) })
+    }
+
+    /// Attaches a consumer again whose broker has woken. The redeliveries that became due meanwhile belong to the
+    /// earlier attachment, so they must reach the oracle before that ends.
+    fn repeat_attachment(&mut self, client: usize, session: ClientId, (host, name): &DurableId) {
+        self.feed(*host, Input::Timer);
+        if self.clients[client].session == Some(session)
+            && let Some(Some((filter, shares))) = self.clients[client].consumer.wanted.get(name).cloned()
+        {
+            self.subscribe_durably(client, name, filter, shares);
+        }
     }
 
     /// Acknowledges the events that were delivered over the current connection, except for the last `but` of them.
