@@ -45,6 +45,8 @@ struct Progress {
     trail: Trail,
     /// The latest range that the deliveries have crossed without proof that it has no message. It excludes both ends.
     unproven: [Position; 2],
+    /// Only the subscriptions up to this time can have missed a message of that range.
+    unproven_for: Time,
 }
 
 /// The copies of one source that wait for the replay.
@@ -79,6 +81,11 @@ impl Inbox {
         range.is_some_and(|[after, before]| after < id.into() && before > id.into()) && !self.remembers(id)
     }
 
+    /// The time of the youngest subscription that can have missed an overtaken message of a source.
+    pub(super) fn overtaken_for(&self, source: BrokerId) -> Time {
+        self.progress.get(&source).map_or_else(Time::default, |it| it.unproven_for)
+    }
+
     /// Whether the deliveries in order have reached a message.
     pub(super) fn has_passed(&self, id: EventId) -> bool {
         self.progress.get(&id.origin).is_some_and(|it| it.trail.has_passed(id.into())) && !self.is_overtaken(id)
@@ -88,11 +95,11 @@ impl Inbox {
         self.delivered.contains(&id)
     }
 
-    /// Records that messages before this one may be missing.
-    pub(super) fn skip_to(&mut self, id: EventId) {
+    /// Records that messages before this one may be missing for the subscriptions up to a time.
+    pub(super) fn skip_to(&mut self, id: EventId, subscribed_by: Time) {
         let progress = self.progress.entry(id.origin).or_default();
         if progress.last < id.into() {
-            progress.unproven = [progress.last, id.into()];
+            (progress.unproven, progress.unproven_for) = ([progress.last, id.into()], subscribed_by);
         }
     }
 

@@ -266,7 +266,7 @@ impl Retrieval {
             let may_have_missed =
                 || passage.from.is_none() && clients.retrieving().any(|(_, since, _)| since <= self.path.found_at);
             if self.path.joined.len() < net.cx.config.brokers && self.path.joined.insert(source) && may_have_missed() {
-                self.inbox.skip_to(id);
+                self.inbox.skip_to(id, self.path.found_at);
             }
             self.inbox.advance(id, &net.cx);
         }

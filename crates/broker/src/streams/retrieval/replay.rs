@@ -174,7 +174,8 @@ impl Retrieval {
         if source == cx.identity.id || !is_retrievable(event) || self.phase == Phase::Due {
             return;
         } else if self.inbox.is_overtaken(id) {
-            // An age omits the time in transit, so a copy that has passed before a subscription can seem younger than that.
+            // An age omits the time in transit, so a message from before a subscription can seem younger than that.
+            let latest = latest.min(self.inbox.overtaken_for(source));
             if !cx.has_seen_event(id) && !clients.retrieving_for(event, latest).is_empty() {
                 self.inbox.remember_id(id);
                 self.note_loss(cx);
@@ -192,7 +193,7 @@ impl Retrieval {
             request.active_at = cx.now;
         }
         if request.continued.as_mut().is_some_and(|it| it.insert(source)) {
-            self.inbox.skip_to(id);
+            self.inbox.skip_to(id, cx.now);
         }
         let arrived = self.inbox.arrival_of(id);
         self.inbox.release(source, id.into(), clients, cx);
@@ -273,7 +274,7 @@ impl Retrieval {
             self.note_loss(cx);
         }
         if let Some(last) = self.inbox.last_held(source) {
-            self.inbox.skip_to(event_id(source, last));
+            self.inbox.skip_to(event_id(source, last), cx.now);
         }
         self.join(source, clients, cx);
     }
