@@ -4,7 +4,7 @@ use super::narrow::Narrow;
 use super::{Audit, Auditor, MAX_AWAITED_AGE, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
-use crate::envelope::{Age, FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream};
+use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::RESPONSE_SILENCE;
@@ -29,8 +29,6 @@ const DETECTION_MARGIN: Duration = Duration::from_secs(300);
 pub(super) struct AuditFetch {
     pub(super) audit: Arc<Audit>,
     narrow: Option<Narrow>,
-    /// The source's downtime for the following events.
-    downtime: Duration,
     /// The events after `after` that the leaf has too.
     received: Vec<Position>,
     pub(super) origin: Origin,
@@ -78,7 +76,6 @@ impl AuditFetch {
             audit: audit.clone(),
             origin,
             narrow: None,
-            downtime: Duration::ZERO,
             received: Vec::new(),
             after,
             scanned: after,
@@ -168,7 +165,6 @@ impl Auditor {
             fetch.margin = 2 * waited;
             return self.repeat_audit_fetch(number, base, net);
         }
-        fetch.downtime = part.downtime().unwrap_or(fetch.downtime);
         if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
             return;
         } else if part.previous > fetch.scanned {
@@ -178,9 +174,7 @@ impl Auditor {
         let event = Event::from_bytes(part.event.clone(), &net.cx.config.limits).ok();
         let event = event.filter(|event| !net.interest.leaves.is_barred_from(fetch.audit.leaf, event));
         let is_match = event.filter(|_| !fetch.received.contains(&part.at)).is_some_and(|event| match &fetch.narrow {
-            Some(narrow) => {
-                narrow.accepts(part.at, &event, Age { running: part.age, downtime: fetch.downtime }, net.cx.now)
-            }
+            Some(narrow) => narrow.accepts(part.at, &event, part.age, net.cx.now),
             None => fetch.audit.filter.may_match(&event),
         });
         let is_recent = fetch.lead.is_none_or(|lead| part.age <= fetch.audit.age(&net.cx) + lead);
@@ -220,7 +214,7 @@ impl Auditor {
     /// Replaces a fetch with one that continues after the position reached.
     pub(crate) fn repeat_audit_fetch(&mut self, number: u64, base: &mut Base, net: &mut Network) {
         if let Some(fetch) = self.fetches.get(&number).cloned() {
-            let next = self.register_audit_fetch(AuditFetch { downtime: Duration::ZERO, ..fetch }, base.readers);
+            let next = self.register_audit_fetch(fetch, base.readers);
             self.close_audit_fetch(number, base.pacer, net);
             self.send_audit_fetch(next, base, net);
         }

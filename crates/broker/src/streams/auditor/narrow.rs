@@ -1,7 +1,7 @@
 //! The test of a narrowed audit, which finds only the events for which a plain subscriber still needs a gap.
 
 use crate::common::{MAX_COVER_BYTES, PeerFilter, cover};
-use crate::envelope::{Age, FeedStart, Reported};
+use crate::envelope::{FeedStart, Reported};
 use crate::{Position, Time};
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -34,12 +34,13 @@ pub(super) struct Narrow {
 }
 
 impl Narrow {
-    pub(super) fn accepts(&self, at: Position, event: &Event, age: Age, now: Time) -> bool {
+    /// `age` omits the source's downtime. A wall clock measures that, and must not move an event to before its
+    /// subscription, or into a gap that was reported before the event.
+    pub(super) fn accepts(&self, at: Position, event: &Event, age: Duration, now: Time) -> bool {
         let PlainFilters { starts, received_at, .. } = &*self.filters;
         let is_reported =
-            at <= self.reported.until && self.reported.age < age.total().saturating_sub(now.since(self.received_at));
-        // A wall clock measures the downtime, and must not move an event to before its subscription.
-        let least_age = age.running.saturating_sub(now.since(*received_at));
+            at <= self.reported.until && self.reported.age < age.saturating_sub(now.since(self.received_at));
+        let least_age = age.saturating_sub(now.since(*received_at));
         !is_reported && starts.iter().any(|(start, filter)| least_age <= *start && filter.may_match(event))
     }
 }
