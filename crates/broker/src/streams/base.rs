@@ -4,8 +4,9 @@ use super::journal::Journal;
 use super::pacing::Pacer;
 use super::readers::Readers;
 use super::sources::{LocalRequester, Outlets, Response, Sources};
+use super::statements::state_to_peer;
 use crate::Position;
-use crate::envelope::{FetchResponse, Origin, Request, StreamMessage};
+use crate::envelope::{FetchResponse, Origin, PositionKind, Request, StreamMessage};
 use crate::interest::Network;
 use enroute_filter::Filter;
 use std::sync::Arc;
@@ -87,6 +88,10 @@ impl Base<'_> {
             let requester = &mut LocalFetcher { fetcher, readers };
             sources.begin_response(response, since, &mut Outlets { journal, pacer, requester }, net);
         } else {
+            // Without a prompt, no fetch of a cursor has stated the capabilities, and gaps would lack their lost range.
+            if !readers.cursors().get(&origin).is_some_and(|cursor| cursor.prompt().is_entry()) {
+                state_to_peer(proxy, pacer, net);
+            }
             pacer.send_message(proxy, origin, &StreamMessage::ReplayFetch { fetch_id, after, since, filter }, net);
         }
     }

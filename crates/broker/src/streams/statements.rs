@@ -1,5 +1,5 @@
 //! The exchange of [capabilities](crate::capabilities) along the path between a leaf broker and its core broker, and
-//! between core brokers that have many expression tests.
+//! between core brokers that need them before a prompt or a fetch has stated them.
 //!
 //! A leaf of an earlier release forwards a statement unchanged. Each statement therefore names the hop that last
 //! handled it, and counts as empty unless that is the neighbour from which it came.
@@ -41,9 +41,11 @@ pub(super) fn state_if_needed(to: BrokerId, pacer: &mut Pacer, net: &mut Network
 
 /// Records the statement of another core broker, and answers its first.
 pub(super) fn on_statement_from_peer(from: BrokerId, stated: Capabilities, pacer: &mut Pacer, net: &mut Network) {
-    if net.router.topology().route(from).is_some()
-        && net.interest.on_statement(from, stated, &mut net.router, &mut net.cx)
-    {
+    if net.router.topology().route(from).is_none() {
+        return;
+    }
+    net.cx.statements.set(from, stated);
+    if net.interest.on_statement(from, stated, &mut net.router, &mut net.cx) {
         state_to_peer(from, pacer, net);
     }
 }
