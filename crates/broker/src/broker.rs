@@ -359,7 +359,7 @@ impl Broker {
         let Broker { net, local, .. } = self;
         net.cx.now = net.cx.now.max(now);
         net.interest.note_poll(&mut net.cx);
-        let wanted = local.clients.index.has_match(event)
+        let wanted = local.clients.has_recipient(event, net)
             || local.groups.matches_any(event)
             || (net.interest.can_trust_remote_interest(&net.cx) && !net.interest.interested(event).is_empty());
         if wanted {
@@ -385,7 +385,8 @@ impl Broker {
     /// The number of local and remote filters that an event is matched against.
     pub fn filter_count(&self) -> u64 {
         let remote = self.net.interest.remote();
-        self.local.clients.index.len() as u64 + remote.total() + remote.count(PARENT)
+        let local = self.local.clients.index.len() + self.net.interest.leaves.matcher.len();
+        local as u64 + remote.total() + remote.count(PARENT)
     }
 }
 

@@ -3,7 +3,7 @@
 //! A broker **states** its capabilities in a form that releases before 0.1.3 ignore:
 //!
 //! - Between core brokers, the statement ends each prompt and each fetch. It is also a signal of its own,
-//!   where filters would be widened for lack of it.
+//!   where filters would be widened for lack of it, or where a replay fetches before any prompt.
 //! - A leaf broker sends a signal up each new path, and its core broker
 //!   answers with one. Each leaf in between removes what it lacks, so a path has the capabilities of all its hops.
 //!
@@ -42,6 +42,8 @@ pub(crate) enum Capability {
     FeedStarts = 11,
     /// A leaf's reports of its backlog, and the bounds that precede its gaps.
     Profiles = 12,
+    /// Feeds that omit the events outside the leaf's announced interest.
+    PrunedFeeds = 13,
     /// Feeds and relays that keep positions in the hubs' archives.
     Bookmarks = 17,
     /// A leaf's questions about the sources that were unreachable, and the rechecks of its audits. Such a leaf also

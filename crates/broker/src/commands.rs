@@ -141,9 +141,9 @@ impl Broker {
         status.starting = self.net.router.is_starting();
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         status.scanned_filters = self.net.interest.local().scanned as u64;
-        status.widened_filters = (self.net.interest.widened_count() + self.local.clients.index.widened()) as u64;
+        status.widened_filters = (self.net.interest.widened_count() + self.streams.widened_count(&self.net)) as u64;
         let (clients, groups) = (&self.local.clients.index, &self.local.groups);
-        status.counters.forwarded_untested = self.net.interest.untested() + clients.untested() + groups.untested();
+        status.counters.forwarded_untested = self.net.interest.untested() + groups.untested();
         let expenses = [clients.most_expensive(), groups.most_expensive()].into_iter().flatten();
         let expenses = expenses.chain(self.streams.durables.expenses());
         status.most_expensive = expenses.max_by_key(|it| it.steps).map(|it| it.into_status());
@@ -166,7 +166,8 @@ impl Broker {
         let brokers = net.router.topology().brokers().count() + net.interest.leaves.interests().count();
         let mut here = Tracer::new(event, 0);
         let mut tracer = Tracer::new(event, brokers);
-        let (slots, links) = local.clients.index.matches(event);
+        let slots = local.clients.index.matches(event);
+        let links = net.interest.leaves.matcher.links(event).into_iter().collect();
         let replays = streams.client_replays().filter(|(_, _, filter)| filter.matches(event));
         let subscriptions = here.subscriptions(
             local.clients.subscriptions_at(&slots).into_iter().map(traced).chain(replays),

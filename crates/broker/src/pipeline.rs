@@ -119,7 +119,7 @@ impl Broker {
         let Some(uplink) = net.interest.uplink.as_ref().filter(|uplink| uplink.path().is_empty()) else { return false };
         let until = net.cx.now + net.cx.config.subscribe_wait;
         let is_held = (uplink.waits_for_path()
-            || !(local.clients.index.has_match(event) || local.groups.matches_any(event)))
+            || !(local.clients.has_recipient(event, net) || local.groups.matches_any(event)))
             && held_requests.push_until(publisher, event, until, &net.cx.config).is_ok();
         self.schedule_publish_deadline();
         is_held

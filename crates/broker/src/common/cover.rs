@@ -17,20 +17,32 @@ const MAX_PREFIX_BYTES: usize = 128;
 
 /// Returns a filter of at most `max_bytes` that matches every event of these conjunctions.
 pub(crate) fn cover<'a>(conjunctions: impl IntoIterator<Item = &'a Conjunction>, max_bytes: usize) -> Filter {
+    counted_cover(conjunctions, max_bytes, &mut 0)
+}
+
+/// Like [`cover`]. Unless the result is their exact union, it adds the number of distinct conjunctions to `widened`.
+pub(crate) fn counted_cover<'a>(
+    conjunctions: impl IntoIterator<Item = &'a Conjunction>,
+    max_bytes: usize,
+    widened: &mut usize,
+) -> Filter {
     let join = |all: &BTreeSet<Conjunction>, most: usize| {
         let union = (all.len() <= most).then(|| Filter::any_of(all.iter().cloned(), &Limits::default()));
         union?.ok().filter(|filter| filter.to_bytes().len() <= max_bytes)
     };
     let mut all: BTreeSet<Conjunction> = conjunctions.into_iter().cloned().collect();
-    let mut joined = MAX_JOINED;
+    if let Some(filter) = join(&all, MAX_JOINED) {
+        return filter;
+    }
+    *widened += all.len();
     for most in TESTS_PER_ROUND {
-        if let Some(filter) = join(&all, joined) {
+        all = widen(&all, most);
+        // Widening merges similar conjunctions, so joining cannot reduce their number much further.
+        if let Some(filter) = join(&all, Limit::Conjunctions.default_maximum()) {
             return filter;
         }
-        // Widening merges similar conjunctions, so joining cannot reduce their number much further.
-        (all, joined) = (widen(&all, most), Limit::Conjunctions.default_maximum());
     }
-    join(&all, joined).or_else(|| join(&[common_part(&all)].into(), 1)).unwrap_or_else(Filter::always)
+    join(&[common_part(&all)].into(), 1).unwrap_or_else(Filter::always)
 }
 
 /// Drops the expressions, and widens the attributes that have more than `most` values or intervals.

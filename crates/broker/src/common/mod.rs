@@ -19,7 +19,7 @@ pub use checkpoint::Checkpoint;
 pub(crate) use checkpoint::{Deferred, Piece};
 pub use cleanup::CleanupBudget;
 pub(crate) use consumer::{FilterIndex, Window, is_expired, time_to_live};
-pub(crate) use cover::{MAX_COVER_BYTES, cover};
+pub(crate) use cover::{MAX_COVER_BYTES, counted_cover, cover};
 pub(crate) use expense::Expense;
 pub(crate) use peer_tests::{PeerFilter, PeerIndex, TestRestorer};
 pub(crate) use publications::PublicationQueue;

@@ -127,6 +127,7 @@ impl Context {
                 .with(Capability::FeedStarts)
                 .with(Capability::Roster)
                 .with(Capability::Profiles)
+                .with(Capability::PrunedFeeds)
                 .with(Capability::Bookmarks)
                 .with(Capability::BriefFeeds)
         } else {

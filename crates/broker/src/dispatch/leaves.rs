@@ -43,14 +43,8 @@ impl Broker {
         Ok(())
     }
 
-    pub(super) fn apply_leaf_update(&mut self, LeafUpdate { link, changes, added, removed, .. }: &LeafUpdate) {
+    pub(super) fn apply_leaf_update(&mut self, LeafUpdate { link, changes, .. }: &LeafUpdate) {
         let Broker { net, local, .. } = self;
-        for (conjunction, id) in added {
-            local.clients.index.insert_leaf_filter(*link, *id, conjunction);
-        }
-        for (_, id) in removed {
-            local.clients.index.remove_leaf_filter(*id);
-        }
         local.groups.update_leaf_members(*link, &changes.added, true, &mut local.requests, net);
         local.groups.update_leaf_members(*link, &changes.removed, false, &mut local.requests, net);
     }

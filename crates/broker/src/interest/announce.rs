@@ -126,12 +126,13 @@ impl Interests {
         let senders = self.announcements.senders.values().chain(self.leaves.senders());
         let senders = senders.chain(self.uplink.as_ref().map(|uplink| &uplink.sender));
         let for_one = senders.map(|sender| sender.marks.widened()).max().unwrap_or(0);
-        self.local.marked.widened + self.marked_members.widened() + for_one + self.remote.filters.widened()
+        let received = self.remote.filters.widened() + self.leaves.matcher.widened();
+        self.local.marked.widened + self.marked_members.widened() + for_one + received
     }
 
     /// See [`RemoteFilters::untested`](crate::RemoteFilters::untested).
     pub(crate) fn untested(&self) -> u64 {
-        self.remote.filters.untested()
+        self.remote.filters.untested() + self.leaves.matcher.untested()
     }
 
     /// Whether filters are or will be widened between this and another core broker, for lack of a statement.

@@ -309,15 +309,9 @@ pub(super) fn serve(
 }
 
 /// Applies rule 5 to the entries that have changed after a position.
-pub(super) fn forward_copies(
-    after: Position,
-    peers: &BTreeMap<BrokerId, Peer>,
-    map: &RetainedMap,
-    local: &mut Recipients,
-    net: &mut Network,
-) {
+pub(super) fn forward_copies(after: Position, peers: &BTreeMap<BrokerId, Peer>, map: &RetainedMap, net: &mut Network) {
     for entry in map.changes_after(after) {
-        for link in local.clients.index.matches(&entry.event).1 {
+        for link in net.interest.leaves.matcher.links(&entry.event) {
             let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
             if let Some(peer) = peer.filter(|peer| peer.is_on_demand) {
                 peer.send_unasked(Occasion::Unasked, entry.version, &entry.event, net);

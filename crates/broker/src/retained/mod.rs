@@ -124,7 +124,7 @@ impl Retained {
         let has_results = !net.cx.queues.intake.is_empty();
         if has_results {
             let results = std::mem::take(&mut net.cx.queues.intake);
-            self.waste.count(&results, streams, local, &net.cx);
+            self.waste.count(&results, streams, local, net);
             let mut late: Vec<_> = results.iter().filter_map(|it| withheld::late_event(it, &self.peers, net)).collect();
             late.retain(|event| withheld::current(event.clone(), streams.journal.retained(), &net.cx).is_none());
             let has_map = |broker| self.peers.get(&broker).is_some_and(Peer::has_map);
@@ -364,9 +364,9 @@ impl Retained {
             }
         } else {
             let map = streams.journal.retained();
-            demand::forward_copies(head, &self.peers, map, local, net);
+            demand::forward_copies(head, &self.peers, map, net);
             for entry in map.changes_after(head) {
-                withheld::pass_down(entry.version, &entry.event, &self.peers, local, net);
+                withheld::pass_down(entry.version, &entry.event, &self.peers, net);
             }
         }
         self.withheld.skip_changes(head, streams.journal.retained());
@@ -469,7 +469,7 @@ impl Retained {
         }
         let map = streams.journal.retained();
         if !has_event {
-            demand::forward_copies(head, &self.peers, map, local, net);
+            demand::forward_copies(head, &self.peers, map, net);
         }
         // The intake may have that event already, without knowing that it was withheld.
         let withheld = withheld.filter(|_| has_event || map.head() != head);
@@ -478,7 +478,7 @@ impl Retained {
             withheld::pass_up(Occasion::Unasked, version, &event, &self.peers, net);
         }
         if !has_event {
-            withheld::pass_down(version, &event, &self.peers, local, net);
+            withheld::pass_down(version, &event, &self.peers, net);
         }
         withheld::deliver(version, &event, self.last_lookup, streams, local, &mut net.cx);
     }

@@ -1,6 +1,7 @@
 //! Notices a metered leaf that copies many retained messages which none of its clients wants.
 
 use crate::context::{Context, Received};
+use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::Streams;
 use crate::{Problem, Time};
@@ -22,13 +23,19 @@ pub(super) struct Waste {
 
 impl Waste {
     /// Counts those deliveries to the intake that have no other recipient.
-    pub(super) fn count(&mut self, results: &[Received], streams: &mut Streams, local: &mut Recipients, cx: &Context) {
+    pub(super) fn count(
+        &mut self,
+        results: &[Received],
+        streams: &mut Streams,
+        local: &mut Recipients,
+        net: &mut Network,
+    ) {
+        let Network { cx, interest, .. } = net;
         for received in results.iter().filter(|_| cx.config.leaf && cx.config_ext.keep_alive >= METERED_KEEP_ALIVE) {
             if let Received::Copy { id, event: bytes } = received
                 && id.origin != cx.identity.id
                 && let Ok(event) = Event::from_bytes(bytes.clone(), &cx.config.limits)
-                && let (subscriptions, leaves) = local.clients.index.matches(&event)
-                && subscriptions.len() + leaves.len() == 1
+                && local.clients.index.matches(&event).len() + interest.leaves.matcher.links(&event).len() == 1
                 && !streams.durables.sessions.has_match(&event)
                 && streams.durables.matching_durable_names(&event).is_empty()
             {

@@ -100,15 +100,9 @@ pub(super) fn pass_up(
 }
 
 /// Applies rule 2 to the leaves. Those that copy on demand are sent all the copies that they want anyway.
-pub(super) fn pass_down(
-    version: u64,
-    event: &Event,
-    peers: &BTreeMap<BrokerId, Peer>,
-    local: &mut Recipients,
-    net: &mut Network,
-) {
+pub(super) fn pass_down(version: u64, event: &Event, peers: &BTreeMap<BrokerId, Peer>, net: &mut Network) {
     let Some(hidden) = hidden_from_maps(event) else { return };
-    for link in local.clients.index.matches(&hidden).1 {
+    for link in net.interest.leaves.matcher.links(&hidden) {
         let peer = net.interest.leaves.control_capable_leaf(link).and_then(|leaf| peers.get(&leaf));
         if let Some(peer) = peer.filter(|peer| peer.has_map() && !peer.is_on_demand) {
             peer.send_unasked(Occasion::Unasked, version, event, net);

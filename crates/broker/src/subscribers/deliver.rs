@@ -52,6 +52,11 @@ impl DeliveryCounts {
 }
 
 impl Clients {
+    /// Whether any client or leaf has a matching subscription.
+    pub(crate) fn has_recipient(&mut self, event: &Event, net: &mut Network) -> bool {
+        self.index.has_match(event) || !net.interest.leaves.matcher.links(event).is_empty()
+    }
+
     /// Delivers an event that was published no later than `latest`, and skips the subscriptions created after that.
     pub(crate) fn deliver_published_by(
         &mut self,
@@ -62,9 +67,10 @@ impl Clients {
         net: &mut Network,
     ) -> DeliveryCounts {
         net.interest.observe(event);
-        let (clients, leaves) = self.deliver(id, event, latest, &mut net.cx);
+        let clients = self.deliver(id, event, latest, &mut net.cx);
         let mut reached = DeliveryCounts { clients, ..DeliveryCounts::default() };
         net.cx.counters.delivered += reached.clients as u64;
+        let leaves = net.interest.leaves.matcher.links(event);
         if !leaves.is_empty() {
             send_to_leaves(leaves, id, event, passage, &mut reached, net);
         }
@@ -85,7 +91,7 @@ impl Clients {
         }
         let others = self.deliver_if(id, event, |client, _| !skipped.contains(&client), &mut net.cx);
         let mut reached = DeliveryCounts { clients: others + skipped.len(), ..DeliveryCounts::default() };
-        send_to_leaves(self.index.matches(event).1.into_iter().collect(), id, event, passage, &mut reached, net);
+        send_to_leaves(net.interest.leaves.matcher.links(event), id, event, passage, &mut reached, net);
         reached
     }
 
@@ -97,7 +103,7 @@ impl Clients {
         is_chosen: impl Fn(ClientId, &Subscription) -> bool,
         cx: &mut Context,
     ) -> usize {
-        let (slots, _) = self.index.matches(event);
+        let slots = self.index.matches(event);
         let (mut chosen, mut clients) = (self.subscriptions_at(&slots), 0);
         chosen.retain(|(client, subscription)| is_chosen(*client, subscription));
         for same in chosen.chunk_by(|a, b| a.0 == b.0) {
@@ -118,7 +124,7 @@ impl Clients {
     /// Passes on an event that this leaf has delivered before. A lower leaf may have attached since, and the others
     /// recognise the duplicate.
     pub(crate) fn repeat_to_leaves(&mut self, id: EventId, event: &Event, passage: Passage, net: &mut Network) {
-        let mut leaves: Vec<LinkId> = self.index.matches(event).1.into_iter().collect();
+        let mut leaves = net.interest.leaves.matcher.links(event);
         leaves.retain(|link| net.interest.leaves.capabilities(*link).supports(Capability::Signals));
         send_to_leaves(leaves, id, event, passage, &mut DeliveryCounts::default(), net);
     }

@@ -1,14 +1,12 @@
-//! One matcher for the subscriptions of clients and the filters of leaves.
+//! One matcher for the subscriptions of all clients.
 
 use super::insertions::DeferredMatcher;
 use super::owners::{Audience, Holder, Owners, Recipient};
-use crate::common::{Expense, MatchCache, PeerIndex};
-use crate::envelope::has_tests;
+use crate::common::{Expense, MatchCache};
 use crate::interest::Subscribed;
-use crate::{ClientId, LinkId, Time};
-use enroute_filter::{Conjunction, Event, Filter};
+use crate::{ClientId, Time};
+use enroute_filter::{Event, Filter};
 use enroute_matcher::{Owner, Scratch, SubscriptionId};
-use std::collections::BTreeSet;
 use std::ops::Index;
 use std::sync::Arc;
 
@@ -66,20 +64,15 @@ impl Slot {
         SubscriptionId(1 << 63 | u64::from(self.0))
     }
 
-    /// The id in the matcher. It is even, and small because the matcher is fastest with ids of up to 30 bits.
+    /// The id in the matcher. It is small, because the matcher is fastest with ids of up to 30 bits.
     fn matcher_id(self) -> SubscriptionId {
-        SubscriptionId(2 * u64::from(self.0))
+        SubscriptionId(u64::from(self.0))
     }
 
-    /// The slot for a matcher id, or `None` if the id is a leaf's.
-    pub(super) fn of(id: SubscriptionId) -> Option<Slot> {
-        id.0.is_multiple_of(2).then_some(Slot((id.0 / 2) as u32))
+    /// The slot for a matcher id.
+    pub(super) fn of(id: SubscriptionId) -> Slot {
+        Slot(id.0 as u32)
     }
-}
-
-/// The filters of leaves have the odd ids of the matcher.
-fn leaf_matcher_id(id: SubscriptionId) -> SubscriptionId {
-    SubscriptionId(2 * id.0 + 1)
 }
 
 /// See the [module documentation](self).
@@ -87,8 +80,6 @@ fn leaf_matcher_id(id: SubscriptionId) -> SubscriptionId {
 pub(crate) struct SubscriptionIndex {
     owners: Owners,
     pub(crate) matcher: DeferredMatcher,
-    /// The filters of leaves that have expression tests. They are not in `matcher`, and their owners are links.
-    leaf_tests: PeerIndex,
     cache: MatchCache<Recipient>,
     /// A reusable buffer for the matcher's result.
     matching: Vec<SubscriptionId>,
@@ -105,24 +96,13 @@ impl Index<Slot> for SubscriptionIndex {
 }
 
 impl SubscriptionIndex {
-    /// The number of filters of clients and leaves.
     pub(crate) fn len(&self) -> usize {
-        self.matcher.len() + self.leaf_tests.len()
-    }
-
-    /// The number of leaves' filters that are matched without some of their tests.
-    pub(crate) fn widened(&self) -> usize {
-        self.leaf_tests.widened()
-    }
-
-    /// See [`PeerIndex::untested`].
-    pub(crate) fn untested(&self) -> u64 {
-        self.leaf_tests.untested()
+        self.matcher.len()
     }
 
     pub(crate) fn most_expensive(&self) -> Option<Expense<'_>> {
         let (id, steps) = self.matcher.possibly_stale().costliest()?;
-        let slot = Slot::of(id)?;
+        let slot = Slot::of(id);
         let name = format!("subscription '{}' of client {}", self[slot].name.text(), self.client(slot).0);
         Some(Expense { name, filter: &self[slot].filter, steps })
     }
@@ -154,32 +134,8 @@ impl SubscriptionIndex {
         (slot.forest_id(), Arc::new(self.owners.remove(slot).filter))
     }
 
-    pub(crate) fn insert_leaf_filter(&mut self, link: LinkId, id: SubscriptionId, conjunction: &Conjunction) {
-        if has_tests(conjunction) {
-            return self.leaf_tests.insert(id, Owner(link.0), std::slice::from_ref(conjunction));
-        }
-        self.cache.invalidate();
-        self.matcher.insert(leaf_matcher_id(id), Owner(link.0), &Filter::from(conjunction.clone()));
-        self.owners.leaves.insert(leaf_matcher_id(id), link);
-    }
-
-    pub(crate) fn remove_leaf_filter(&mut self, id: SubscriptionId) {
-        self.cache.invalidate();
-        self.matcher.remove(leaf_matcher_id(id));
-        self.owners.leaves.remove(&leaf_matcher_id(id));
-        self.leaf_tests.remove(id);
-    }
-
-    /// The links to the leaves whose filters with expression tests match an event.
-    #[inline]
-    fn leaves_by_tests(&mut self, event: &Event) -> impl Iterator<Item = LinkId> + use<> {
-        let mut owners = Vec::new();
-        self.leaf_tests.add_owners(event, &mut owners);
-        owners.into_iter().map(|owner| LinkId(owner.0))
-    }
-
     /// Calls `each` with the recipients of an event. Each client occurs once and in order, with its subscriptions that
-    /// existed at `latest`. The second argument is the number of recipients that the matcher has found, or 0 before that.
+    /// existed at `latest`. The second argument is the number of recipients that the matcher has found.
     ///
     /// If the caller `may_share` the event, it may get all clients as the result instead.
     pub(crate) fn receivers(
@@ -189,9 +145,6 @@ impl SubscriptionIndex {
         may_share: bool,
         mut each: impl FnMut(Recipient, usize),
     ) -> Option<Audience> {
-        for link in self.leaves_by_tests(event) {
-            each(Recipient::Leaf(link), 0);
-        }
         match self.cache.take(event).filter(|_| latest == ANY_TIME) {
             Some(receivers) => self.receivers = receivers,
             None if self.matcher.len() == 0 => return None,
@@ -250,20 +203,17 @@ impl SubscriptionIndex {
         self.matcher.len() > 0 && self.cache.should_batch()
     }
 
-    /// The subscriptions that match an event, and the links of the leaves with a matching filter.
-    pub(crate) fn matches(&mut self, event: &Event) -> (Vec<Slot>, BTreeSet<LinkId>) {
+    /// The subscriptions that match an event.
+    pub(crate) fn matches(&mut self, event: &Event) -> Vec<Slot> {
         let mut matching = Vec::new();
         self.matcher.index().matches(event, &mut Scratch::default(), &mut matching);
-        let subscriptions = matching.iter().filter_map(|id| Slot::of(*id)).collect();
-        let mut links: BTreeSet<LinkId> = self.leaves_by_tests(event).collect();
-        links.extend(matching.iter().filter_map(|id| self.owners.leaves.get(id).copied()));
-        (subscriptions, links)
+        matching.into_iter().map(Slot::of).collect()
     }
 
-    /// Whether any subscription or leaf matches an event.
+    /// Whether any subscription matches an event.
     pub(crate) fn has_match(&mut self, event: &Event) -> bool {
         self.matcher.index().matches(event, self.cache.scratch(), &mut self.matching);
-        !self.matching.is_empty() || self.leaves_by_tests(event).next().is_some()
+        !self.matching.is_empty()
     }
 }
 
@@ -271,7 +221,7 @@ impl SubscriptionIndex {
 mod tests {
     use super::*;
 
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
     #[test]
     fn a_repeated_audience_follows_the_subscriptions() {
@@ -308,11 +258,10 @@ mod tests {
             insert(&mut index, number);
         }
         assert_eq!(index.owners.slot_bound(), 2_048, "slots are reused");
-        index.insert_leaf_filter(LinkId(9), SubscriptionId(700), &Conjunction::always());
 
         let (event, mut defined) = (Event::builder().build().expect("an event"), BTreeMap::new());
         for end in [2_400, 2_400, 2_500] {
-            let (mut clients, mut leaves) = (Vec::new(), Vec::new());
+            let mut clients = Vec::new();
             index.receivers(&event, Time(end - 1), false, |receiver, _| match receiver {
                 Recipient::Client(client, names) => clients.push((client.0, names.to_vec())),
                 Recipient::Handles(client, handles) => {
@@ -323,11 +272,10 @@ mod tests {
                     names.sort();
                     clients.push((client.0, names));
                 }
-                Recipient::Leaf(link) => leaves.push(link),
             });
             let sorted = |client: u64| Vec::from_iter(BTreeSet::from_iter((500 + client..end).step_by(2).map(name)));
             assert_eq!(clients, [(0, sorted(0)), (1, sorted(1))]);
-            assert_eq!((leaves, defined.len()), (vec![LinkId(9)], sorted(1).len()));
+            assert_eq!(defined.len(), sorted(1).len());
         }
     }
 }

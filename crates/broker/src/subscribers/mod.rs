@@ -17,7 +17,7 @@ use crate::context::{Context, Received, Receiver};
 use crate::envelope::uses_reserved_attribute;
 use crate::interest::{Interests, Network, Requester};
 use crate::output::{Output, put};
-use crate::{ClientId, Delivery, EventId, LinkId, MatchedSubscriptions, Problem, Refusal, Reply, RequestId, Time};
+use crate::{ClientId, Delivery, EventId, MatchedSubscriptions, Problem, Refusal, Reply, RequestId, Time};
 use enroute_covering::RootChange;
 use enroute_filter::{Event, Filter};
 use enroute_tables::{Order, prefetch_all};
@@ -116,10 +116,10 @@ impl Clients {
     }
 
     /// Delivers an event once to each client with a matching subscription that existed at `latest`. Returns the number
-    /// of those clients, and the links of the matching leaves.
-    fn deliver(&mut self, id: EventId, event: &Event, latest: Time, cx: &mut Context) -> (usize, Vec<LinkId>) {
+    /// of those clients.
+    fn deliver(&mut self, id: EventId, event: &Event, latest: Time, cx: &mut Context) -> usize {
         let Context { out, queues, .. } = cx;
-        let (mut leaves, mut recipients, before, mut internal) = (Vec::new(), Vec::new(), out.len(), 0);
+        let (mut recipients, before, mut internal) = (Vec::new(), out.len(), 0);
         let shares = |count| self.uses_fan_out && count > 1;
         let mut share = |recipient, count: usize| {
             recipients.reserve_exact(count - recipients.len());
@@ -151,7 +151,6 @@ impl Clients {
                     let event = event.as_bytes().clone();
                     put(out, || Output::DeliverByHandles { client, id, event, handles });
                 }
-                Recipient::Leaf(link) => leaves.push(link),
             },
         );
         let recipients = audience.unwrap_or(recipients);
@@ -159,11 +158,7 @@ impl Clients {
         if !recipients.is_empty() {
             out.push(Output::FanOut { id, event: event.clone(), recipients });
         }
-        if leaves.len() > 1 {
-            leaves.order();
-            leaves.dedup();
-        }
-        (clients, leaves)
+        clients
     }
 
     /// The subscriptions in these slots, sorted, without those of disconnected clients.
@@ -446,7 +441,7 @@ mod tests {
         }
         let (id, event) = (net.cx.next_event_id(), Event::builder().build().expect("an event"));
         net.cx.out.clear();
-        assert_eq!(clients.deliver(id, &event, ANY_TIME, &mut net.cx).0, 3);
+        assert_eq!(clients.deliver(id, &event, ANY_TIME, &mut net.cx), 3);
         assert!(matches!(net.cx.queues.intake[..], [.., Received::Copy { .. }]), "{:?}", net.cx.queues);
         let [Output::FanOut { recipients, .. }] = &net.cx.out[..] else { panic!("{:?}", net.cx.out) };
         assert_eq!(*recipients, [1, 2].map(|id| (ClientId(id), MatchedSubscriptions::Names(["all".into()].into()))));

@@ -7,7 +7,7 @@
 
 use super::index::{Slot, Subscription};
 use crate::context::Receiver;
-use crate::{ClientId, Handles, LinkId, MatchedSubscriptions, Time};
+use crate::{ClientId, Handles, MatchedSubscriptions, Time};
 use enroute_filter::RawText;
 use enroute_matcher::SubscriptionId;
 use enroute_tables::{Order, Pages, prefetch};
@@ -33,8 +33,6 @@ pub(crate) enum Recipient {
     Client(ClientId, Arc<[Arc<str>]>),
     /// A client, with the handles of its matching subscriptions.
     Handles(ClientId, Handles),
-    /// The leaf on a link. It can occur several times.
-    Leaf(LinkId),
 }
 
 /// The client of a new subscription.
@@ -129,7 +127,6 @@ pub(super) struct Owners {
     subscriber_numbers: BTreeMap<ClientId, u32>,
     /// No subscription was created after this time.
     newest: Time,
-    pub(super) leaves: BTreeMap<SubscriptionId, LinkId>,
     previous: Previous,
 }
 
@@ -187,7 +184,7 @@ impl Owners {
             self.subscribers.vacate(number);
         }
         if self.blocks.is_empty() {
-            *self = Owners { leaves: std::mem::take(&mut self.leaves), ..Owners::default() };
+            *self = Owners::default();
         }
         subscription
     }
@@ -228,7 +225,7 @@ impl Owners {
     #[inline(always)]
     pub(super) fn only_receiver(&self, matching: &[SubscriptionId], latest: Time) -> Option<Recipient> {
         let [only] = matching else { return None };
-        let slot = Slot::of(*only)?;
+        let slot = Slot::of(*only);
         let subscription = self.subscription(slot);
         (subscription.created_at <= latest).then(|| Recipient::Client(self.client(slot), subscription.name.to_list()))
     }
@@ -240,12 +237,10 @@ impl Owners {
         let (mut runs, mut start) = (SmallVec::<[Run; INLINE_MATCHES]>::new(), 0);
         for keys in keys.chunk_by(|one, other| one.subscriber == other.subscriber) {
             let ids = &matching[start..start + keys.len()];
-            if keys[0].subscriber == NO_KEY.subscriber {
-                out.extend(ids.iter().filter_map(|id| self.leaves.get(id)).map(|link| Recipient::Leaf(*link)));
-            } else {
+            if keys[0].subscriber != NO_KEY.subscriber {
                 let subscriber = &self.subscribers[keys[0].subscriber];
                 if !subscriber.gets_handles(keys.len()) {
-                    for slot in ids.iter().filter_map(|id| Slot::of(*id)) {
+                    for slot in ids.iter().map(|id| Slot::of(*id)) {
                         prefetch(self.place(slot));
                     }
                 }
@@ -272,7 +267,7 @@ impl Owners {
             {
                 receiver
             } else {
-                let slots = runs.iter().flat_map(|run| &matching[run.range()]).filter_map(|id| Slot::of(*id));
+                let slots = runs.iter().flat_map(|run| &matching[run.range()]).map(|id| Slot::of(*id));
                 Recipient::Client(subscriber.client, self.sorted_names(slots, count))
             });
         }
@@ -305,9 +300,8 @@ impl Owners {
         let mut keys = SmallVec::from_elem(NO_KEY, matching.len());
         let all_existed = self.newest <= latest;
         for (place, id) in keys.iter_mut().zip(matching) {
-            if let Some(slot) = Slot::of(*id)
-                && (all_existed || self.subscription(slot).created_at <= latest)
-            {
+            let slot = Slot::of(*id);
+            if all_existed || self.subscription(slot).created_at <= latest {
                 let (block, offset) = locate(slot);
                 let Block { subscriber, first_handle, defined } = self.blocks[block];
                 let handle = if defined & 1 << offset == 0 { slot.0 | UNDEFINED } else { first_handle + offset };

@@ -20,7 +20,7 @@ impl Clients {
         is_chosen: impl Fn(ClientId, &Subscription) -> bool,
         cx: &mut Context,
     ) {
-        let matching = self.index.matches(event).0.into_iter().map(|slot| self.index.client(slot));
+        let matching = self.index.matches(event).into_iter().map(|slot| self.index.client(slot));
         let following: BTreeSet<ClientId> =
             matching.filter(|id| self.clients.get(id).is_some_and(|client| client.follows_retained)).collect();
         self.deliver_if(id, event, |client, it| following.contains(&client) && is_chosen(client, it), cx);
@@ -51,7 +51,7 @@ impl Clients {
 
     /// The clients that had such a subscription for an event at `latest`.
     pub(crate) fn retrieving_for(&mut self, event: &Event, latest: Time) -> BTreeSet<ClientId> {
-        let (slots, _) = self.index.matches(event);
+        let slots = self.index.matches(event);
         let retrieving = slots.into_iter().filter_map(|slot| {
             let client = self.index.client(slot);
             let since = self.clients.get(&client)?.retrieving.get(self.index[slot].name.text())?;

@@ -77,7 +77,7 @@ const HELP: &[(&str, &str)] = &[
     ("unwanted", "Events received from other brokers that matched no subscription."),
     ("waiting_events", "Events queued for clients and links."),
     ("waiting_publications", "Events held until subscriptions are synchronized."),
-    ("widened_filters", "Conjunctions that are announced or matched without their expressions, because of a limit."),
+    ("widened_filters", "Conjunctions that are announced, requested or matched in a wider form, because of a limit."),
     ("with_hidden_values", "Events from clients whose JSON payload has a value that filters cannot see."),
 ];
 

@@ -26,6 +26,8 @@ const RETAINED_TOPIC: &str = "retained";
 const CLOCK_OFFSETS: [i32; 6] = [UNSET_CLOCK_S, -7_200, -90, 0, 90, 7_200];
 /// It outlasts the margin of an audit, but not the two minutes for which a leaf keeps a clean session's order.
 const LONG_SUSPEND_MS: u32 = 100_000;
+/// The share of the schedules in which a leaf has a pruned feed.
+const WIDE_FEED_SHARE: f64 = 0.15;
 const SETTLE: Step = Step::Settle { within_ms: Some(3_600_000) };
 
 /// Something that a schedule either has or lacks.
@@ -102,8 +104,21 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let clients = draft.brokers.iter().flat_map(|broker| [0, 1].map(|number| client(broker, number))).collect();
     let name = format!("ordinary faults with seed {seed}");
     // Only a signature lets a broker be accepted whose clock is more than a day ahead of another's.
-    let (signed, steps) = (draft.has(Feature::WrongClocks), draft.steps());
+    let (signed, mut steps) = (draft.has(Feature::WrongClocks), draft.steps());
+    widen_a_feed(&mut steps, &leaf_plans, &mut seeded(seed, "wide feeds"));
     Scenario { name, seed, topology, leaf_plans, links, times, clients, signed, steps, ..Scenario::default() }
+}
+
+/// Sometimes gives a leaf more filters than a feed request can carry. They have no attribute in common and match no
+/// event, so the leaf requests all events, and its core broker prunes them.
+fn widen_a_feed(steps: &mut Vec<Step>, leaves: &[LeafPlan], random: &mut Random) {
+    let Some(leaf) = pick(random, leaves).filter(|_| random.random_bool(WIDE_FEED_SHARE)) else { return };
+    let edits = ["x", "y"].map(|name| {
+        let tests: Vec<String> = (0..130).map(|number| format!("{name}{number} = 1")).collect();
+        StepExt::EditSet { broker: leaf.name.clone(), name: name.into(), filter: Some(tests.join(" OR ")) }.into()
+    });
+    let start = steps.iter().position(|step| matches!(step, Step::Wait { .. })).unwrap_or_default();
+    steps.splice(start..start, edits);
 }
 
 /// A small core, and leaves whose uplinks are core brokers or earlier leaves.

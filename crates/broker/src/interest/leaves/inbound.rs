@@ -1,6 +1,6 @@
 //! Handles the interest and the scope that a leaf announces.
 //!
-//! A parent treats a leaf much like a client. The leaf's filters go into the same matcher, and its scope widens the
+//! A parent treats a leaf much like a client. The leaf's filters join the parent's interest, and its scope widens the
 //! parent's.
 
 use super::Leaf;
@@ -17,15 +17,12 @@ use enroute_filter::Conjunction;
 use enroute_matcher::SubscriptionId;
 use std::sync::Arc;
 
-/// A change of a leaf's filters, which the matcher and the groups have to apply too.
+/// A change of a leaf's filters, which the groups have to apply too.
 #[derive(Debug)]
 pub(crate) struct LeafUpdate {
     pub(crate) link: LinkId,
     /// All changed filters, including those of group members.
     pub(crate) changes: Changes,
-    /// The decoded conjunctions of plain subscriptions that were added.
-    pub(crate) added: Vec<DecodedFilter>,
-    pub(crate) removed: Vec<DecodedFilter>,
     /// The step that is complete and has to be acknowledged, if any, or the leaf's violation of the protocol.
     pub(crate) outcome: Result<Option<u64>, CloseReason>,
 }
@@ -67,7 +64,7 @@ impl Interests {
             ),
             _ => Ok((progress == Progress::Complete).then_some(step)),
         };
-        Some(LeafUpdate { link, changes, added, removed, outcome: outcome.map_err(CloseReason::Violation) })
+        Some(LeafUpdate { link, changes, outcome: outcome.map_err(CloseReason::Violation) })
     }
 
     fn change_leaf_interest(
@@ -78,6 +75,12 @@ impl Interests {
         router: &mut Router,
         cx: &mut Context,
     ) {
+        for (conjunction, id) in added {
+            self.leaves.matcher.insert(link, *id, conjunction);
+        }
+        for (_, id) in removed {
+            self.leaves.matcher.remove(*id);
+        }
         let roots = self.local.change_leaf_filters(added, removed);
         let [added, removed] = [added, removed].map(|known| known.iter().map(|(it, _)| it.clone()).collect());
         self.propagate_change(Source::Leaf(link), &RootChange { added, removed }, &roots, router, cx);
@@ -139,7 +142,7 @@ impl Interests {
         }
         let removed = decode_plain(&changes.removed);
         self.change_leaf_interest(link, &[], &removed, router, cx);
-        Some(LeafUpdate { link, changes, added: Vec::new(), removed, outcome: Ok(None) })
+        Some(LeafUpdate { link, changes, outcome: Ok(None) })
     }
 }
 

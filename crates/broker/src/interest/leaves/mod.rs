@@ -3,6 +3,7 @@
 mod attach;
 mod budget;
 mod inbound;
+mod matcher;
 mod quench;
 mod source_links;
 
@@ -18,6 +19,7 @@ use crate::routing::{LinkCounts, ScopeView};
 use crate::{AnnouncedFilter, Bound, BrokerId, EventFrame, EventId, LeafMessage, LeafStatus, LinkId, Message, Time};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
+use matcher::LeafMatcher;
 use quench::{Quench, Quenched};
 use smallvec::smallvec;
 use source_links::SourceLinks;
@@ -26,6 +28,8 @@ use std::sync::Arc;
 
 /// The maximum number of closed links on which events of moved leaves are still accepted.
 const MAX_MOVED: usize = 1_024;
+/// The most filters of a leaf that are compared with the filter of its feed, which takes quadratic time.
+const MAX_COMPARED: usize = 64;
 
 /// A connected leaf, which may not have attached yet.
 #[derive(Debug)]
@@ -69,6 +73,7 @@ pub(crate) struct Leaves {
     /// The filters of departed leaves that have not been removed yet.
     garbage: VecDeque<(LinkId, FilterSet)>,
     quench: Quench,
+    pub(crate) matcher: LeafMatcher,
     /// The link that leads to each leaf broker below that has streams, at any depth.
     pub(crate) sources: SourceLinks,
 }
@@ -271,6 +276,17 @@ impl Leaves {
         let Some(child) = self.link_to_source(leaf).and_then(|link| self.by_link.get(&link)) else { return false };
         let wanted: Vec<_> = child.filters.iter().filter_map(|(it, _)| it.conjunction().ok()).collect();
         filter.conjunctions().iter().all(|part| wanted.iter().any(|it| enroute_covering::covers(it, part)))
+    }
+
+    /// The link towards a leaf, if its interest may be narrower than a filter.
+    pub(crate) fn narrower_link(&self, leaf: BrokerId, filter: &Filter) -> Option<LinkId> {
+        let link = self.link_to_source(leaf)?;
+        (self.by_link.get(&link)?.filters.len() > MAX_COMPARED || !self.is_wanted_below(leaf, filter)).then_some(link)
+    }
+
+    /// Whether a link still leads to a leaf, and its interest excludes an event.
+    pub(crate) fn is_unwanted_on(&mut self, link: LinkId, leaf: BrokerId, event: &Event) -> bool {
+        self.link_to_source(leaf) == Some(link) && !self.matcher.is_wanted_on(link, event)
     }
 
     /// Sends a stream message towards a leaf broker below.

@@ -21,6 +21,11 @@ use crate::{BrokerId, EventFrame, LinkId, Position};
 use enroute_filter::Event;
 
 impl Streams {
+    /// The number of conjunctions for which this leaf's feed brings further events.
+    pub(crate) fn widened_count(&self, net: &Network) -> usize {
+        self.leaf_streams.widened_in_feed(net).map_or(0, |widened| widened + self.durables.outlined())
+    }
+
     /// Offers the streams and requests the feed and the relays on a new path to the core.
     pub(crate) fn on_new_path(&mut self, net: &mut Network) {
         self.sources.forget_path(&mut self.pacer, &net.cx);

@@ -141,6 +141,7 @@ impl Streams {
             self.readers.watch_source(origin, net);
         }
         self.replays.check_replays_soon(&mut net.cx);
+        self.leaf_streams.on_unconfirmed(proxy, net);
     }
 
     /// Sends the fetches that were waiting for a broker to acknowledge this broker's filters.

@@ -15,9 +15,14 @@
 //! **dispensable** if a request without it has the same result. A **brief** request omits those. The leaf keeps them, and
 //! repeats the request in full if a message shows that one was needed after all.
 //!
+//! Filters that do not fit into a request are replaced by a wider one. The proxy then **prunes** the feed: it omits the
+//! events that the leaf's announced interest does not match. A new subscription within the wider filter needs no new
+//! request, unless it is confirmed before its announcement has reached the proxy.
+//!
 //! Durable events for the leaf's other subscriptions arrive separately, and count only for those. While the feed of a
 //! directly attached leaf is live, one message serves both purposes.
 
+use super::wanted::FeedFilters;
 use super::{LeafStreams, Wanted};
 use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
@@ -62,6 +67,8 @@ pub(super) struct Feed {
     is_caught_up: bool,
     /// Its filters, if it is wide.
     wide_filters: Vec<Filter>,
+    /// See [`FeedFilters::widened`].
+    widened: usize,
     requested_at: Time,
     /// The margin of its starts, until its first message arrives.
     margin: Option<Margin>,
@@ -156,14 +163,33 @@ impl LeafStreams {
         if has_subscriptions && !wide.is_empty() && added.iter().all(is_covered) {
             net.cx.timers.start(Timer::RequestFeed, net.cx.now + NARROWING_DELAY);
         } else if net.cx.now < self.feed.next_request {
-            // The current feed must stop now: it would move the positions past events that only the new filter matches.
-            let Feed { number, next_request, .. } = self.feed;
-            self.feed = Feed { number: number + 1, next_request, ..Feed::default() };
-            net.cx.timers.set(Timer::RequestFeed, Some(next_request));
+            self.interrupt_feed(&mut net.cx);
         } else {
             return true;
         }
         false
+    }
+
+    /// Stops a feed that would move the positions past events which only a new filter matches, and schedules the next.
+    fn interrupt_feed(&mut self, cx: &mut Context) {
+        let Feed { number, next_request, .. } = self.feed;
+        self.feed = Feed { number: number + 1, next_request, ..Feed::default() };
+        cx.timers.set(Timer::RequestFeed, Some(next_request.max(cx.now)));
+    }
+
+    /// Handles a subscription that was confirmed without a broker. If that is on the path to the core, the proxy may
+    /// still prune the events of the new filter.
+    pub(crate) fn on_unconfirmed(&mut self, missing: BrokerId, net: &mut Network) {
+        let is_on_path = net.interest.uplink.as_ref().is_some_and(|uplink| uplink.path().contains(&missing));
+        let has_changes = !self.feed.wide_filters.is_empty() && net.cx.timers.is_running(Timer::RequestFeed);
+        if is_on_path && has_changes {
+            self.interrupt_feed(&mut net.cx);
+        }
+    }
+
+    /// The number of conjunctions that the feed's request has widened, or `None` if they cost the uplink nothing.
+    pub(crate) fn widened_in_feed(&self, net: &Network) -> Option<usize> {
+        (self.has_feed_begun() && !net.supports(core_of(net), Capability::PrunedFeeds)).then_some(self.feed.widened)
     }
 
     /// Requests a new feed, which continues after the positions that this leaf has reached.
@@ -173,7 +199,7 @@ impl LeafStreams {
             self.feed.is_caught_up = true;
             return;
         }
-        let (filter, starts) = wanted.split(self.settled_at, &net.cx);
+        let FeedFilters { filter, starts, widened } = wanted.split(self.settled_at, &net.cx);
         if !(starts.is_empty() && self.dispensable.is_empty()) && net.cx.now < self.statement_due {
             self.feed = Feed { number: self.feed.number + 1, awaits_statement: true, ..Feed::default() };
             return net.cx.timers.set(Timer::RequestFeed, Some(self.statement_due));
@@ -185,6 +211,7 @@ impl LeafStreams {
             is_caught_up: wanted.0.is_empty(),
             is_brief: !self.dispensable.is_empty() && net.supports(core_of(net), Capability::BriefFeeds),
             wide_filters: filters.filter(|_| is_wide).cloned().collect(),
+            widened,
             requested_at: net.cx.now,
             next_request: net.cx.now + REQUEST_INTERVAL * (1 + wanted.0.len() / CONJUNCTIONS_PER_INTERVAL) as u32,
             ..Feed::default()

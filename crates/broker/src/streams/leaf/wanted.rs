@@ -1,7 +1,7 @@
 //! The filters of a feed request. A new subscription has a **start**, before which the feed brings it no events.
 
 use crate::Time;
-use crate::common::{MAX_COVER_BYTES, cover};
+use crate::common::{MAX_COVER_BYTES, counted_cover, cover};
 use crate::context::Context;
 use crate::envelope::{FeedStart, MAX_FEED_STARTS};
 use enroute_filter::{Conjunction, Filter};
@@ -12,6 +12,14 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(crate) struct Wanted<'a>(pub(crate) Vec<(Time, &'a Conjunction)>);
 
+/// The filters of one request.
+pub(super) struct FeedFilters {
+    pub(super) filter: Filter,
+    pub(super) starts: Vec<FeedStart>,
+    /// The number of conjunctions that did not fit, and have been replaced by wider ones.
+    pub(super) widened: usize,
+}
+
 impl Wanted<'_> {
     /// One filter for all subscriptions, if there are any.
     pub(crate) fn cover(&self) -> Option<Filter> {
@@ -20,7 +28,7 @@ impl Wanted<'_> {
 
     /// The filter of the subscriptions up to `settled`, and the starts of the later ones. Subscriptions whose ages are
     /// within a factor of four can share the earliest start.
-    pub(super) fn split(&self, settled: Time, cx: &Context) -> (Filter, Vec<FeedStart>) {
+    pub(super) fn split(&self, settled: Time, cx: &Context) -> FeedFilters {
         let (mut old, mut groups) = (Vec::new(), BTreeMap::new());
         for &(start, conjunction) in &self.0 {
             if start <= settled {
@@ -34,7 +42,11 @@ impl Wanted<'_> {
         }
         let max_bytes = MAX_COVER_BYTES / groups.len().max(1);
         let age = |start| cx.now.since(start) + cx.wall_clock.paused_since(start);
-        let to_start = |(start, members)| FeedStart { age: age(start), filter: cover(members, max_bytes) };
-        (cover(old, MAX_COVER_BYTES), groups.into_values().map(to_start).collect())
+        let mut widened = 0;
+        let filter = counted_cover(old, MAX_COVER_BYTES, &mut widened);
+        let to_start =
+            |(start, members)| FeedStart { age: age(start), filter: counted_cover(members, max_bytes, &mut widened) };
+        let starts = groups.into_values().map(to_start).collect();
+        FeedFilters { filter, starts, widened }
     }
 }

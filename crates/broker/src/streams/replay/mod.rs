@@ -338,7 +338,10 @@ impl Replays {
         if replay.target.leaf().is_some_and(|(leaf, _)| net.interest.leaves.is_barred_from(leaf, event)) {
             return;
         }
-        if replay.starts.excludes(event, age.running, net.cx.now.since(replay.created)) {
+        let pruning = replay.options.pruned_by.zip(replay.target.leaf());
+        if pruning.is_some_and(|(link, (leaf, _))| net.interest.leaves.is_unwanted_on(link, leaf, event))
+            || replay.starts.excludes(event, age.running, net.cx.now.since(replay.created))
+        {
             replay.sources.entry(id.origin).or_default().needs_mark = true;
             return;
         }

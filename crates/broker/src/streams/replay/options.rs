@@ -4,7 +4,7 @@ use crate::capabilities::Capability;
 use crate::context::Receiver;
 use crate::envelope::Age;
 use crate::interest::Network;
-use crate::{BrokerId, EventId, Position};
+use crate::{BrokerId, EventId, LinkId, Position};
 use enroute_filter::Filter;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +69,8 @@ pub(crate) struct ReplayOptions {
     /// Whether its window includes events by their source's running time alone, which no wall clock affects. An
     /// internal receiver then gets that part of an event's age.
     pub(crate) ignores_downtime: bool,
+    /// The link to its leaf, if it omits the events that the interest on that link does not match.
+    pub(crate) pruned_by: Option<LinkId>,
 }
 
 impl ReplayOptions {
@@ -83,6 +85,7 @@ impl ReplayOptions {
         reports_every_absence: false,
         doubts_downtime: false,
         ignores_downtime: false,
+        pruned_by: None,
     };
 
     /// The options that the feed and the relays of a leaf share.

@@ -18,6 +18,7 @@ mod leaf_outages;
 mod leaves;
 mod producers;
 mod profiles;
+mod pruning;
 mod reliable;
 mod replay;
 mod replay_gaps;
