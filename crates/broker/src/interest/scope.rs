@@ -12,13 +12,18 @@ use crate::context::{Context, Timer};
 use crate::routing::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, Router, ScopeView};
 use crate::{AnnouncedFilter, Message, Scope, ScopeRecord, Time, Version};
 use enroute_covering::Forest;
-use enroute_filter::{Conjunction, Event};
-use std::collections::VecDeque;
+use enroute_filter::{Conjunction, Constraint, Event, Test};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum number of retired parts. At the limit, the oldest are withdrawn early.
 const MAX_RETIRING: usize = 65_536;
+
+/// The most parts that are kept for the events of this broker itself.
+const MAX_KEPT: usize = 64;
+/// The most attributes whose absence such a part states.
+const MAX_ABSENCES: usize = 16;
 
 /// The number of parts that are withdrawn in one step, so that other work does not wait long.
 const NARROWING_BATCH: usize = 256;
@@ -39,6 +44,8 @@ pub(crate) struct OwnScope {
     /// The number of sources that may publish anything, including retired ones.
     anything: usize,
     retiring: VecDeque<(Time, Part)>,
+    /// The parts that stay for the events of this broker itself. `None` stands for anything.
+    kept: BTreeSet<Option<Conjunction>>,
     /// The scope that other brokers know.
     announced: Scope,
     sequence: u64,
@@ -79,6 +86,16 @@ impl OwnScope {
     /// An advertised conjunction that matches an event.
     pub(crate) fn advertisement_of(&self, event: &Event) -> Option<&Conjunction> {
         self.forest.roots().find(|root| root.matches(event))
+    }
+
+    /// The test that an event lacks some advertised attributes, as a dead letter does. It keeps out the remote filters
+    /// that need one of those.
+    fn absences_in(&self, event: &Event) -> Option<Conjunction> {
+        let advertised: BTreeSet<_> =
+            self.forest.roots().flat_map(Conjunction::constraints).map(Constraint::attribute).collect();
+        let absent = advertised.into_iter().filter(|name| event.get(name).is_none()).take(MAX_ABSENCES);
+        let tests = Conjunction::new(absent.map(|name| Constraint::new(name.clone(), Test::Absent)))?;
+        (!tests.constraints().is_empty() && tests.matches(event)).then_some(tests)
     }
 
     fn current(&self) -> Scope {
@@ -158,6 +175,20 @@ impl Interests {
     pub(crate) fn widen_scope_to_anything(&mut self, router: &mut Router, cx: &mut Context) {
         self.scope.anything += 1;
         self.announce_scope(router, cx);
+    }
+
+    /// Keeps an event that no client publishes, such as a dead letter, within the scope for the rest of this run.
+    pub(crate) fn keep_in_scope(&mut self, event: &Event, router: &mut Router, cx: &mut Context) {
+        let scope = &mut self.scope;
+        if scope.kept.iter().any(|kept| kept.as_ref().is_none_or(|it| it.matches(event))) {
+            return;
+        }
+        let part = scope.advertisement_of(event).cloned().or_else(|| scope.absences_in(event));
+        let part = part.filter(|_| scope.kept.len() < MAX_KEPT);
+        scope.kept.insert(part.clone());
+        let Some(conjunction) = part else { return self.widen_scope_to_anything(router, cx) };
+        cx.ids.last_filter += 1;
+        self.widen_scope(cx.ids.last_filter, &[conjunction], router, cx);
     }
 
     /// Retires an advertisement, which stays in the scope for [`Config::narrowing`](crate::Config::narrowing).

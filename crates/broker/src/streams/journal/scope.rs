@@ -1,7 +1,7 @@
 //! The scope of the durable events in a log, which the broker announces after a restart.
 //!
-//! A leaf records an advertised filter before the first event that needs it. An event without such a record, as in the
-//! log of a core broker or of an earlier release, makes the scope unknown. So does a loss.
+//! A broker records an advertised filter before the first event that needs it. An event without such a record, as in the
+//! log of an earlier release, makes the scope unknown. So does a loss.
 
 use super::{Journal, LogRecord, OnCommit};
 use crate::interest::Network;
@@ -46,8 +46,7 @@ impl Journal {
     /// Records the advertisement of an event that is appended next, unless the stored scope contains the event.
     pub(crate) fn record_scope(&mut self, event: &Event, net: &mut Network) {
         let stored = &self.ledger.scope;
-        if net.cx.config.leaf
-            && self.records_lineage(&net.cx)
+        if self.records_lineage(&net.cx)
             && stored.filters.len() < MAX_FILTERS
             && !stored.contains(event)
             && let Some(advertised) = net.interest.scope().advertisement_of(event)
@@ -66,9 +65,9 @@ impl Journal {
         net.interest.widen_scope(net.cx.ids.last_filter, &conjunctions, &mut net.router, &mut net.cx);
     }
 
-    /// Widens a leaf's scope after a new loss, which may concern any reader.
+    /// Widens the scope after a new loss, which may concern any reader.
     pub(crate) fn announce_lost_scope(&mut self, net: &mut Network) {
-        if std::mem::take(&mut self.has_new_loss) && net.cx.config.leaf && self.ledger.publishes {
+        if std::mem::take(&mut self.has_new_loss) && self.ledger.publishes {
             self.announce_scope(net);
         }
     }

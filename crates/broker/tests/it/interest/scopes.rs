@@ -1,7 +1,7 @@
 //! Publications during a change of scope.
 
 use crate::support::peers::{LINK, core_with_fake_leaf, frame, join_mute};
-use crate::support::{DELAY, SECOND, World, event};
+use crate::support::{DELAY, SECOND, SETTLE_TIME, World, event, parse};
 use enroute_broker::*;
 use std::time::Duration;
 
@@ -120,4 +120,30 @@ fn a_leaf_does_not_narrow_its_scope_while_it_buffers_events() {
     assert_eq!(asked(&mut world), 1);
     world.advance(Duration::from_secs(60));
     assert_eq!(asked(&mut world), 0);
+}
+
+#[test]
+fn an_advertisement_outlasts_a_dead_letter_and_a_restart() {
+    let mut world = World::new();
+    let (here, there) = (world.start_with_log("here"), world.start("there"));
+    world.link(here, there);
+    world.subscribe(there, 1, "s", "x = -1 OR enroute.failed = 'd'");
+    world.advertise(here, "x >= 0");
+    world.advance(SETTLE_TIME);
+    let shared = Some(ConsumerLimits::default());
+    world.await_command(here, 2, Command::SubscribeDurably { name: "d".into(), filter: parse("x = 5"), shared });
+    world.publish_as(here, 1, Purpose::Event(Mode::Durable), event("x", 5));
+    world.advance(SECOND);
+    let (at, _) = world.inboxes[&(here, ClientId(2))].durable[0];
+    for _ in 0..16 {
+        world.command(here, 2, Command::Refuse { name: "d".into(), at, reason: "failed".into() });
+        world.advance(120 * SECOND);
+    }
+    assert_eq!(world.deliveries(there, 1).len(), 1, "the dead letter arrives");
+    assert_eq!(world.broker(here).interest_held_and_told()[0], 1, "`x = -1` is not fetched");
+    world.kill(here);
+    world.start_with_log("here");
+    world.link(here, there);
+    world.advance(SETTLE_TIME);
+    assert_eq!(world.broker(here).interest_held_and_told()[0], 1, "after the restart");
 }

@@ -39,8 +39,6 @@ pub(super) struct Consumers {
     rereads: BTreeMap<u64, Reread>,
     /// The position up to which no events are opened at the moment.
     paused_upto: Option<Position>,
-    /// Whether this incarnation has published a dead letter.
-    has_dead_letters: bool,
 }
 
 /// A read of an open event that is no longer in memory.

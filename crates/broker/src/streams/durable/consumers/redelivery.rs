@@ -88,10 +88,7 @@ impl Consumers {
         net.cx.counters.given_up += 1;
         if event.get(FAILED).is_none() {
             let letter = dead_letter_of(name, id, event, &reason, &net.cx.config.limits);
-            // The scope did not include dead letters, so other brokers have not announced their filters for them.
-            if !std::mem::replace(&mut self.has_dead_letters, true) {
-                net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
-            }
+            net.interest.keep_in_scope(&letter, &mut net.router, &mut net.cx);
             let names = stores.subscriptions.add_to_backlog(&letter, journal, &net.cx);
             let record = LogRecord::Published { publisher: None };
             stores.append_published(&record, &letter.clone(), OnCommit::DeadLetter(letter, names), journal, net);

@@ -93,7 +93,8 @@ impl Durables {
         journal: &mut Journal,
         net: &mut Network,
     ) -> Option<Event> {
-        self.sessions.note_publication(net);
+        net.interest.keep_in_scope(&event, &mut net.router, &mut net.cx);
+        net.cx.counters.published += 1;
         if journal.is_logging() {
             let names = self.subscriptions.add_to_backlog(&event, journal, &net.cx);
             let action = OnCommit::DeadLetter(event.clone(), names);

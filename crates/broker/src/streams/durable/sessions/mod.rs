@@ -63,8 +63,6 @@ pub(crate) struct SessionStore {
     pub(crate) overlaps: Overlaps,
     /// The pending reads, by number.
     reads: BTreeMap<u64, SessionRead>,
-    /// Whether a session has published in this incarnation.
-    has_published: bool,
 }
 
 /// Identifies a subscription of a session.
@@ -234,14 +232,6 @@ impl SessionStore {
         }
         self.apply_session(record, net.cx.now, journal, net);
         changes != self.filter_changes
-    }
-
-    /// Notes that a session publishes an event. The first one widens the scope, which did not include such events.
-    pub(super) fn note_publication(&mut self, net: &mut Network) {
-        if !std::mem::replace(&mut self.has_published, true) {
-            net.interest.widen_scope_to_anything(&mut net.router, &mut net.cx);
-        }
-        net.cx.counters.published += 1;
     }
 
     /// Applies an entry, apart from its event. `now` is 0 during recovery.
