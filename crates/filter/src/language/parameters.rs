@@ -24,6 +24,8 @@ pub struct Bindings(Vec<(String, Binding)>);
 enum Binding {
     One(Value),
     List(Vec<Value>),
+    /// No value. The example stands in for it while its test is parsed.
+    Unknown(Value),
 }
 
 impl Bindings {
@@ -47,6 +49,18 @@ impl Bindings {
     ) -> &mut Bindings {
         self.0.push((name.into(), Binding::List(values.into_iter().map(Into::into).collect())));
         self
+    }
+
+    /// Makes every test of `:name` UNKNOWN, so that the filter matches no more than with any value. The text must be
+    /// valid with the example. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn bind_unknown(&mut self, name: impl Into<String>, example: Value) -> &mut Bindings {
+        self.0.push((name.into(), Binding::Unknown(example)));
+        self
+    }
+
+    pub(super) fn is_unknown(&self, name: &str) -> bool {
+        matches!(self.0.iter().find(|(other, _)| other == name), Some((_, Binding::Unknown(_))))
     }
 
     /// Returns whether no parameter is bound.
@@ -106,7 +120,7 @@ impl Bindings {
     /// Looks up the single value of the parameter at `span`.
     pub(super) fn value(&self, name: &str, span: &Range<usize>) -> Result<Value, ParseError> {
         match self.get(name, span)? {
-            Binding::One(value) => finite(value, span),
+            Binding::One(value) | Binding::Unknown(value) => finite(value, span),
             Binding::List(_) => {
                 let expected = format!("a single value (for a list, write IN :{name} without parentheses)");
                 Err(unexpected(name, span, expected))
@@ -117,7 +131,7 @@ impl Bindings {
     /// Looks up the values of the parameter at `span`. A single value counts as a list of one.
     pub(super) fn list(&self, name: &str, span: &Range<usize>) -> Result<Vec<Value>, ParseError> {
         match self.get(name, span)? {
-            Binding::One(value) => Ok(vec![finite(value, span)?]),
+            Binding::One(value) | Binding::Unknown(value) => Ok(vec![finite(value, span)?]),
             Binding::List(values) => values.iter().map(|value| finite(value, span)).collect(),
         }
     }
@@ -219,6 +233,37 @@ mod tests {
             ("a IN :one", "a = 1"),
             ("a IN :none", "FALSE"),
             ("a NOT IN :none", "TRUE"),
+        ] {
+            assert_eq!(bindings.parse(bound).unwrap(), Filter::parse(written).unwrap(), "{bound}");
+        }
+    }
+
+    #[test]
+    fn a_test_of_an_unknown_parameter_holds_in_neither_direction() {
+        let mut bindings = Bindings::new();
+        bindings.bind_unknown("s", "x".into()).bind_unknown("n", 1.into()).bind_unknown("flag", true.into());
+        let tests =
+            ["a = :s", "(:s) <> a", "a IN :s", "'x' NOT IN :s", ":s IN ('x', a)", "a PREFIX :s", "a MATCHES :s"];
+        let more =
+            ["a CONTAINS WORD :s", "a IS DISTINCT FROM :s", "a < ABS(:n) + (b)", ":s IN tags", ":flag", "(:flag)"];
+        for test in tests.into_iter().chain(more) {
+            for (bound, written) in [
+                ("? OR c", "c"),
+                ("c OR NOT ?", "c"),
+                ("NOT (? AND c)", "NOT c"),
+                ("NOT (c OR NOT (?)) OR d", "d"),
+                ("?", "FALSE"),
+            ] {
+                let bound = bound.replace('?', test);
+                assert_eq!(bindings.parse(&bound).unwrap(), Filter::parse(written).unwrap(), "{bound}");
+            }
+        }
+        for (bound, written) in [
+            ("a IN (:s, 'y')", "a = 'y'"),
+            ("a NOT IN ('y', :s)", "FALSE"),
+            ("NOT a NOT IN ('y', :s)", "a = 'y'"),
+            ("ANY(t IN tags WHERE t = :s OR t = 'y')", "'y' IN tags"),
+            ("NOT ANY(t IN tags WHERE t = :s)", "NOT ANY(t IN tags WHERE TRUE)"),
         ] {
             assert_eq!(bindings.parse(bound).unwrap(), Filter::parse(written).unwrap(), "{bound}");
         }

@@ -59,6 +59,10 @@ struct Parser<'a> {
     nesting: usize,
     /// The variables of the open quantifiers, outermost first.
     variables: Vec<String>,
+    /// Whether an odd number of negations applies to the current test.
+    is_negated: bool,
+    /// Whether the current test has a parameter whose value is unknown.
+    has_unknown: bool,
     limits: &'a Limits,
 }
 
@@ -83,12 +87,15 @@ impl<'a> Parser<'a> {
             token,
             nesting: 0,
             variables: Vec::new(),
+            is_negated: false,
+            has_unknown: false,
             limits,
         })
     }
 
     /// Consumes the next token.
     fn advance(&mut self) -> Result<Token<'a>, ParseError> {
+        self.has_unknown |= matches!(self.token.kind, TokenKind::Parameter(name) if self.parameters.is_unknown(name));
         let next = self.lexer.next_token()?;
         Ok(std::mem::replace(&mut self.token, next))
     }
@@ -180,13 +187,25 @@ impl<'a> Parser<'a> {
         while self.accept(Keyword::Not)? {
             negated = !negated;
         }
+        self.is_negated ^= negated;
         let node = self.predicate()?;
-        Ok(Node::Condition(negate_if(negated, self.condition(node)?)))
+        let condition = self.condition(node)?;
+        self.is_negated ^= negated;
+        Ok(Node::Condition(negate_if(negated, condition)))
+    }
+
+    /// Ends a test, and returns its replacement if it has an unknown parameter. Only a filter that is TRUE matches, so
+    /// UNKNOWN has the effect of the constant that the enclosing negations turn into FALSE.
+    fn take_unknown(&mut self) -> Option<Condition> {
+        std::mem::take(&mut self.has_unknown).then_some(Condition::Constant(self.is_negated))
     }
 
     /// Converts a node to a condition; a bare attribute means `= TRUE`. Errors point at the next token, so call this
     /// before consuming more.
-    fn condition(&self, node: Node) -> Result<Condition, ParseError> {
+    fn condition(&mut self, node: Node) -> Result<Condition, ParseError> {
+        if let Some(replacement) = self.take_unknown() {
+            return Ok(replacement);
+        }
         match node {
             Node::Condition(condition) => Ok(condition),
             Node::Operand(Operand::Literal { value: Value::Bool(value), .. }) => Ok(Condition::Constant(value)),
@@ -280,7 +299,7 @@ impl<'a> Parser<'a> {
         let negated = self.accept(Keyword::Not)?;
         let keyword = if let TokenKind::Keyword(keyword) = self.token.kind { Some(keyword) } else { None };
         let condition = match keyword {
-            Some(Keyword::In) => self.one_of(subject)?,
+            Some(Keyword::In) => self.one_of(subject, negated)?,
             Some(Keyword::Between) => self.between(subject)?,
             Some(Keyword::Like) => apply_test(subject, self.like()?)?,
             Some(Keyword::Prefix) => apply_test(subject, Operator::Prefix(self.operand_string()?))?,
@@ -320,7 +339,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses IN. The literals form one list, and each other operand becomes a separate comparison.
-    fn one_of(&mut self, subject: Operand) -> Result<Condition, ParseError> {
+    fn one_of(&mut self, subject: Operand, negated: bool) -> Result<Condition, ParseError> {
         self.advance()?;
         if let TokenKind::Parameter(name) = self.token.kind {
             return self.one_of_bound(subject, name);
@@ -336,14 +355,16 @@ impl<'a> Parser<'a> {
             if is_array { "`(` (only a literal or a parameter can be looked up in an array)" } else { "`(`" };
         self.require(&TokenKind::Open, expected)?;
         let (mut values, mut others) = (Vec::new(), Vec::new());
+        let is_subject_unknown = std::mem::take(&mut self.has_unknown);
         loop {
             let operand = self.operand()?;
             self.limits
                 .check(Limit::InValues, values.len() + others.len() + 1)
                 .map_err(|excess| ParseError::limit(excess, operand.span()))?;
-            match operand {
-                Operand::Literal { value, .. } => values.push(value),
-                other => {
+            match (self.take_unknown(), operand) {
+                (Some(replacement), _) => others.push(negate_if(negated, replacement)),
+                (None, Operand::Literal { value, .. }) => values.push(value),
+                (None, other) => {
                     self.count_copy(subject.memory_usage(), &other.span())?;
                     others.push(compare(subject.clone(), Comparison::Eq, other, self.source)?);
                 }
@@ -355,6 +376,7 @@ impl<'a> Parser<'a> {
             };
         }
         self.advance()?;
+        self.has_unknown = is_subject_unknown;
         if others.is_empty() {
             subject.check_not_a_name(&values.iter().collect::<Vec<_>>(), self.source)?;
         }
