@@ -14,6 +14,16 @@ const ROW_ORDER: &str = "enroute.row_order";
 /// The most cleared topics that a table remembers although they have no known relation to its rows.
 const MAX_UNRELATED_TOPICS: usize = 1_024;
 
+/// A row that was added, replaced or removed.
+#[derive(Debug)]
+pub(crate) struct RowChange {
+    pub(crate) key: Key,
+    /// The row before the change, if [`Latest::is_matched`].
+    pub(crate) previous: Option<Event>,
+    /// Set if the row has ended.
+    pub(crate) end: Option<LeaveReason>,
+}
+
 /// The rows and the tombstones of a table. A key has at most one of the two.
 #[derive(Debug, Default)]
 pub(crate) struct Latest {
@@ -24,8 +34,10 @@ pub(crate) struct Latest {
     pub(crate) watched: WatchedTopics,
     /// The latest cleared topics outside the scope and the watched levels. A clearing may have overtaken a first row.
     unrelated: VecDeque<Key>,
-    /// The rows that have ended, until the views are notified.
-    pub(crate) ended: Vec<(Key, LeaveReason)>,
+    /// The changes of which the views have yet to be notified.
+    pub(crate) changes: Vec<RowChange>,
+    /// Whether any view is in the matcher. The other views need only the changes that end a row.
+    pub(crate) is_matched: bool,
     /// If the table is stored, the keys that have changed since its last block, with repeats.
     pub(crate) unsaved: Option<Vec<Key>>,
 }
@@ -142,15 +154,24 @@ impl Latest {
     }
 
     pub(crate) fn store(&mut self, key: &[u8], slot: Option<u32>, row: StoredRow, is_tombstone: bool) {
+        let previous = self.row_to_match(key);
         let key = if is_tombstone { &mut self.tombstones } else { &mut self.rows }.put(key, slot, row);
+        if self.is_matched && !is_tombstone {
+            self.changes.extend(key.map(|key| RowChange { key: key.clone(), previous, end: None }));
+        }
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.extend(key.cloned());
         }
     }
 
+    fn row_to_match(&self, key: &[u8]) -> Option<Event> {
+        self.is_matched.then(|| self.rows.find(key))?.map(|(_, row)| row.event.clone())
+    }
+
     /// Removes a row or a tombstone.
     pub(crate) fn remove(&mut self, key: &[u8], why: LeaveReason) {
-        let row = self.rows.remove(key).inspect(|key| self.ended.push((key.clone(), why)));
+        let (previous, row) = (self.row_to_match(key), self.rows.remove(key));
+        self.changes.extend(row.clone().map(|key| RowChange { key, previous, end: Some(why) }));
         let key = row.or_else(|| self.tombstones.remove(key));
         if let Some(unsaved) = &mut self.unsaved {
             unsaved.extend(key);

@@ -25,6 +25,8 @@
 //! 16. `tombstone`: A deleted key keeps its rank, so that an older event cannot bring it back.
 //! 17. `age`: Silence and expiry count from an event's publication, not from its arrival.
 //! 18. `compaction`: A stored block is dropped only after its current rows have been stored again.
+//! 19. `match-both`: A change concerns the readers that match the previous row, as well as those that match the new one.
+//! 20. `reindex`: An index lists each row under its current value.
 //!
 //! `tests/it/schedules.rs` checks the guarantee under random faults, and `crates/tools/mutations` shows that it fails
 //! without any one of the rules.
@@ -43,7 +45,9 @@ mod reader;
 mod retained;
 mod rows;
 mod table;
+mod value_index;
 mod view;
+mod views;
 
 #[doc(hidden)]
 pub use blocks::Block;
@@ -53,3 +57,5 @@ pub use message::{Ask, Entry, Page, PageId, ReaderId, Reply, Request};
 pub use options::{Query, TableOptions, check_table_name};
 pub use reader::Reader;
 pub use table::{Table, TableStats};
+#[doc(hidden)]
+pub use views::limiting_setting;

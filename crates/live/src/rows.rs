@@ -1,9 +1,11 @@
-//! The rows of a table, indexed by key, by the order of their updates, by the time of their last event, and by topic.
+//! The rows of a table, indexed by key, by the order of their updates, by the time of their last event, by topic,
+//! and by the values that readers ask for.
 
 use crate::Key;
 use crate::key_map::KeyMap;
 use crate::retained::{self, FROM_MAP, retained_topic, stated_time};
-use enroute_filter::Event;
+use crate::value_index::ValueIndexes;
+use enroute_filter::{Event, Filter};
 use enroute_protocol::EventId;
 use enroute_tables::{Directory, prefetch, prefetch_all};
 use std::collections::{BTreeSet, VecDeque};
@@ -55,6 +57,7 @@ pub(crate) struct Rows {
     by_topic: Directory,
     /// The topic's hash and the slot of each retained row that `by_topic` lacks, because its topic has several keys.
     superseded: BTreeSet<(u32, u32)>,
+    by_value: ValueIndexes,
     /// Greater than the stamps of all rows.
     next_stamp: Stamp,
     bytes: usize,
@@ -113,6 +116,21 @@ impl Rows {
         entries.filter_map(|entry| Some(&current(&self.by_key, *entry)?.0))
     }
 
+    /// Returns keys that include all rows which match a filter, or `None` if no index narrows them down.
+    pub(crate) fn candidates(&mut self, filter: &Filter, key_attribute: &str) -> Option<Vec<Key>> {
+        let slots = self.by_value.search(filter, key_attribute, &self.by_key)?;
+        Some(self.in_update_order(slots))
+    }
+
+    /// Returns the key of each of these slots once, in the order of their updates.
+    pub(crate) fn in_update_order(&self, slots: Vec<u32>) -> Vec<Key> {
+        let rows = slots.into_iter().filter_map(|slot| self.by_key.at(slot).as_ref());
+        let mut keys: Vec<_> = rows.map(|(key, row)| (row.stamp, key)).collect();
+        keys.sort_unstable_by_key(|(stamp, _)| *stamp);
+        keys.dedup_by_key(|(stamp, _)| *stamp);
+        keys.into_iter().map(|(_, key)| key.clone()).collect()
+    }
+
     pub(crate) fn index_times(&mut self) {
         self.by_time.get_or_insert_with(|| self.by_key.slots().map(|(slot, row)| (row.heard, slot)).collect());
     }
@@ -159,20 +177,21 @@ impl Rows {
 
     /// Stores a row in the slot that its encoded key has, or in a new one, and returns the key.
     pub(crate) fn put(&mut self, key: &[u8], slot: Option<u32>, row: StoredRow) -> Option<&Key> {
-        let slot = match slot {
+        let (slot, old) = match slot {
             Some(slot) => {
                 let old = self.by_key.replace(slot, row)?;
                 self.unindex(slot, &old);
-                slot
+                (slot, Some(old.event))
             }
             None => {
                 self.bytes += key.len() + ROW_OVERHEAD;
-                self.by_key.add(Key::encoded(key), row)
+                (self.by_key.add(Key::encoded(key), row), None)
             }
         };
         self.stamp(slot);
         let (key, row) = self.by_key.at(slot).as_ref()?;
         self.bytes += row.event.as_bytes().len();
+        self.by_value.update(slot, old.as_ref(), Some(&row.event));
         if let Some(times) = &mut self.by_time {
             times.insert((row.heard, slot));
         }
@@ -233,6 +252,7 @@ impl Rows {
         let (key, row) = self.by_key.take(slot)?;
         self.bytes -= key.as_bytes().len() + ROW_OVERHEAD;
         self.unindex(slot, &row);
+        self.by_value.update(slot, Some(&row.event), None);
         Some(key)
     }
 }

@@ -7,18 +7,16 @@ use crate::message::{Addressed, UNREADABLE};
 use crate::options::{millis, span};
 use crate::retained::{FROM_MAP, stated_time};
 use crate::rows::StoredRow;
-use crate::view::{Contents, View};
+use crate::view::Contents;
+use crate::views::Views;
 use crate::{Counters, PageId, ReaderId, Reply, Request, TableOptions};
 use enroute_filter::{Event, Filter};
 use enroute_protocol::{BrokerId, EventId, is_table_event};
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The views together may use a quarter of the limit for rows, or this much if that is more.
 const MIN_VIEW_BYTES: usize = 256 << 20;
-/// A full table forgets a reader that has not asked for this long. That costs the reader a snapshot.
-const MIN_IDLE_TIME: Duration = Duration::from_secs(60);
 /// A deletion is kept until the table has all events of this period after it, in which a publisher may repeat older ones.
 const DELETION_HORIZON: Duration = Duration::from_secs(7 * 86_400);
 
@@ -47,14 +45,14 @@ pub struct TableStats {
     pub outranked: u64,
 }
 
-/// The latest event of each key. The cost of an event does not depend on the number of readers.
+/// The latest event of each key. The cost of an event depends only on the readers whose filters match its row.
 ///
 /// Its driver reports the time with [`Table::advance`], passes on events and requests, and then calls [`Table::serve`].
 #[derive(Debug)]
 pub struct Table {
     options: TableOptions,
     contents: Contents,
-    views: BTreeMap<ReaderId, View>,
+    views: Views,
     next_page: PageId,
     is_connected: bool,
     is_caught_up: bool,
@@ -75,10 +73,11 @@ impl Table {
             contents: Contents {
                 latest: Latest::default(),
                 key_attribute: if options.key_expressions.is_empty() { options.key.as_str() } else { "" }.into(),
+                uses_indexes: options.max_readers > 1,
                 now: Duration::ZERO,
                 connected: Duration::ZERO,
             },
-            views: BTreeMap::new(),
+            views: Views::default(),
             next_page: PageId { incarnation, number: 1 },
             is_connected: true,
             is_caught_up: options.since.is_none(),
@@ -155,28 +154,20 @@ impl Table {
             self.expire();
             self.contents.latest.evict(&self.options);
         }
-        self.report_ended();
+        self.views.notify(&mut self.contents);
     }
 
     fn expire(&mut self) {
         if let Some(duration) = self.options.expire_after {
             self.contents.latest.expire(self.contents.clock() - span(duration));
-            self.report_ended();
-        }
-    }
-
-    fn report_ended(&mut self) {
-        for (key, why) in self.contents.latest.ended.drain(..) {
-            for view in self.views.values_mut() {
-                view.on_ended(&key, why);
-            }
+            self.views.notify(&mut self.contents);
         }
     }
 
     /// Evicts the rows outside a scope that access rules have narrowed.
     pub fn narrow(&mut self, scope: &Filter) {
         self.contents.latest.remove_where(|event| !scope.matches(event));
-        self.report_ended();
+        self.views.notify(&mut self.contents);
     }
 
     /// Accepts a request, and returns the reply if it is a refusal or a repeated page. New pages come from
@@ -184,7 +175,7 @@ impl Table {
     pub fn request(&mut self, reader: ReaderId, request: Request) -> Option<Reply> {
         let ask = match request {
             Request::Ask(ask) => ask,
-            Request::Close => return self.views.remove(&reader).and(None),
+            Request::Close => return self.views.remove(reader).and(None),
             Request::Unreadable => return Some(Reply::Refused(UNREADABLE.into())),
         };
         if !ask.is_extended && !self.options.key_expressions.is_empty() {
@@ -193,20 +184,15 @@ impl Table {
             ));
         }
         if ask.cursor.is_some_and(|cursor| cursor.incarnation != self.next_page.incarnation) {
-            self.has_rival |= self.views.get(&reader).is_some_and(|view| view.has_answered_other(ask.cursor));
+            self.has_rival |= self.views.get(reader).is_some_and(|view| view.has_answered_other(ask.cursor));
             if ask.is_pinned {
                 return None;
             }
         }
-        let limit = self.options.max_readers;
-        if !self.views.contains_key(&reader) && self.views.len() >= limit && !self.forget_idle_reader() {
-            return Some(Reply::Refused(format!("the table has reached its limit of {limit} readers")));
-        }
         if ask.query.silent.is_some() {
             self.contents.latest.rows.index_times();
         }
-        let view = self.views.entry(reader).or_insert_with(|| View::new(ask.query.clone()));
-        view.ask(ask, self.contents.now).map(Reply::Page)
+        self.views.ask(reader, ask, self.contents.now, self.options.max_readers)
     }
 
     /// Works on the pending asks, and returns the replies that are due.
@@ -217,40 +203,17 @@ impl Table {
     /// As [`Table::serve`], with the label of each reader.
     #[doc(hidden)]
     pub fn serve_labelled(&mut self) -> Vec<Addressed> {
-        let mut replies = Vec::new();
         if !self.can_serve() {
-            return replies;
+            return Vec::new();
         }
         self.expire();
-        for (reader, view) in &mut self.views {
-            if let Some(page) = view.serve(&self.contents, self.next_page) {
-                self.next_page.number += 1;
-                replies.push((*reader, view.label(), Reply::Page(page)));
-            }
-        }
-        // One view is always smaller than the rows, which have their own limit.
-        let limit = MIN_VIEW_BYTES.max(self.options.max_bytes / 4);
-        while self.views.len() > 1 && self.views.values().map(View::bytes).sum::<usize>() > limit {
-            if !self.forget_idle_reader()
-                && let Some((&largest, _)) = self.views.iter().max_by_key(|(_, view)| view.bytes())
-            {
-                let label = self.views.remove(&largest).and_then(|view| view.label());
-                let reason =
-                    format!("the table's readers have reached their limit of {} MiB: ask for fewer rows", limit >> 20);
-                replies.push((largest, label, Reply::Refused(reason)));
-            }
-        }
+        let mut replies = self.views.serve(&mut self.contents, &mut self.next_page);
+        replies.extend(self.views.shrink_to(MIN_VIEW_BYTES.max(self.options.max_bytes / 4), self.contents.now));
         replies
     }
 
     fn can_serve(&self) -> bool {
         self.is_connected && self.is_caught_up
-    }
-
-    fn forget_idle_reader(&mut self) -> bool {
-        let idle = self.views.iter().filter_map(|(reader, view)| Some((view.idle_since()?, *reader)));
-        let longest = idle.min().filter(|(since, _)| *since + MIN_IDLE_TIME <= self.contents.now);
-        longest.is_some_and(|(_, reader)| self.views.remove(&reader).is_some())
     }
 
     /// The time from the last [`Table::serve`] until it must be called again, even if nothing arrives.
@@ -259,8 +222,7 @@ impl Table {
             let (_, oldest) = self.contents.latest.rows.heard_after(i64::MIN).next()?;
             Some(self.contents.until(oldest.heard + span(duration)))
         });
-        let views = self.views.values().filter_map(|view| view.next_wake(&self.contents));
-        views.chain(expiry).min().filter(|_| self.can_serve())
+        self.views.next_wake(&self.contents).into_iter().chain(expiry).min().filter(|_| self.can_serve())
     }
 
     /// Whether a reader has accepted another table's page instead of this one's, so that two tables have one name.

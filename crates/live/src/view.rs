@@ -4,11 +4,11 @@ use crate::key_map::KeyMap;
 use crate::latest::Latest;
 use crate::message::{Label, MAX_PAGE_BYTES, digest};
 use crate::options::span;
-use crate::rows::Stamp;
+use crate::rows::{Stamp, StoredRow};
 use crate::{Ask, Entry, Key, LeaveReason, Page, PageId, Query};
-use enroute_filter::Event;
+use enroute_filter::{Event, Filter, Limits};
 use enroute_tables::Order;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,10 @@ use std::time::Duration;
 const VISITS_PER_TURN: usize = 4_096;
 /// The average memory for one sent row, including the free space of the index.
 const BYTES_PER_ROW: usize = 48;
+/// A view notes this many changes between two rounds, plus one for every `ROWS_PER_NOTE` rows of the table. Beyond that,
+/// reading the log of updates is cheaper.
+const MIN_NOTES: usize = 64;
+const ROWS_PER_NOTE: usize = 16;
 
 /// The parts of a table that its views read.
 #[derive(Debug)]
@@ -23,6 +27,8 @@ pub(crate) struct Contents {
     pub(crate) latest: Latest,
     /// Empty if the key consists of expressions.
     pub(crate) key_attribute: Arc<str>,
+    /// False for a table with only one reader, whose single snapshot would not repay an index.
+    pub(crate) uses_indexes: bool,
     /// The time since the table's start.
     pub(crate) now: Duration,
     /// The part of that time for which it was connected.
@@ -39,6 +45,27 @@ impl Contents {
     pub(crate) fn until(&self, clock: i64) -> Duration {
         Duration::from_millis(clock.max(0) as u64).saturating_sub(self.connected)
     }
+
+    /// The rows whose silence has reached a period since an earlier value of the clock.
+    pub(crate) fn fallen_silent(&self, period: i64, since: i64) -> impl Iterator<Item = &(Key, StoredRow)> {
+        let until = self.clock() - period;
+        self.latest.rows.heard_after(since - period).take_while(move |(_, row)| row.heard <= until)
+    }
+
+    /// The time until [`Contents::fallen_silent`] has a row.
+    pub(crate) fn until_silence(&self, period: i64, since: i64) -> Option<Duration> {
+        let (_, next) = self.latest.rows.heard_after(since - period).next()?;
+        Some(self.until(next.heard + period))
+    }
+}
+
+/// How a view finds the keys for its next round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tracking {
+    /// It reads all updates since its last round. This suits a table's only view, and one that many changes concern.
+    Log,
+    /// Its filter is in the matcher, and it notes the changes that match.
+    Matcher,
 }
 
 /// An ask that has not been answered.
@@ -49,6 +76,8 @@ struct PendingAsk {
     is_extended: bool,
     /// The time at which even an empty page is due.
     deadline: Duration,
+    /// Whether a round has found nothing to send.
+    is_held: bool,
 }
 
 #[derive(Debug)]
@@ -58,6 +87,9 @@ pub(crate) struct View {
     sent: KeyMap<u64>,
     /// The keys among them whose rows have ended since their last visit.
     ended: BTreeMap<Key, LeaveReason>,
+    tracking: Tracking,
+    /// The keys that the matcher has reported since the last round began, with repeats.
+    noted: Vec<Key>,
     label: Option<Label>,
     /// The table's next stamp and its clock when the last round began.
     round_stamp: Stamp,
@@ -83,6 +115,8 @@ impl View {
             query,
             sent: KeyMap::default(),
             ended: BTreeMap::new(),
+            tracking: Tracking::Log,
+            noted: Vec::new(),
             label: None,
             round_stamp: Stamp::default(),
             round_clock: 0,
@@ -121,15 +155,18 @@ impl View {
         }
         let page_bytes = ask.page_bytes.clamp(1, MAX_PAGE_BYTES) as usize;
         let deadline = now + self.query.hold_time();
-        self.pending = Some(PendingAsk { cursor: ask.cursor, page_bytes, is_extended: ask.is_extended, deadline });
+        self.pending =
+            Some(PendingAsk { cursor: ask.cursor, page_bytes, is_extended: ask.is_extended, deadline, is_held: false });
         None
     }
 
-    /// Works on the pending ask, and returns its page under the given id if that is due.
-    pub(crate) fn serve(&mut self, table: &Contents, id: PageId) -> Option<Arc<Page>> {
+    /// Works on the pending ask, and returns its page under the given id if that is due. A new round switches the
+    /// view to `tracking`.
+    pub(crate) fn serve(&mut self, table: &mut Contents, id: PageId, tracking: Tracking) -> Option<Arc<Page>> {
         let pending = self.pending?;
         if !self.is_in_round {
             self.begin_round(table);
+            self.tracking = tracking;
         }
         for _ in 0..VISITS_PER_TURN {
             let Some(key) = self.unvisited.pop_front_if(|_| self.entry_bytes < pending.page_bytes) else { break };
@@ -148,6 +185,9 @@ impl View {
         let has_no_news =
             |last: &Arc<Page>| last.is_last && table.latest.counters.changes_since(last.counters).next().is_none();
         if self.entries.is_empty() && table.now < pending.deadline && self.last_page.as_ref().is_some_and(has_no_news) {
+            // A long round may have been overtaken by updates.
+            let is_held = self.round_stamp == table.latest.rows.next_stamp();
+            self.pending = Some(PendingAsk { is_held, ..pending });
             return None;
         }
         let page = Arc::new(Page {
@@ -167,23 +207,60 @@ impl View {
     }
 
     /// Lists each key that has changed, fallen silent or ended since the last round began, once.
-    fn begin_round(&mut self, table: &Contents) {
-        let rows = &table.latest.rows;
-        // A key that has come back is among the changed ones.
-        self.unvisited.extend(self.ended.keys().filter(|key| rows.find(key.as_bytes()).is_none()).cloned());
-        if let Some(after) = self.last_silent(self.round_clock)
-            && let Some(until) = self.last_silent(table.clock())
-        {
-            let silent = rows.heard_after(after).take_while(|(_, row)| row.heard <= until);
-            self.unvisited.extend(silent.filter(|(_, row)| row.stamp < self.round_stamp).map(|(key, _)| key.clone()));
+    fn begin_round(&mut self, table: &mut Contents) {
+        let (mut gone, mut slots) = (BTreeSet::new(), Vec::new());
+        for key in std::mem::take(&mut self.noted).into_iter().chain(self.ended.keys().cloned()) {
+            match table.latest.rows.find(key.as_bytes()) {
+                Some((slot, _)) => slots.push(slot),
+                None => _ = gone.insert(key),
+            }
         }
-        self.unvisited.extend(rows.updated_from(self.round_stamp).cloned());
-        (self.round_stamp, self.round_clock) = (rows.next_stamp(), table.clock());
+        self.unvisited.extend(gone);
+        match self.tracking {
+            Tracking::Matcher => self.unvisited.extend(table.latest.rows.in_update_order(slots)),
+            Tracking::Log => match self.first_candidates(table) {
+                Some(keys) => self.unvisited.extend(keys),
+                None => self.list_from_log(table),
+            },
+        }
+        (self.round_stamp, self.round_clock) = (table.latest.rows.next_stamp(), table.clock());
     }
 
-    /// The latest `heard` of a row that is silent at a time, if the query reports silence.
-    fn last_silent(&self, clock: i64) -> Option<i64> {
-        Some(clock - span(self.query.silent?))
+    /// The keys that may match, if no round has seen a row yet and an index finds them.
+    fn first_candidates(&self, table: &mut Contents) -> Option<Vec<Key>> {
+        let is_first = self.round_stamp == Stamp::default();
+        (is_first && table.uses_indexes).then(|| table.latest.rows.candidates(&self.filter(), &table.key_attribute))?
+    }
+
+    fn list_from_log(&mut self, table: &Contents) {
+        if let Some(period) = self.silence() {
+            let silent = table.fallen_silent(period, self.round_clock);
+            self.unvisited.extend(silent.filter(|(_, row)| row.stamp < self.round_stamp).map(|(key, _)| key.clone()));
+        }
+        self.unvisited.extend(table.latest.rows.updated_from(self.round_stamp).cloned());
+    }
+
+    /// The milliseconds after which a row is silent, if the query reports silence.
+    pub(crate) fn silence(&self) -> Option<i64> {
+        self.query.silent.map(span)
+    }
+
+    pub(crate) fn tracking(&self) -> Tracking {
+        self.tracking
+    }
+
+    /// A filter that matches at least the reader's rows.
+    pub(crate) fn filter(&self) -> Filter {
+        let Some(Label { rows, .. }) = &self.label else { return self.query.filter.clone() };
+        rows.and(&self.query.filter, &Limits::default()).unwrap_or_else(|_| rows.clone())
+    }
+
+    /// Lists a key in the next round.
+    pub(crate) fn note(&mut self, key: &Key, table: &Contents) {
+        self.noted.push(key.clone());
+        if self.noted.len() > MIN_NOTES + table.latest.rows.len() / ROWS_PER_NOTE {
+            self.tracking = Tracking::Log;
+        }
     }
 
     fn matches(&self, row: &Event) -> bool {
@@ -202,7 +279,7 @@ impl View {
             self.sent.remove(&key)?;
             return Some(Entry::Removal(key, ended.unwrap_or(LeaveReason::Unmatched)));
         };
-        let is_silent = self.last_silent(table.clock()).is_some_and(|last| row.heard <= last);
+        let is_silent = self.silence().is_some_and(|period| row.heard <= table.clock() - period);
         let attributes = project(&row.event, &table.key_attribute, &self.query.select);
         let digest = digest(&attributes, is_silent);
         if self.sent.insert(&key, digest) == Some(digest) {
@@ -222,18 +299,16 @@ impl View {
         }
     }
 
-    /// The time until [`View::serve`] has work without a new event, if an ask is pending.
-    pub(crate) fn next_wake(&self, table: &Contents) -> Option<Duration> {
-        let until_deadline = self.pending?.deadline.saturating_sub(table.now);
-        let until_silence = || {
-            let (_, next) = table.latest.rows.heard_after(self.last_silent(self.round_clock)?).next()?;
-            Some(table.until(next.heard + span(self.query.silent?)))
-        };
-        Some(if self.is_in_round {
-            Duration::ZERO
-        } else {
-            until_deadline.min(until_silence().unwrap_or(Duration::MAX))
-        })
+    /// The time from which [`View::serve`] has work that the view knows of, if an ask is pending.
+    pub(crate) fn due(&self) -> Option<Duration> {
+        let pending = self.pending?;
+        let waits = pending.is_held && !self.is_in_round && self.noted.is_empty() && self.ended.is_empty();
+        Some(if waits { pending.deadline } else { Duration::ZERO })
+    }
+
+    /// The time until any row of the table falls silent for this view, if an ask is pending.
+    pub(crate) fn until_silence(&self, table: &Contents) -> Option<Duration> {
+        table.until_silence(self.pending.and(self.silence())?, self.round_clock)
     }
 
     /// The time of the last ask, unless the reader is waiting for its answer.
@@ -243,7 +318,8 @@ impl View {
 
     /// An estimate of the memory that grows with the table.
     pub(crate) fn bytes(&self) -> usize {
-        (self.sent.len() + self.ended.len()) * BYTES_PER_ROW + self.unvisited.capacity() * size_of::<Key>()
+        let listed = self.unvisited.capacity() + self.noted.capacity();
+        (self.sent.len() + self.ended.len()) * BYTES_PER_ROW + listed * size_of::<Key>()
     }
 }
 

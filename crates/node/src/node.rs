@@ -113,6 +113,12 @@ impl Node {
         *self.handles.problems.of_gateway.lock() = Some(source);
     }
 
+    /// Adds a named table's problems to the node's health. This is internal to Enroute's crates.
+    #[doc(hidden)]
+    pub fn report_table_problems(&self, source: Box<dyn Fn() -> Vec<Problem> + Send + Sync>) {
+        self.handles.problems.of_tables.lock().push(source);
+    }
+
     /// Adds the roles and the lag of this broker's replicas to the status. Only the first call has an effect.
     pub fn report_replicas(&self, status: impl Fn() -> enroute_session::ReplicaSetStatus + Send + Sync + 'static) {
         let _ = self.handles.status.replicas.set(Box::new(status));

@@ -12,6 +12,7 @@ pub(crate) struct Problems {
     /// At most one of each kind.
     reported: Mutex<Vec<Problem>>,
     pub(crate) of_gateway: Mutex<Option<Source>>,
+    pub(crate) of_tables: Mutex<Vec<Source>>,
     /// Whether durable events are waiting for disk space.
     pub(crate) is_disk_full: AtomicBool,
 }
@@ -32,6 +33,7 @@ impl Problems {
     pub(crate) fn all(&self) -> Vec<Problem> {
         let mut all = self.reported.lock().clone();
         all.extend(self.of_gateway.lock().as_ref().map(|source| source()).unwrap_or_default());
+        all.extend(self.of_tables.lock().iter().flat_map(|source| source()));
         all
     }
 }

@@ -317,8 +317,12 @@ impl Config {
             let client = node.client_with(session).await.context("cannot connect a table to the broker")?;
             let joining = self.joins_network.then(|| Arc::downgrade(node));
             let storage = table.storage(joined(joining, client.clone(), name.clone()), self.reads_retained);
+            let node = Arc::downgrade(node);
             tasks.spawn(async move {
                 let table = serve(&client, &name, options, storage).await;
+                if let (Ok(table), Some(node)) = (&table, node.upgrade()) {
+                    node.report_table_problems(table.problem_source());
+                }
                 drop(starting);
                 match table {
                     Ok(table) => Failure::new(format!("the table '{name}' has stopped")).because(&table.ended().await),

@@ -19,7 +19,7 @@ use axum::response::Response;
 use enroute_filter::{Filter, Limits};
 use enroute_protocol::StartPosition;
 use enroute_session::Client;
-use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions};
+use enroute_session::live::{Change, LiveQuery, Query, Source, TableOptions, limiting_setting};
 use futures::stream::unfold;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -34,6 +34,8 @@ const QUERY_PARAMETERS: [&str; 8] = ["table", "where", ":NAME", "select", "every
 const MAX_TABLE_BYTES: usize = 16 << 20;
 /// Longer than any retention, but small enough for time arithmetic not to overflow.
 const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// The time for which a stream's status waits for a named table, which may refuse the reader or may not run yet.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NARROWED: &str =
     "this user may read only part of the table's scope; a row stays unchanged if its next event is outside that part";
@@ -72,7 +74,7 @@ pub(crate) async fn live(
         Some(name) => named_table(name, &parameters, &filters, &caller, &mut rows)?,
         None => private_table(&parameters, &filters, deletion, &caller, &mut warnings)?,
     };
-    let query = query(&parameters, rows)?;
+    let (query, is_named) = (query(&parameters, rows)?, matches!(source, Source::Named(_)));
     let (client, permit) = app.stream(&caller, header_text(&headers, USER_AGENT), StreamKind::LiveQuery).await?;
     if let Source::Named(name) = &source
         && app.advertises()
@@ -100,12 +102,20 @@ pub(crate) async fn live(
         changes.notify("warning", warning.into());
     }
     // A script that fetches a snapshot relies on the status.
-    while is_once && !changes.has_answered {
-        if let Some(reason) = changes.ended {
+    if is_once {
+        changes.wait_for_answer().await;
+    } else if is_named {
+        let _ = tokio::time::timeout(ADMISSION_TIMEOUT, changes.wait_for_answer()).await;
+    }
+    if let Some(reason) = changes.ended.clone().filter(|_| !changes.has_answered) {
+        if let Some(setting) = limiting_setting(&reason) {
+            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too_many_readers", reason)
+                .hint(format!("retry later, or raise the table's {setting}")));
+        }
+        if is_once {
             return Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "no_snapshot", reason)
                 .hint("check the table's name, and that it is running and reachable"));
         }
-        changes.wait().await;
     }
     Ok(format.response(unfold(changes, |mut changes| async move { Some((Ok(changes.next().await?), changes)) })))
 }
@@ -233,6 +243,13 @@ impl Changes {
             self.wait().await;
         }
         Some(std::mem::take(&mut self.written))
+    }
+
+    /// Waits until the table has answered or the stream has ended. Cancel safe.
+    async fn wait_for_answer(&mut self) {
+        while !self.has_answered && self.ended.is_none() {
+            self.wait().await;
+        }
     }
 
     /// Waits until there is something to send, and encodes it.

@@ -220,3 +220,16 @@ async fn a_private_table_has_compound_keys_and_deletes_rows() {
         assert!(error(&site, &format!("filter=a=1&{options}")).await.starts_with("400"), "{options}");
     }
 }
+
+#[tokio::test]
+async fn a_reader_beyond_the_limit_gets_an_error_and_degrades_the_broker() {
+    let site = Site::start().await;
+    let options = TableOptions::new(Filter::parse("n > 0").unwrap(), "n").max_readers(1);
+    let table = site.node.client().await.unwrap().serve_table("north", options).await.unwrap();
+    site.node.report_table_problems(table.problem_source());
+    let _first = open(&site, "table=north").await;
+    assert_eq!(error(&site, "table=north&once").await, "503 too_many_readers");
+    let refused = site.call("GET /v1/live?table=north", "", "").await;
+    assert!(refused.body.contains("limit of 1 readers (its setting `max_readers`)"), "{refused:?}");
+    assert!(site.call("GET /status", "", "").await.body.contains("readers of the table 'north' were refused"));
+}

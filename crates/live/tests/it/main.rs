@@ -1,4 +1,5 @@
 //! Tests of a table and its readers, without brokers.
 
+mod readers;
 mod schedules;
 mod table;

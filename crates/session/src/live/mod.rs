@@ -25,11 +25,14 @@
 mod channel;
 mod intake;
 mod query;
+mod refusals;
 mod retained;
 mod served;
 mod stored;
 mod subscription;
 
+#[doc(hidden)]
+pub use enroute_live::limiting_setting;
 pub use enroute_live::{Change, LeaveReason, Query, Row, TableOptions, TableStats, Warning, check_table_name};
 pub use enroute_protocol::{ask_filter, page_filter};
 pub use query::{LiveQuery, Source};

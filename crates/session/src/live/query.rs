@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::intake::Intake;
-use super::wake_after;
+use super::{limiting_setting, wake_after};
 use crate::{Client, ClientError};
 use enroute_filter::Filter;
 use enroute_live::{Change, Query, Reader, ReaderId, Reply, Request, TableOptions, Warning, check_table_name};
@@ -79,7 +79,10 @@ fn start(client: Client, source: Source, query: Query) -> BoxFuture<'static, Res
         query.check().map_err(ClientError::invalid)?;
         let id = ReaderId(rand::random_range(1..=i64::MAX));
         let table = match source {
-            Source::Private(options) => TableLink::Private(Box::new(Intake::private(&client, options).await?)),
+            Source::Private(mut options) => {
+                options.max_readers = options.max_readers.min(1);
+                TableLink::Private(Box::new(Intake::private(&client, options).await?))
+            }
             Source::Named(name) => {
                 check_table_name(&name).map_err(ClientError::invalid)?;
                 let mut channel = Channel::open(&client, id.filter(&name), ask_filter(&name)).await?;
@@ -231,7 +234,10 @@ impl QueryTask {
             Some(Reply::Page(page)) => _ = self.reader.on_page(&page, self.started.elapsed(), &mut self.changes),
             Some(Reply::Started) => self.reader.ask_again(),
             Some(Reply::Refused(reason)) if self.reader.falls_back(&reason) => {}
-            Some(Reply::Refused(reason)) => return Err(RejectionKind::InUse.refusal(reason).into()),
+            Some(Reply::Refused(reason)) => {
+                let setting = limiting_setting(&reason).map(|name| format!(" (its setting `{name}`)"));
+                return Err(RejectionKind::InUse.refusal(reason + &setting.unwrap_or_default()).into());
+            }
             None => {}
         }
         Ok(())

@@ -2,13 +2,15 @@
 
 use super::channel::Channel;
 use super::intake::Intake;
+use super::refusals::Refusals;
 use super::{Storage, wake_after};
 use crate::connection::request_queue::session_ended;
 use crate::{Client, ClientError};
 use enroute_filter::Event;
 use enroute_live::{Change, Counters, ReaderId, Reply, Request, TableOptions, TableStats, Warning, check_table_name};
-use enroute_protocol::{ask_filter, page_filter};
+use enroute_protocol::{Problem, ask_filter, page_filter};
 use futures::future::BoxFuture;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -27,6 +29,7 @@ const LAST_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(8);
 #[must_use = "dropping it stops the table"]
 pub struct ServedTable {
     state: watch::Receiver<(TableStats, Option<ClientError>)>,
+    refusals: Arc<Refusals>,
     task: AbortHandle,
 }
 
@@ -75,7 +78,16 @@ fn start(
         let (intake, channel) = futures::future::try_join(intake, channel).await?;
         let (sender, state) = watch::channel((TableStats::default(), None));
         let (logged, announcement) = (Counters::default(), Some((Instant::now(), FIRST_ANNOUNCEMENT_DELAY)));
-        let mut task = TableTask { name, intake, channel, announcement, logged, next_logged_loss: 1 };
+        let refusals = Arc::<Refusals>::default();
+        let mut task = TableTask {
+            name,
+            refusals: Arc::clone(&refusals),
+            intake,
+            channel,
+            announcement,
+            logged,
+            next_logged_loss: 1,
+        };
         let run = async move {
             loop {
                 task.turn();
@@ -88,7 +100,7 @@ fn start(
                 }
             }
         };
-        Ok(ServedTable { state, task: tokio::spawn(run.in_current_span()).abort_handle() })
+        Ok(ServedTable { state, refusals, task: tokio::spawn(run.in_current_span()).abort_handle() })
     })
 }
 
@@ -96,6 +108,13 @@ impl ServedTable {
     /// The table's size and totals.
     pub fn stats(&self) -> TableStats {
         self.state.borrow().0
+    }
+
+    /// The source of the table's health problems, for a broker in this process.
+    #[doc(hidden)]
+    pub fn problem_source(&self) -> Box<dyn Fn() -> Vec<Problem> + Send + Sync> {
+        let refusals = Arc::clone(&self.refusals);
+        Box::new(move || Vec::from_iter(refusals.problem()))
     }
 
     /// Waits until the table has stopped, because the session has ended or access rules no longer permit it.
@@ -114,6 +133,7 @@ impl Drop for ServedTable {
 
 struct TableTask {
     name: String,
+    refusals: Arc<Refusals>,
     intake: Intake,
     channel: Channel,
     /// The time of the last announcement, and the delay until the next.
@@ -128,8 +148,15 @@ impl TableTask {
     fn turn(&mut self) {
         self.update();
         for (reader, label, reply) in self.intake.table.serve_labelled() {
-            self.channel.send(reply.to_labelled_event(&self.name, reader, label.as_deref()));
+            self.send(reader, label.as_deref(), &reply);
         }
+    }
+
+    fn send(&mut self, reader: ReaderId, label: Option<&str>, reply: &Reply) {
+        if let Reply::Refused(reason) = reply {
+            self.refusals.record(&self.name, reason);
+        }
+        self.channel.send(reply.to_labelled_event(&self.name, reader, label));
     }
 
     fn update(&mut self) {
@@ -176,7 +203,7 @@ impl TableTask {
         self.update();
         let (had_rival, label) = (self.intake.table.has_rival(), request.label());
         if let Some(reply) = self.intake.table.request(reader, request) {
-            self.channel.send(reply.to_labelled_event(&self.name, reader, label.as_deref()));
+            self.send(reader, label.as_deref(), &reply);
         }
         if self.intake.table.has_rival() && !had_rival {
             tracing::warn!(table = self.name, "{}", Warning::DuplicateName);

@@ -9,6 +9,8 @@
 //! hub subscribes to all readings, and the other queries a table at its leaf. Compression is off. The figures are the
 //! TCP payload of both directions, including encryption and heartbeats, during one interval of the query.
 
+mod readers;
+
 use crate::Failure;
 use crate::forward::broker::{BrokerCommand, enroute_program};
 use crate::forward::network::free_port;
@@ -43,6 +45,9 @@ pub struct Options {
     /// Instead, measure a stored table before and after `kill -9`
     #[arg(long, conflicts_with = "uplink")]
     store: bool,
+    /// Instead, measure a page of five rows among all keys, and a row beside this many readers of other rows
+    #[arg(long, conflicts_with_all = ["uplink", "store"], value_parser = crate::driver::count(1..=10_000))]
+    readers: Option<usize>,
 }
 
 /// Runs the benchmark and prints the table.
@@ -51,10 +56,11 @@ pub struct Options {
 /// If a process does not start, or a result is wrong.
 pub fn run(options: &Options) -> Result<(), String> {
     crate::allocation::stop_counting();
-    let result = match options.uplink {
-        Some(seconds) => block_on(measure_uplink(seconds)),
-        None if options.store => block_on(measure_stored(options)),
-        None => block_on(measure_intake(options)),
+    let result = match (options.uplink, options.readers) {
+        (Some(seconds), _) => block_on(measure_uplink(seconds)),
+        (None, Some(count)) => block_on(readers::measure(options, count)),
+        (None, None) if options.store => block_on(measure_stored(options)),
+        (None, None) => block_on(measure_intake(options)),
     };
     result.map_err(|error| error.to_string())
 }
