@@ -3,6 +3,9 @@
 //! The broker applies its access rules and the owners of names. It does not know the filters of gateway users or the
 //! ACL file, so the gateway checks those against each subscription's filter, and confines a restricted user to names
 //! of its own.
+//!
+//! A user with a JWT sees only its own subscriptions. Its rights change with its token, so it may inspect, narrow and
+//! delete them whatever their filters are. Each event that it reads is still checked against the current token.
 
 use super::consumers::{Consumers, Prefetched};
 use super::filters::{BoundFilter, Params, PartJson};
@@ -100,6 +103,10 @@ impl Target {
     }
 
     pub(super) async fn connect(&self, may_create: bool) -> Result<DurableHandle, Problem> {
+        // This precedes the lookup, so that the answer does not reveal whether another user's name exists.
+        if !self.caller.owns_durable(&self.name) {
+            self.caller.authorize_queue_name(&self.name)?;
+        }
         open(&self.app.administrator(&self.caller).await?, &self.caller, &self.name, may_create).await
     }
 }
@@ -133,11 +140,23 @@ pub(super) async fn open(
             .with("home", json!({ "id": id, "peer_id": &*peer_id, "addresses": addresses })));
     }
     let handle = client.durable_handle_here(name).await?;
-    if caller.is_restricted_reader() && show_if_exists(&handle).await?.is_some_and(|info| !may_use(caller, &info)) {
-        let detail = format!("the durable subscription '{name}' stores events that this user may not read");
-        return Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail).hint("use another name"));
+    if caller.grant().is_none() {
+        authorize_backlog(caller, &handle).await?;
     }
     Ok(handle)
+}
+
+/// Checks that the caller may read every event that the subscription's filter selects.
+pub(super) async fn authorize_backlog(caller: &Caller, handle: &DurableHandle) -> Result<(), Problem> {
+    if !caller.is_restricted_reader() || show_if_exists(handle).await?.is_none_or(|info| may_read_all(caller, &info)) {
+        return Ok(());
+    }
+    let detail = format!("the durable subscription '{}' stores events that this user may not read", handle.name());
+    let hint = match caller.grant() {
+        Some(_) => r#"send its filter again with "force": true, which discards those events, or delete it"#,
+        None => "use another name",
+    };
+    Err(Problem::new(StatusCode::FORBIDDEN, "not_owner", detail).hint(hint))
 }
 
 /// Looks for another home without reserving the name, which would briefly make other brokers refuse to create it.
@@ -157,7 +176,7 @@ pub(super) async fn show_if_exists(handle: &DurableHandle) -> Result<Option<Dura
     }
 }
 
-fn may_use(caller: &Caller, info: &DurableInfo) -> bool {
+fn may_read_all(caller: &Caller, info: &DurableInfo) -> bool {
     !caller.is_restricted_reader() || info.filter.parse().is_ok_and(|filter| caller.may_read_all(&filter))
 }
 
@@ -208,16 +227,22 @@ pub(super) fn position(text: &str) -> Result<StartPosition, Problem> {
 pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Parameters) -> Result<Response, Problem> {
     caller.authorize_queues()?;
     parameters.only(&["after"])?;
-    let mut after = parameters.all("after").last().filter(|after| !after.is_empty()).map(Into::into);
+    // The broker lists names in order, so those of one user are adjacent.
+    let prefix = caller.grant().and(caller.name()).map(|user| format!("{user}:"));
+    let mut after =
+        parameters.all("after").last().filter(|after| !after.is_empty()).max(prefix.as_deref()).map(Into::into);
     let sessions = app.sessions(&caller).await?;
     loop {
         let mut page = match sessions.publisher.client.command_ext(CommandExt::ListDurable { after }).await? {
             enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
             response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
         };
-        page.subscriptions.retain(|info| may_use(&caller, info));
+        page.subscriptions.retain(|info| match prefix {
+            Some(_) => caller.owns_durable(&info.name),
+            None => may_read_all(&caller, info),
+        });
         // The broker's `next` may name a subscription that the caller must not see.
-        after = page.next.take();
+        after = page.next.take().filter(|next| next.starts_with(prefix.as_deref().unwrap_or_default()));
         if after.is_some() {
             let Some(last) = page.subscriptions.last() else { continue };
             page.next = Some(last.name.as_str().into());
@@ -262,13 +287,21 @@ pub(crate) async fn update(target: Target, headers: HeaderMap, body: Body) -> Re
 }
 
 pub(crate) async fn delete(target: Target) -> Result<StatusCode, Problem> {
-    target.handle(false).await?.delete().await?;
+    let Target { caller, name, parameters, .. } = &target;
+    parameters.only(&[])?;
+    // A user can also delete the queues that it has from a higher `max_queues`.
+    let is_numbered = name.rsplit(':').next().is_some_and(|number| number.parse::<u16>().is_ok());
+    if !(is_numbered && caller.owns_durable(name)) {
+        authorize_change(caller, name)?;
+    }
+    target.connect(false).await?.delete().await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 pub(crate) async fn seek(target: Target, headers: HeaderMap, body: Body) -> Result<Response, Problem> {
     let to = position(&read_options::<Seek>(&headers, body).await?.to)?;
     let handle = target.handle(false).await?.force(true);
+    authorize_backlog(&target.caller, &handle).await?;
     handle.seek(to).await?;
     Ok(json(&handle.show().await?))
 }
@@ -299,6 +332,8 @@ pub(crate) async fn purge(Extension(consumers): Extension<Consumers>, target: Ta
 }
 
 pub(crate) async fn redeliver(target: Target) -> Result<Response, Problem> {
-    let redelivered = target.handle(false).await?.redeliver_dead_letters().await?;
+    let handle = target.handle(false).await?;
+    authorize_backlog(&target.caller, &handle).await?;
+    let redelivered = handle.redeliver_dead_letters().await?;
     Ok(json(&json!({ "redelivered": redelivered })))
 }

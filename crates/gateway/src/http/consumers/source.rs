@@ -100,6 +100,9 @@ impl Definition {
             durable::authorize_change(caller, name)?;
             let filter = filter.map(|filter| caller.authorize_exclusive(filter)).transpose()?;
             let handle = durable::open(client, caller, name, filter.is_some()).await?.force(self.force == Some(true));
+            if filter.is_none() || self.force != Some(true) {
+                durable::authorize_backlog(caller, &handle).await?;
+            }
             if self.is_shared() {
                 handle.consumer(filter).shared().max_in_flight(settings.max_in_flight)
             } else {
