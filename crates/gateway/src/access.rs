@@ -168,9 +168,11 @@ impl Access {
     fn of_token(&self, token: Option<&str>) -> Result<Caller, Problem> {
         let ignores_tokens = !self.has_users() && self.is_open();
         match token.filter(|_| !ignores_tokens) {
-            Some(token) => self
-                .user(token)
-                .map_err(|Rejection { detail, hint }| unauthorised(detail, hint.as_deref().unwrap_or(NEW_TOKEN_HINT))),
+            Some(token) => self.user(token).map_err(|rejection| {
+                self.issuers.refusals.record(&rejection);
+                unauthorised(rejection.detail, rejection.hint.as_deref().unwrap_or(NEW_TOKEN_HINT))
+                    .with("reason", rejection.reason.name())
+            }),
             None => self.anonymous.clone().ok_or_else(|| unauthorised("this gateway requires a token", NO_TOKEN_HINT)),
         }
     }
@@ -308,9 +310,9 @@ impl Caller {
 
     /// Returns whether the caller may have a persistent MQTT session.
     pub(crate) fn may_store_session(&self, client_id: &str) -> bool {
-        let Some(user) = self.name().filter(|_| self.grant.is_some()) else { return true };
+        let (Some(user), Some(grant)) = (self.name(), self.grant()) else { return true };
         // A listener can replace the client id with the user's name.
-        let is_own = client_id == user || user.split_once(':').is_some_and(|(_, subject)| subject == client_id);
+        let is_own = client_id == user || client_id == grant.subject;
         is_own && self.authorize_queues().is_ok()
     }
 
@@ -364,8 +366,13 @@ impl Caller {
     /// Returns whether the caller may read this event. Every delivery needs this check: stored events were selected
     /// under earlier permissions, and filters do not reflect the `deny` lines of an ACL file.
     pub(crate) fn may_read(&self, event: &Event) -> bool {
-        self.readable.as_ref().is_none_or(|right| right.matches(event))
+        self.is_within_filter(event)
             && self.topics.as_ref().is_none_or(|topics| topics.allows(Permission::Read, || topic(event)))
+    }
+
+    /// Returns whether the user's `subscribe` filter allows this event.
+    pub(crate) fn is_within_filter(&self, event: &Event) -> bool {
+        self.readable.as_ref().is_none_or(|right| right.matches(event))
     }
 
     /// Narrows a filter to the events that the caller may receive.

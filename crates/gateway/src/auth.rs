@@ -103,8 +103,12 @@ pub(crate) async fn authenticate(
     let ignores_credentials = listener.settings.trust_user_names || !policy.access.has_users();
     match token.map(|token| policy.access.user(token)) {
         Some(Ok(caller)) => Ok(Credential::Token(caller)),
-        Some(_) if has_passwords => Err(WRONG_PASSWORD),
-        Some(Err(rejection)) if !ignores_credentials => Err(Denied::BadCredentials(rejection.detail)),
+        Some(Err(rejection)) if has_passwords || !ignores_credentials => {
+            if policy.access.has_users() {
+                policy.access.issuers.refusals.record(&rejection);
+            }
+            Err(if has_passwords { WRONG_PASSWORD } else { Denied::BadCredentials(rejection.detail) })
+        }
         _ if listener.is_open() => {
             Ok(Credential::Anonymous(login.user.filter(|_| listener.settings.trust_user_names).map(Arc::from)))
         }

@@ -13,7 +13,11 @@ use enroute_filter::Filter;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// The time between two readings of the issuers' key files.
+const KEY_FILE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One consistent version of these settings.
 pub(crate) struct Policy {
@@ -216,6 +220,15 @@ impl SharedPolicy {
     /// Returns a receiver that is notified of each reload.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Policy>> {
         self.0.subscribe()
+    }
+
+    /// Keeps the issuers' keys equal to their files. It never returns.
+    pub(crate) async fn follow_key_files(self) {
+        let mut reloads = self.subscribe();
+        while let Ok(policy) = reloads.wait_for(|it| !it.access.issuers.is_empty()).await.map(|it| Arc::clone(&it)) {
+            let _ = tokio::task::spawn_blocking(move || policy.access.issuers.reread_keys()).await;
+            tokio::time::sleep(KEY_FILE_INTERVAL).await; // sleep: polling works with every file system
+        }
     }
 
     pub(crate) fn replace(&self, policy: Policy) {

@@ -23,6 +23,7 @@ pub(crate) struct MqttRefusals {
     refused: LogLimiter,
     blocked: LogLimiter,
     warned: LogLimiter,
+    withheld: LogLimiter,
 }
 
 /// The input of HTTP publishers that was not published as it was sent.
@@ -69,6 +70,14 @@ impl MqttRefusals {
         if self.warned.should_log(client, Instant::now()) {
             let topic = shortened(topic);
             tracing::info!(client, topic, reason, "filters cannot see all fields of an MQTT message");
+        }
+    }
+
+    /// Logs that a client has lost a queued message, because it may not read it.
+    pub(crate) fn log_withheld(&self, client: &str) {
+        if self.withheld.should_log(client, Instant::now()) {
+            let hint = "if one subject has tokens of several tenants, set the issuer's user_claims";
+            tracing::warn!(client, hint, "dropped queued MQTT messages that their user's current rights do not allow");
         }
     }
 

@@ -115,6 +115,7 @@ impl Gateway {
             connections: TaskTracker::new(),
         };
         gateway.apply_policy();
+        spawn_until(app.stopping(), policy.clone().follow_key_files());
         let mut service = None;
         if !mqtt.is_empty() {
             let started = Mqtt::start(app.clone(), policy.clone()).await?;
@@ -219,7 +220,10 @@ impl Gateway {
     /// The source of the gateway's health problems. Pass it to `Node::report_gateway_problems`.
     pub fn problem_source(&self) -> Box<dyn Fn() -> Vec<Problem> + Send + Sync> {
         let reached = self.app.upgrade().map(|app| app.reached_limits().clone()).unwrap_or_default();
-        Box::new(move || reached.problems(Instant::now()))
+        let policy = self.policy.clone();
+        Box::new(move || {
+            reached.problems(Instant::now()).into_iter().chain(policy.get().access.issuers.problem()).collect()
+        })
     }
 
     /// The URL scheme and the address of each of [`GatewayConfig::listeners`].

@@ -2,11 +2,12 @@
 
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 /// An issuer of JSON Web Tokens (JWTs), and the rights of its users.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Issuer {
@@ -15,8 +16,11 @@ pub struct Issuer {
     pub name: String,
     /// The required value of the claim `iss`.
     pub issuer: String,
-    /// The value that the claim `aud` must have or contain.
+    /// The value that the claim `aud`, or the one that `audience_claim` names, must have or contain.
     pub audience: String,
+    /// The claim that has the audience, such as `client_id` in the access tokens of Cognito. Default: `aud`.
+    #[serde(default)]
+    pub audience_claim: Option<String>,
     /// The only accepted signature algorithm, such as `ES256`.
     pub algorithm: String,
     /// A file with public keys in PEM format or as a JWK set. For HMAC, it has one secret per line.
@@ -30,6 +34,12 @@ pub struct Issuer {
     /// For a parameter, the name or the JSON pointer of its claim. Default: the parameter's name.
     #[serde(default)]
     pub claims: BTreeMap<String, String>,
+    /// The parameters whose claims a token may lack. Their tests are then unknown, and grant nothing. Default: none.
+    #[serde(default)]
+    pub optional_claims: Vec<String>,
+    /// Further claims that identify a user. With `["tenant"]`, names have the form `NAME:TENANT:SUB`. Default: none.
+    #[serde(default)]
+    pub user_claims: Vec<String>,
     /// Maximum streams, consumers and MQTT connections of one user, together. Default: 200.
     #[serde(default = "default_max_streams")]
     pub max_streams: NonZeroUsize,
@@ -43,6 +53,27 @@ pub struct Issuer {
     /// Whether users may read the status, the metrics and traces, without other users' entries. Default: false.
     #[serde(default)]
     pub monitor: bool,
+}
+
+/// Replicas compare their settings by this text, so it omits those that release 0.1.3 lacks unless they are set.
+impl fmt::Debug for Issuer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = f.debug_struct("Issuer");
+        text.field("name", &self.name).field("issuer", &self.issuer).field("audience", &self.audience);
+        text.field("algorithm", &self.algorithm).field("key_file", &self.key_file);
+        text.field("publish", &self.publish).field("subscribe", &self.subscribe).field("claims", &self.claims);
+        text.field("max_streams", &self.max_streams).field("max_table_size", &self.max_table_size);
+        text.field("max_queues", &self.max_queues).field("monitor", &self.monitor);
+        if let Some(claim) = &self.audience_claim {
+            text.field("audience_claim", claim);
+        }
+        for (name, claims) in [("optional_claims", &self.optional_claims), ("user_claims", &self.user_claims)] {
+            if !claims.is_empty() {
+                text.field(name, claims);
+            }
+        }
+        text.finish()
+    }
 }
 
 fn default_name() -> String {

@@ -55,9 +55,9 @@ impl From<Entry> for User {
 /// A right to subscribe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReadRight {
-    events: Filter,
+    pub(crate) events: Filter,
     /// The alternatives with `enroute.rows`, which `events` may have absorbed.
-    rows: Option<Filter>,
+    pub(crate) rows: Option<Filter>,
 }
 
 impl ReadRight {

@@ -4,6 +4,7 @@ use crate::access::Caller;
 use crate::app::App;
 use crate::http::{header_text, privacy};
 use crate::mqtt::Mqtt;
+use crate::policy::SharedPolicy;
 use crate::problem::Problem;
 use crate::refusals::HttpRefusals;
 use axum::Extension;
@@ -100,6 +101,7 @@ impl Family {
 pub(crate) async fn metrics(
     State(app): State<App>,
     Extension(mqtt): Extension<Option<Mqtt>>,
+    Extension(policy): Extension<SharedPolicy>,
     caller: Caller,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Problem> {
@@ -107,6 +109,7 @@ pub(crate) async fn metrics(
     let mut families = families(app.observer_of(&caller).await?.report().await?, &caller);
     families.extend(mqtt.map(|mqtt| refused_messages(&mqtt)));
     families.extend(refused_input(app.refusals()));
+    families.push(refused_tokens(&policy));
     Ok(respond(&families, &headers))
 }
 
@@ -366,6 +369,12 @@ fn of_mqtt(mqtt: &MqttStatus) -> Vec<Family> {
     }
     let totals = gauges.map(|gauge| family(gauge, false)).into_iter().chain(counters.map(|it| family(it, true)));
     totals.chain([backlogs]).collect()
+}
+
+fn refused_tokens(policy: &SharedPolicy) -> Family {
+    let totals = policy.get().access.issuers.refusals.totals();
+    let samples = totals.map(|(reason, total)| (label("reason", reason), total as f64));
+    Family::new("refused_tokens", "HTTP requests and MQTT connections whose token was refused.", true, samples)
 }
 
 fn refused_messages(mqtt: &Mqtt) -> Family {

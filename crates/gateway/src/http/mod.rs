@@ -102,7 +102,7 @@ pub(crate) fn router(app: App, policy: SharedPolicy) -> Router {
     let guard = (middleware::from_fn_with_state(policy.clone(), guard::guard), Extension(leases::Leases::default()));
     let carried = router_of(socket_routes()).fallback(not_carried).layer(guard.clone()).with_state(app.clone());
     let guarded = router_of(routes()).fallback(not_found).layer(Extension(consumers::Consumers::default()));
-    let guarded = guarded.layer(Extension(socket::SocketRoutes(carried))).layer(guard);
+    let guarded = guarded.layer((Extension(socket::SocketRoutes(carried)), Extension(policy.clone()))).layer(guard);
     let open = router_of(open_routes()).layer(middleware::from_fn_with_state(policy.clone(), guard::allow_origins));
     let router = guarded.merge(open).with_state(app);
     router.layer(middleware::from_fn_with_state(policy, guard::divert_websockets))

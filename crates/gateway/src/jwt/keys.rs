@@ -1,12 +1,12 @@
-//! Reads the keys that verify an issuer's tokens.
+//! Parses the keys that verify an issuer's tokens.
 
-use crate::tls::public_key_bits;
+use crate::tls::{public_key_bits, public_key_info};
 use data_encoding::BASE64URL_NOPAD;
 use der::Decode;
 use der::asn1::UintRef;
 use jsonwebtoken::{Algorithm, DecodingKey};
-use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 use serde_json::Value;
 
 /// A key, in a form that a reload can compare. It has no `Debug`, because it can be a secret.
@@ -16,6 +16,12 @@ pub(super) enum Key {
     Rsa { modulus: Vec<u8>, exponent: Vec<u8> },
     Ecdsa(Vec<u8>),
     Ed25519(Vec<u8>),
+}
+
+/// A key with the id that its file gives it.
+pub(super) struct ListedKey {
+    pub(super) id: Option<String>,
+    pub(super) key: Key,
 }
 
 /// The kind of key that an algorithm needs.
@@ -100,21 +106,20 @@ impl Key {
 }
 
 /// Parses a key file. The format follows from the content, so that a public key is never taken for a secret.
-pub(super) fn parse(text: &str, algorithm: Algorithm) -> Result<Vec<Key>, String> {
+pub(super) fn parse(text: &str, algorithm: Algorithm, issuer: &str) -> Result<Vec<ListedKey>, String> {
     let (kind, text) = (Kind::of(algorithm), text.trim_start_matches('\u{feff}').trim());
-    let keys: Option<Vec<Key>> = if text.starts_with('{') {
+    let unnamed = |key| ListedKey { id: None, key };
+    let keys: Option<Vec<ListedKey>> = if text.starts_with('{') {
         let set: Value = serde_json::from_str(text).map_err(|error| format!("invalid JWK set: {error}"))?;
-        // A provider's set also lists keys for other algorithms, and for encryption.
-        let allows = |jwk: &Value, field: &str, value: &str| jwk.get(field).is_none_or(|stated| stated == value);
-        let is_meant = |jwk: &&Value| allows(jwk, "use", "sig") && allows(jwk, "alg", &format!("{algorithm:?}"));
-        let jwks = set["keys"].as_array().into_iter().flatten();
-        Some(jwks.filter(is_meant).filter_map(Key::of_jwk).filter(|key| kind.fits(key)).collect())
+        set["keys"].as_array().map(|jwks| of_jwks(jwks, algorithm, issuer)).or_else(|| of_certificates(&set, kind))
     } else if text.contains("-----BEGIN") {
-        SubjectPublicKeyInfoDer::pem_slice_iter(text.as_bytes()).map(|info| Key::of_pem(&info.ok()?, kind)).collect()
+        let infos = SubjectPublicKeyInfoDer::pem_slice_iter(text.as_bytes());
+        infos.map(|info| Key::of_pem(&info.ok()?, kind).map(unnamed)).collect()
     } else {
-        Some(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(|it| Key::Secret(it.into())).collect())
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
+        Some(lines.map(|line| unnamed(Key::Secret(line.into()))).collect())
     };
-    keys.filter(|keys| !keys.is_empty() && keys.iter().all(|key| kind.fits(key))).ok_or_else(|| {
+    keys.filter(|keys| !keys.is_empty() && keys.iter().all(|it| kind.fits(&it.key))).ok_or_else(|| {
         let keys = match kind {
             Kind::Secret { min_bytes } => {
                 return format!("{algorithm:?} needs one secret of at least {min_bytes} bytes per line");
@@ -124,6 +129,29 @@ pub(super) fn parse(text: &str, algorithm: Algorithm) -> Result<Vec<Key>, String
             Kind::Ecdsa { .. } => "P-384 keys",
             Kind::Ed25519 => "Ed25519 keys",
         };
-        format!("{algorithm:?} needs public {keys}, as a JWK set or as `openssl pkey -pubout` prints them")
+        format!(
+            "{algorithm:?} needs public {keys} of this issuer, as a JWK set or as `openssl pkey -pubout` prints them"
+        )
     })
+}
+
+/// A provider's set also lists keys for other algorithms, for encryption, and for other issuers.
+fn of_jwks(jwks: &[Value], algorithm: Algorithm, issuer: &str) -> Vec<ListedKey> {
+    let is_meant = |jwk: &&Value| {
+        let allows = |field: &str, value: &str| jwk.get(field).is_none_or(|stated| stated == value);
+        // Entra ID marks the keys for all its tenants with this placeholder.
+        let is_of_issuer = jwk["issuer"].as_str().is_none_or(|it| it == issuer || it.contains("{tenantid}"));
+        allows("use", "sig") && allows("alg", &format!("{algorithm:?}")) && is_of_issuer
+    };
+    let read = |jwk: &Value| Some(ListedKey { id: jwk["kid"].as_str().map(str::to_owned), key: Key::of_jwk(jwk)? });
+    jwks.iter().filter(is_meant).filter_map(read).filter(|it| Kind::of(algorithm).fits(&it.key)).collect()
+}
+
+/// Reads certificates by key id, as Firebase publishes them.
+fn of_certificates(map: &Value, kind: Kind) -> Option<Vec<ListedKey>> {
+    let read = |(id, pem): (&String, &Value)| {
+        let certificate = CertificateDer::from_pem_slice(pem.as_str()?.as_bytes()).ok()?;
+        Some(ListedKey { id: Some(id.clone()), key: Key::of_pem(public_key_info(&certificate)?, kind)? })
+    };
+    map.as_object()?.iter().map(read).collect()
 }

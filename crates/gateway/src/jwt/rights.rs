@@ -1,6 +1,7 @@
 //! Rights whose parameters are the claims of a token.
 
-use crate::config::ReadRight;
+use super::token::Token;
+use crate::config::{Issuer, ReadRight};
 use enroute_filter::{Bindings, Filter, ParseError, Value};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -8,31 +9,27 @@ use std::collections::BTreeMap;
 /// The claims that a right uses, by the name of their parameter.
 pub(super) type Arguments = BTreeMap<String, Json>;
 
-/// A filter with parameters.
+/// A filter with parameters. A test of a parameter without a claim is unknown.
 pub(super) struct Right {
     text: String,
-    parameters: Vec<String>,
+    /// Each parameter, with a value for which the text is valid.
+    parameters: BTreeMap<String, Value>,
 }
 
 impl Right {
     /// Fails unless some values make the text a valid filter.
     pub(super) fn new(text: &str) -> Result<Right, ParseError> {
-        let parameters = Bindings::names_in(text);
-        check(text, &parameters, &Bindings::new())?;
+        let parameters = examples(text, &Bindings::names_in(text), &Bindings::new())?;
         Ok(Right { text: text.to_owned(), parameters })
     }
 
-    pub(super) fn has_parameter(&self, name: &str) -> bool {
-        self.parameters.iter().any(|parameter| parameter == name)
+    pub(super) fn parameters(&self) -> impl Iterator<Item = &String> {
+        self.parameters.keys()
     }
 
-    /// Selects the claims for the parameters. `sources` has the names or JSON pointers of those with other names.
-    pub(super) fn arguments(&self, claims: &Json, sources: &BTreeMap<String, String>) -> Arguments {
-        let argument = |name: &String| {
-            let source = sources.get(name).unwrap_or(name);
-            Some((name.clone(), claims.get(source).or_else(|| claims.pointer(source))?.clone()))
-        };
-        self.parameters.iter().filter_map(argument).collect()
+    /// Selects the claims for the parameters.
+    pub(super) fn arguments(&self, token: &Token<'_>, issuer: &Issuer) -> Arguments {
+        self.parameters().filter_map(|name| Some((name.clone(), token.argument(name, issuer)?.clone()))).collect()
     }
 
     pub(super) fn bind(&self, arguments: &Arguments) -> Result<Filter, String> {
@@ -45,13 +42,14 @@ impl Right {
 
     fn bindings(&self, arguments: &Arguments) -> Result<Bindings, String> {
         let mut bindings = Bindings::new();
-        for name in &self.parameters {
+        for (name, example) in &self.parameters {
             let invalid = || format!("the claim for :{name} must be a string, a number, a boolean or a list of them");
-            match arguments.get(name).ok_or_else(|| format!("add the claim for :{name}"))? {
-                Json::Array(list) => {
+            match arguments.get(name) {
+                None => bindings.bind_unknown(name, example.clone()),
+                Some(Json::Array(list)) => {
                     bindings.bind_list(name, list.iter().map(scalar).collect::<Option<Vec<_>>>().ok_or_else(invalid)?)
                 }
-                value => bindings.bind(name, scalar(value).ok_or_else(invalid)?),
+                Some(value) => bindings.bind(name, scalar(value).ok_or_else(invalid)?),
             };
         }
         Ok(bindings)
@@ -59,9 +57,13 @@ impl Right {
 }
 
 /// The types of the claims are unknown, so this tries each unbound parameter with a value of each type.
-fn check(text: &str, unbound: &[String], bindings: &Bindings) -> Result<(), ParseError> {
-    let Some((name, others)) = unbound.split_first() else { return bindings.parse(text).map(drop) };
-    let with = |value: Value| check(text, others, bindings.clone().bind(name, value));
+fn examples(text: &str, unbound: &[String], bindings: &Bindings) -> Result<BTreeMap<String, Value>, ParseError> {
+    let Some((name, others)) = unbound.split_first() else { return bindings.parse(text).map(|_| BTreeMap::new()) };
+    let with = |value: Value| -> Result<_, ParseError> {
+        let mut found = examples(text, others, bindings.clone().bind(name, value.clone()))?;
+        found.insert(name.clone(), value);
+        Ok(found)
+    };
     // This string is also valid as a network.
     with("10.0.0.0/8".into()).or_else(|first| with(1.into()).or_else(|_| with(true.into())).map_err(|_| first))
 }

@@ -47,6 +47,12 @@ impl Connection {
             // The other members get the unacknowledged message when this one has left.
             return self.caller.revoked().cancel();
         }
+        if let (None, Cause::Queued { sequence: Some(_), .. }) = (&first, &cause)
+            && !self.caller.is_within_filter(&event)
+        {
+            self.service.app.devices().count_dropped(1);
+            self.service.refusals.log_withheld(&self.software);
+        }
         let is_retained = matches!(cause, Cause::Retained(_));
         let (source, is_redelivery) = match cause {
             Cause::Queued { sequence: Some(sequence), is_redelivery, .. } => {

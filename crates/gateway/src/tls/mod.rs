@@ -5,7 +5,7 @@ mod clients;
 mod x509;
 
 pub(crate) use clients::ClientCertificate;
-pub(crate) use x509::public_key_bits;
+pub(crate) use x509::{public_key_bits, public_key_info};
 
 use crate::config::{GatewayConfig, Listener, MAIN_LISTENER};
 use crate::error::GatewayError;

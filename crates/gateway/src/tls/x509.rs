@@ -85,6 +85,11 @@ pub(crate) fn public_key_bits(info: &[u8]) -> Option<&[u8]> {
     bits(elements(info)?.pop()?)
 }
 
+/// Returns the `SubjectPublicKeyInfo` of a certificate.
+pub(crate) fn public_key_info(certificate: &[u8]) -> Option<&[u8]> {
+    Some(Certificate::parse(certificate)?.public_key)
+}
+
 fn time(encoded: &[u8]) -> Option<Duration> {
     let utc = UtcTime::from_der(encoded).map(|time| time.to_unix_duration());
     utc.or_else(|_| GeneralizedTime::from_der(encoded).map(|time| time.to_unix_duration())).ok()

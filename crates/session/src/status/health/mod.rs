@@ -58,6 +58,7 @@ impl Health {
         "identity_in_use",
         "invitation_expiring",
         "invitation_revoked",
+        "key_file_invalid",
         "link_flapping",
         "link_lost",
         "link_saturated",

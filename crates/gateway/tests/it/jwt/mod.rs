@@ -1,5 +1,8 @@
 //! Users with JSON Web Tokens. The Python package's tests cover the algorithms and key formats, with PyJWT.
 
+mod providers;
+mod stored_state;
+
 use crate::mqtt::client::{Client, will, with_qos};
 use crate::site::{Site, Stream, soon, user};
 use enroute_client::live::TableOptions;
@@ -317,6 +320,9 @@ fn mistakes_in_the_settings_are_refused() {
         (valid.clone() + "name = 'a:b'", "letters, digits"),
         (valid.clone() + "subscribe = 'owner = :sub AND'", "`subscribe` is invalid"),
         (valid.clone() + "claims = { team = 'group' }", "no right uses"),
+        (valid.clone() + "optional_claims = ['team']", "no right uses"),
+        (valid.clone() + "subscribe = 't = :t'\noptional_claims = ['t']\nuser_claims = ['t']", "cannot be optional"),
+        (valid.repeat(2) + "user_claims = ['tenant']", "the same `user_claims`"),
     ] {
         let error = toml::from_str::<GatewayConfig>(&settings).unwrap().check_files().unwrap_err().to_string();
         assert!(error.contains(reason) && !error.contains(OLD), "{error}");
