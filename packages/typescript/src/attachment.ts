@@ -152,7 +152,7 @@ export class Attachment {
 
   #post(body: object, rest: Pick<Call, "wait" | "headers"> = {}): Promise<Fetched> {
     const call = { method: "POST", path: this.#path, body: stringify(body), isIdempotent: true, ...rest } as const;
-    return this.#transport.json({ ...call, retryTimeout: Infinity, signal: this.#scope.signal });
+    return this.#transport.json({ ...call, retryTimeout: Infinity, isEstablished: true, signal: this.#scope.signal });
   }
 
   #fail(error: unknown): void {

@@ -242,6 +242,7 @@ export class Consumer<T> implements Receiver<Message<T>> {
       body,
       isIdempotent: true,
       retryTimeout: isFirst ? this.#transport.retryTimeout : Infinity,
+      isEstablished: !isFirst,
       signal: this.#scope.signal,
     });
     if (isFirst) [this.warnings, this.unconfirmedBrokers] = [created.warnings, created.missing];

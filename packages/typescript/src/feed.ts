@@ -190,7 +190,8 @@ export class Feed {
     // Unlike `since`, the header lets a broker that cannot replay go on with live events.
     const headers = { "last-event-id": this.#since === undefined ? position : undefined };
     if (this.#since !== undefined) query.push(["since", position ?? this.#since]);
-    const retryTimeout = position === undefined ? this.#transport.retryTimeout : Infinity;
+    const isEstablished = position !== undefined;
+    const retryTimeout = isEstablished ? Infinity : this.#transport.retryTimeout;
     const request: FilterRequest = {
       paths: { get: "v1/events", post: "v1/subscribe" },
       query,
@@ -198,7 +199,7 @@ export class Feed {
       body: { filters: subscriptions.map(({ filter }) => filter) },
       expanded: subscriptions.map(({ expanded }) => ["filter", expanded]),
     };
-    const rest = { headers, isIdempotent: true, retryTimeout, signal: this.#scope.signal };
+    const rest = { headers, isIdempotent: true, isEstablished, retryTimeout, signal: this.#scope.signal };
     return sendFilters(request, (call) => EventStream.open(this.#transport, { ...call, ...rest }));
   }
 

@@ -171,7 +171,7 @@ export class LiveStream<T> implements LiveQuery<T> {
   /** Waits until the gateway has accepted the query. */
   async start(): Promise<void> {
     try {
-      this.#lines = await this.#open(this.#transport.retryTimeout);
+      this.#lines = await this.#open({ isEstablished: false });
     } catch (error) {
       this.#scope.abort(error);
       throw error;
@@ -205,9 +205,10 @@ export class LiveStream<T> implements LiveQuery<T> {
     return iterate(this);
   }
 
-  #open(retryTimeout: number): Promise<LineReader> {
+  #open({ isEstablished }: { isEstablished: boolean }): Promise<LineReader> {
+    const retryTimeout = isEstablished ? Infinity : this.#transport.retryTimeout;
     const [{ signal }, headers] = [this.#scope, { accept: "text/event-stream" }];
-    const rest = { headers, isIdempotent: true, isStream: true, retryTimeout, signal };
+    const rest = { headers, isIdempotent: true, isStream: true, isEstablished, retryTimeout, signal };
     const read = (response: Response): Promise<LineReader> =>
       Promise.resolve(new LineReader(this.#transport, response, signal));
     return sendFilters(this.#request, (call) => this.#transport.call({ ...call, ...rest }, read));
@@ -216,7 +217,7 @@ export class LiveStream<T> implements LiveQuery<T> {
   async #read(): Promise<void> {
     if (!this.#lines) {
       await sleep(RECONNECT_DELAY, this.#scope.signal);
-      this.#lines = await this.#open(Infinity);
+      this.#lines = await this.#open({ isEstablished: true });
     }
     try {
       const data = (await this.#lines.read()).filter((line) => line.startsWith("data: "));

@@ -44,6 +44,8 @@ export interface Call extends Abortable {
   retryTimeout?: number;
   /** Whether the call belongs to a stream, and so uses the WebSocket if there is one. */
   isStream?: boolean;
+  /** Whether the call continues a receiver that the broker has accepted before. */
+  isEstablished?: boolean;
 }
 
 const DEFAULT_TIMEOUT = 30_000;
@@ -57,6 +59,8 @@ const HANDSHAKE: Call = { method: "GET", path: "v1/socket", isIdempotent: true }
 const UNSENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 /** Node's error codes for a connection that was established and then broke. */
 const BROKEN_CODES = ["ECONNRESET", "EPIPE", "UND_ERR_SOCKET"];
+/** The broker's reasons for refusing a token whose key it does not have. */
+const KEY_REASONS: unknown[] = ["unknown_key", "signature"];
 
 /** The waiting connections of all clients by origin, because a browser's limit applies to their sum. */
 const waitingConnections = new Map<string, number>();
@@ -254,6 +258,11 @@ export class Transport {
       } catch (error) {
         if (!(error instanceof EnrouteError) || error.status !== 401 || !this.#tokens.isRenewable) throw error;
         this.#tokens.discard(token);
+        // The provider may have begun to sign with a key that the broker will get soon.
+        if (call.isEstablished && KEY_REASONS.includes((error.cause as Problem)["reason"])) {
+          const hint = "add the provider's current keys to the issuer's key_file";
+          throw new ConnectionError("token_key", "the broker has no key that verifies the token", hint, error);
+        }
         // A token can expire in the middle of a batch.
         if (!isFirst || (error.published && !call.isIdempotent)) throw error;
       }

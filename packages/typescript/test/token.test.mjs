@@ -41,7 +41,7 @@ async function startWithIssuer(t) {
     writeFileSync(file, SECRET);
     broker.reload();
   };
-  return { broker, endOldTokens };
+  return { broker, endOldTokens, file };
 }
 
 /** Returns a function that fires the timers of all leases, and waits until each has been set again. */
@@ -97,4 +97,33 @@ test("a lease needs the same user and rights, and ends with its latest token", a
   endOldTokens();
   assert.match(await stream.text(), /ended/);
   assert.equal(await renew(jwt(3_600)), 404);
+});
+
+test("established receivers wait for a late key, but new ones do not", async (t) => {
+  const { broker, endOldTokens, file } = await startWithIssuer(t);
+  let secret = OLD_SECRET;
+  const [token, options] = [() => jwt(3_600, {}, secret), { onGap: () => undefined }];
+  const [refusals, rows] = [[], []];
+  for (const transport of ["http", "websocket"]) {
+    const connect = () => {
+      const [refused, resolve] = deferred();
+      let retries = 0;
+      refusals.push(refused);
+      const onRetry = ({ kind }) => kind === "token_key" && ++retries > 2 && resolve();
+      return broker.connect({ transport, token, onRetry });
+    };
+    rows.push((await connect().subscribe("TRUE", options)).next());
+    const live = await connect().live({ filter: "n > 0", key: "n", since: "start" });
+    const firstRow = async () => {
+      for await (const change of live) if (change.kind === "enter") return change;
+    };
+    rows.push(firstRow());
+  }
+  secret = "late".repeat(8);
+  endOldTokens();
+  await Promise.all(refusals);
+  await assert.rejects(broker.connect({ token }).subscribe("TRUE"), { name: "PermissionError" });
+  await broker.connect({ token: "a" }).publish({ n: 1 }, { durable: true });
+  writeFileSync(file, secret);
+  for (const { data } of await Promise.all(rows)) assert.equal(data.n, 1);
 });
