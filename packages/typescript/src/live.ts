@@ -207,7 +207,8 @@ export class LiveStream<T> implements LiveQuery<T> {
 
   #open({ isEstablished }: { isEstablished: boolean }): Promise<LineReader> {
     const retryTimeout = isEstablished ? Infinity : this.#transport.retryTimeout;
-    const [{ signal }, headers] = [this.#scope, { accept: "text/event-stream" }];
+    // With the second type, a table that has too many readers gives an error instead of a stream that ends.
+    const [{ signal }, headers] = [this.#scope, { accept: "text/event-stream, application/problem+json" }];
     const rest = { headers, isIdempotent: true, isStream: true, isEstablished, retryTimeout, signal };
     const read = (response: Response): Promise<LineReader> =>
       Promise.resolve(new LineReader(this.#transport, response, signal));

@@ -13,7 +13,7 @@ use crate::problem::Problem;
 use crate::quotas::{StreamKind, StreamPermit};
 use crate::topics;
 use axum::extract::{Request, State};
-use axum::http::header::USER_AGENT;
+use axum::http::header::{ACCEPT, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use enroute_filter::{Filter, Limits};
@@ -101,10 +101,14 @@ pub(crate) async fn live(
     for warning in warnings {
         changes.notify("warning", warning.into());
     }
+    // An `EventSource` cannot read an error's body, and never reconnects after one. It gets `ended` instead.
+    let reads_errors = is_once
+        || format == StreamFormat::JsonLines
+        || header_text(&headers, ACCEPT).contains("application/problem+json");
     // A script that fetches a snapshot relies on the status.
     if is_once {
         changes.wait_for_answer().await;
-    } else if is_named {
+    } else if is_named && reads_errors {
         let _ = tokio::time::timeout(ADMISSION_TIMEOUT, changes.wait_for_answer()).await;
     }
     if let Some(reason) = changes.ended.clone().filter(|_| !changes.has_answered) {

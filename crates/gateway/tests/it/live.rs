@@ -231,5 +231,11 @@ async fn a_reader_beyond_the_limit_gets_an_error_and_degrades_the_broker() {
     assert_eq!(error(&site, "table=north&once").await, "503 too_many_readers");
     let refused = site.call("GET /v1/live?table=north", "", "").await;
     assert!(refused.body.contains("limit of 1 readers (its setting `max_readers`)"), "{refused:?}");
+    // An `EventSource` reconnects only after status 200.
+    let ended = site.call("GET /v1/live?table=north", "accept: text/event-stream", "").await;
+    assert!(
+        ended.status == 200 && ended.body.contains("event: ended") && ended.body.contains("max_readers"),
+        "{ended:?}"
+    );
     assert!(site.call("GET /status", "", "").await.body.contains("readers of the table 'north' were refused"));
 }
