@@ -131,6 +131,15 @@ pub(super) async fn open(
     name: &str,
     may_create: bool,
 ) -> Result<DurableHandle, Problem> {
+    let handle = find_here(client, name, may_create).await?;
+    if caller.grant().is_none() {
+        authorize_backlog(caller, &handle).await?;
+    }
+    Ok(handle)
+}
+
+/// Returns the handle of a subscription that no other broker stores. It checks none of the gateway's rights.
+pub(super) async fn find_here(client: &Client, name: &str, may_create: bool) -> Result<DurableHandle, Problem> {
     let home = if may_create { client.find_durable(name).await? } else { locate(client, name).await? };
     if let Some(Home { peer_id, addresses }) = home {
         let id = BrokerId::of_peer(&peer_id).to_string();
@@ -139,11 +148,7 @@ pub(super) async fn open(
             .hint("send this request to that broker's gateway, and not through a load balancer")
             .with("home", json!({ "id": id, "peer_id": &*peer_id, "addresses": addresses })));
     }
-    let handle = client.durable_handle_here(name).await?;
-    if caller.grant().is_none() {
-        authorize_backlog(caller, &handle).await?;
-    }
-    Ok(handle)
+    Ok(client.durable_handle_here(name).await?)
 }
 
 /// Checks that the caller may read every event that the subscription's filter selects.
@@ -232,15 +237,17 @@ pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Par
     let mut after =
         parameters.all("after").last().filter(|after| !after.is_empty()).max(prefix.as_deref()).map(Into::into);
     let sessions = app.sessions(&caller).await?;
+    // Access rules let only an admin list, so the gateway finds the names of a user with a JWT.
+    let lister = if prefix.is_some() { app.own() } else { &sessions.publisher.client };
     loop {
-        let mut page = match sessions.publisher.client.command_ext(CommandExt::ListDurable { after }).await? {
+        let mut page = match lister.command_ext(CommandExt::ListDurable { after }).await? {
             enroute_session::Response::Data(ReplyExt::DurablePage(page)) => page,
             response => return Err(ClientError::Protocol { reason: format!("unexpected reply: {response:?}") }.into()),
         };
-        page.subscriptions.retain(|info| match prefix {
-            Some(_) => caller.owns_durable(&info.name),
-            None => may_read_all(&caller, info),
-        });
+        match prefix {
+            Some(_) => page.subscriptions = show_own(&app, &caller, &page.subscriptions).await?,
+            None => page.subscriptions.retain(|info| may_read_all(&caller, info)),
+        }
         // The broker's `next` may name a subscription that the caller must not see.
         after = page.next.take().filter(|next| next.starts_with(prefix.as_deref().unwrap_or_default()));
         if after.is_some() {
@@ -249,6 +256,20 @@ pub(crate) async fn list(State(app): State<App>, caller: Caller, parameters: Par
         }
         return Ok(json(&page));
     }
+}
+
+/// Returns the listed subscriptions that the caller owns, and that its access rule lets it inspect.
+async fn show_own(app: &App, caller: &Caller, listed: &[DurableInfo]) -> Result<Vec<DurableInfo>, ClientError> {
+    let (client, mut own) = (app.administrator(caller).await?, Vec::new());
+    for DurableInfo { name, .. } in listed {
+        if caller.owns_durable(name) {
+            match client.durable_handle_here(name).await?.show().await {
+                Err(ClientError::Refused(_)) => {}
+                shown => own.push(shown?),
+            }
+        }
+    }
+    Ok(own)
 }
 
 pub(crate) async fn show(target: Target) -> Result<Response, Problem> {

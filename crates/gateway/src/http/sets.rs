@@ -1,6 +1,6 @@
 //! `/v1/sets`: edits filter sets. Their queues are consumed and administered as durable subscriptions.
 
-use super::durable::{Definition, Target, authorize_change, show_if_exists};
+use super::durable::{Definition, Target, authorize_backlog, authorize_change, find_here, show_if_exists};
 use super::filters::{BoundFilter, Params, PartJson};
 use super::input::{Object, check_range, read_options, read_options_within};
 use super::{json, output, publish};
@@ -124,7 +124,18 @@ pub(super) async fn create(target: Target, headers: HeaderMap, body: Body) -> Re
         return Err(Problem::bad("options", "a filter set has neither from nor force"));
     }
     let (within, options) = (definition.filter(&target.caller)?, definition.options()?);
-    let set = open(&target, true).await?;
+    authorize(&target)?;
+    let client = target.app.administrator(&target.caller).await?;
+    let set = FilterSet::from(find_here(&client, &target.name, true).await?);
+    if let Err(denial) = authorize_backlog(&target.caller, set.queue()).await {
+        // A worker with wider rights may have created the set. The broker narrows it only if it has never been used.
+        let within = if within.is_some() { within } else { default_scope(&target.caller)? };
+        match set.create(within, options).await {
+            Err(ClientError::Refused(_)) => return Err(denial),
+            created => created?,
+        };
+        return Ok(json(&set.queue().show().await?));
+    }
     let is_provisional = within.is_none() && options == DurableOptions::default();
     let (status, within) = match show_if_exists(set.queue()).await? {
         Some(_) => (StatusCode::OK, within),

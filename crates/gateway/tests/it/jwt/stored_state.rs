@@ -99,3 +99,41 @@ async fn a_second_tenant_has_its_own_session_or_the_loss_is_counted() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_user_lists_the_queues_that_its_access_rule_lets_it_inspect() {
+    let rules = "[[access.rule]]\nname = 'all'\nwho = ['user:backend']\nsubscribe = 'TRUE'\nowns = ['jwt:*']\n\
+                 [[access.rule]]\nname = 'pages'\nwho = ['issuer:jwt']\nsubscribe = 'public'\nowns = ['jwt:*']";
+    let node = Node::builder().data_dir(TempDir::for_test("jwt-ruled-data"));
+    let node = node.access(|| AccessRules::from_toml(rules).map_err(|error| error.to_string()));
+    let site = Site::of(node, &settings("ruled", OLD, "subscribe = 'TRUE'\nmax_queues = 2")).await;
+    let ann = member("ann", "north");
+    create(&site, &ann, "jwt:ann:1", "public").await;
+    create(&site, BACKEND, "jwt:ann:2", "secret").await;
+    create(&site, BACKEND, "jwt:bob:1", "public").await;
+    assert_eq!(listed(&site, &ann).await, json!(["jwt:ann:1"]));
+    assert_eq!(site.call("GET /v1/durable", BACKEND, "").await.status, 403);
+    assert_eq!(site.call("DELETE /v1/durable/jwt:ann:1", &ann, "").await.status, 204);
+}
+
+#[tokio::test]
+async fn only_its_configured_owner_narrows_the_unused_set_of_a_worker() {
+    let site = start("adopt", &(user("shop", "shop") + "subscribe = 'n > 0'")).await;
+    let (shop, ann, within) = (bearer("shop"), member("ann", "north"), r#"{"filter":"n > 5"}"#);
+    for name in ["shop:a", "shop:b", "shop:used", "other", "jwt:ann:1"] {
+        assert_eq!(site.call(&format!("PUT /v1/sets/{name}"), BACKEND, "{}").await.status, 201);
+    }
+    assert_eq!(site.call("PUT /v1/sets/shop:defined", BACKEND, r#"{"filter":"secret"}"#).await.status, 201);
+    assert_eq!(site.call("PUT /v1/sets/shop:used/filters?name=x", BACKEND, within).await.status, 200);
+    for (name, body, filter) in [("shop:a", within, "n > 5"), ("shop:b", "{}", "n > 0")] {
+        let response = site.call(&format!("PUT /v1/sets/{name}"), &shop, body).await;
+        assert!(response.status == 200 && response.body.contains(filter), "{response:?}");
+    }
+    for (name, caller) in [("shop:used", &shop), ("shop:defined", &shop), ("other", &shop), ("jwt:ann:1", &ann)] {
+        for (line, body) in [("PUT /v1/sets/?", within), ("POST /v1/sets/?/replace", r#"{"prefix":"x","filters":[]}"#)]
+        {
+            let response = site.call(&line.replace('?', name), caller, body).await;
+            assert!(response.status == 403 && !response.body.contains("secret"), "{line} {name}: {response:?}");
+        }
+    }
+}
