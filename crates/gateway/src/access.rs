@@ -249,7 +249,11 @@ impl Caller {
 
     /// Returns the reason that a revoked caller is given.
     pub(crate) fn revocation(&self) -> &'static str {
-        if self.has_expired() { EXPIRED } else { REVOKED }
+        match self.grant() {
+            Some(grant) if grant.has_expired() => EXPIRED,
+            Some(_) => "the token's key was removed, or the gateway's configuration was reloaded with other rights",
+            None => REVOKED,
+        }
     }
 
     fn has_expired(&self) -> bool {

@@ -139,12 +139,18 @@ pub(super) fn parse(text: &str, algorithm: Algorithm, issuer: &str) -> Result<Ve
 fn of_jwks(jwks: &[Value], algorithm: Algorithm, issuer: &str) -> Vec<ListedKey> {
     let is_meant = |jwk: &&Value| {
         let allows = |field: &str, value: &str| jwk.get(field).is_none_or(|stated| stated == value);
-        // Entra ID marks the keys for all its tenants with this placeholder.
-        let is_of_issuer = jwk["issuer"].as_str().is_none_or(|it| it == issuer || it.contains("{tenantid}"));
+        let is_of_issuer = jwk["issuer"].as_str().is_none_or(|it| includes_issuer(it, issuer));
         allows("use", "sig") && allows("alg", &format!("{algorithm:?}")) && is_of_issuer
     };
     let read = |jwk: &Value| Some(ListedKey { id: jwk["kid"].as_str().map(str::to_owned), key: Key::of_jwk(jwk)? });
     jwks.iter().filter(is_meant).filter_map(read).filter(|it| Kind::of(algorithm).fits(&it.key)).collect()
+}
+
+/// Returns whether the `issuer` of a key includes a configured one. Entra ID marks the keys for all tenants with a
+/// placeholder. Its tokens of version 1 have the same keys and tenant as those of version 2, but another host.
+fn includes_issuer(stated: &str, issuer: &str) -> bool {
+    let tenant = issuer.strip_prefix("https://sts.windows.net/").map(|rest| rest.trim_end_matches('/'));
+    stated == issuer || stated.contains("{tenantid}") || tenant.is_some_and(|it| stated.split('/').nth(3) == Some(it))
 }
 
 /// Reads certificates by key id, as Firebase publishes them.

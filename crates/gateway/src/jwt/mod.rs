@@ -36,6 +36,8 @@ use tokio_util::sync::CancellationToken;
 
 const INVALID: &str = "invalid token";
 const UNADDRESSED: &str = "the token lacks the claim iss or aud";
+/// The longest part of an unverified key id that a response or the log quotes.
+const MAX_QUOTED_CHARS: usize = 64;
 
 /// The configured issuers, with their keys.
 pub(crate) struct Issuers {
@@ -153,13 +155,36 @@ fn verify_with(entries: &[&Entry], token: &Token<'_>) -> Result<(User, Grant), R
             Err(reason) => failure = Some(reason),
         }
     }
-    Err(match failure {
+    Err(match failure.or_else(|| signature_failure(entries, token)) {
+        Some(Reason::UnknownKey) => {
+            let id: String = token.key_id.iter().flat_map(|id| id.chars()).take(MAX_QUOTED_CHARS).collect();
+            Reason::UnknownKey.because(INVALID).hint(format!("check that the issuer's key_file has the key {id:?}"))
+        }
         Some(reason) => reason.because(INVALID),
-        None if entries.iter().all(|it| token.audiences(&it.settings).is_empty()) => (Reason::Audience
-            .because(UNADDRESSED))
-        .hint("add the audience, or name its claim in the issuer's audience_claim".to_owned()),
-        None => Reason::Audience.because("the token is for another audience"),
+        None => wrong_audience(entries, token),
     })
+}
+
+fn wrong_audience(entries: &[&Entry], token: &Token<'_>) -> Rejection {
+    if entries.iter().any(|it| !token.audiences(&it.settings).is_empty()) {
+        return Reason::Audience.because("the token is for another audience");
+    }
+    let (detail, hint) = match entries.iter().find_map(|it| it.settings.audience_claim.as_ref()) {
+        Some(claim) => ("the token lacks its issuer's audience_claim", format!("send a token with the claim {claim}")),
+        None => (UNADDRESSED, "add the audience, or name its claim in the issuer's audience_claim".to_owned()),
+    };
+    Reason::Audience.because(detail).hint(hint)
+}
+
+/// Returns a reason if no entry verifies a token. Only a token with a valid signature learns that its audience is wrong.
+fn signature_failure(entries: &[&Entry], token: &Token<'_>) -> Option<Reason> {
+    let (mut tried, mut failure) = (BTreeSet::new(), None);
+    for entry in entries {
+        if tried.insert((&entry.settings.key_file, &entry.settings.algorithm)) {
+            failure = Some(entry.keys.verify(token.text, token.key_id.as_deref()).err()?);
+        }
+    }
+    failure
 }
 
 /// Checks the remaining claims of a token whose signature, issuer and audience are valid.

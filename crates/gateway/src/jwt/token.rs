@@ -70,7 +70,10 @@ impl Token<'_> {
                 Some(Json::String(text)) if is_name(text) => text.replace('%', "%25").replace(':', "%3A"),
                 Some(Json::Number(number)) if !number.is_f64() => number.to_string(),
                 claim => {
-                    let hint = format!("the claim for {name} must be an integer, or a string of 1 to 255 bytes");
+                    let hint = match claim {
+                        Some(_) => format!("the claim for {name} must be an integer, or a string of 1 to 255 bytes"),
+                        None => format!("add the claim for {name}, which the issuer's user_claims requires"),
+                    };
                     return Err(unusable(claim, "the token's claims do not name a user").hint(hint));
                 }
             });

@@ -108,6 +108,7 @@ async fn an_invalid_token_is_refused_with_its_reason() {
     let site = Site::mqtt(&settings("invalid", OLD, "subscribe = 'team = :team'")).await;
     for (key, changes, reason) in [
         (NEW, json!({ "team": 1 }), "invalid token"),
+        (NEW, json!({ "aud": "other" }), "invalid token"),
         (OLD, json!({ "iss": "other" }), "another issuer"),
         (OLD, json!({ "aud": ["other"] }), "another audience"),
         (OLD, json!({ "iss": null }), "iss or aud"),

@@ -47,6 +47,20 @@ async fn keys_are_found_with_or_without_an_id_and_refusals_are_counted() {
 }
 
 #[tokio::test]
+async fn an_entra_token_of_version_1_has_the_keys_of_its_tenant() {
+    let keys = [(OLD, "north"), (NEW, "south")].map(|(key, tenant)| {
+        let issuer = format!("https://login.microsoftonline.com/{tenant}/v2.0");
+        json!({ "kty": "oct", "k": BASE64URL_NOPAD.encode(key.as_bytes()), "issuer": issuer })
+    });
+    let (settings, issuer) =
+        (settings("entra", &json!({ "keys": keys }).to_string(), ""), "https://sts.windows.net/north/");
+    let site = Site::with(&settings.replace("'login'", &format!("'{issuer}'"))).await;
+    for (key, expected) in [(OLD, "accepted"), (NEW, "signature")] {
+        assert_eq!(verdict(&site, &token(key, json!({ "iss": issuer }))).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_key_file_can_be_a_map_of_certificates() {
     let signer = rcgen::generate_simple_self_signed(["login".to_owned()]).unwrap();
     let settings = settings("certificates", &json!({ "1": signer.cert.pem() }).to_string(), "");
@@ -65,7 +79,7 @@ async fn each_key_file_is_followed_and_an_invalid_one_keeps_its_keys() {
     let mut stream = Stream::open(&site, EVENTS, &bearer(&token(OLD, json!({})))).await;
     write(0, r#"{"keys":[]}"#);
     write(1, NEW);
-    assert!(stream.json().await["ended"].is_string());
+    assert!(stream.json().await["ended"].as_str().unwrap().contains("key was removed"));
     soon(async { while !is_degraded().await {} }).await;
     for (key, issuer, expected) in [(NEW, "login", "accepted"), (OLD, "login", "signature"), (OLD, "other", "accepted")]
     {
@@ -82,6 +96,19 @@ async fn another_claim_can_have_the_audience() {
     assert_eq!(verdict(&site, &token(OLD, json!({ "aud": null, "client_id": "enroute" }))).await, "accepted");
     for claims in [json!({}), json!({ "client_id": "other" })] {
         assert_eq!(verdict(&site, &token(OLD, claims)).await, "audience");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_missing_key_or_claim() {
+    let site = Site::with(&settings("hints", OLD, "audience_claim = 'client_id'\nuser_claims = ['tenant']")).await;
+    for (token, expected) in [
+        (sign(Algorithm::HS256, &EncodingKey::from_secret(NEW.as_bytes()), Some("next-key")), "next-key"),
+        (token(OLD, json!({})), "with the claim client_id"),
+        (token(OLD, json!({ "client_id": "enroute" })), "add the claim for tenant"),
+    ] {
+        let response = site.call("GET /v1/explain?filter=a", &bearer(&token), "").await;
+        assert!(response.status == 401 && response.body.contains(expected), "{response:?}");
     }
 }
 
