@@ -36,6 +36,8 @@ pub struct Found {
     start: Position,
     range: Range<usize>,
     flaw: Option<Flaw>,
+    /// Whether the input ends inside the record.
+    pub is_cut_off: bool,
 }
 
 /// The text of one event.
@@ -125,7 +127,7 @@ impl Splitter {
 
 impl Found {
     fn without_text(start: Position, flaw: Flaw) -> Found {
-        Found { start, range: 0..0, flaw: Some(flaw) }
+        Found { start, range: 0..0, flaw: Some(flaw), is_cut_off: false }
     }
 }
 

@@ -72,7 +72,7 @@ impl Objects {
         }
         (self.start, self.first) = (window.position, first);
         self.state = match self.column.take() {
-            Some(column) if first != b'{' || self.start.column != column => State::InRemainder(column),
+            Some(column) if first != b'{' || !is_aligned(self.start.column, column) => State::InRemainder(column),
             _ => {
                 self.scanner.start_record();
                 window.start_record();
@@ -117,7 +117,7 @@ impl Objects {
             self.tall = None;
             return Some(self.first_line(found.range, window));
         }
-        Some(found)
+        Some(Found { is_cut_off: self.scanner.is_open() && !self.scanner.is_broken(), ..found })
     }
 
     /// Returns the first of these lines that is not blank as a record.
@@ -134,15 +134,15 @@ impl Objects {
         let text = text.trim_ascii_end();
         let text = text.strip_suffix(b",").filter(|object| object.ends_with(b"}")).unwrap_or(text);
         let offset = lines.start + blanks.len();
-        Found { start: self.start, range: offset..offset + text.len(), flaw: None }
+        Found { start: self.start, range: offset..offset + text.len(), flaw: None, is_cut_off: false }
     }
 
-    /// Advances towards the next line that starts an object in this column or closes the enclosing array.
+    /// Advances towards the next line that starts an object aligned with this column, or closes the enclosing array.
     fn skip_remainder(&mut self, column: usize, window: &mut Window) -> Option<Found> {
         let at = window.position.column;
         match (window.rest().first(), window.is_line_start) {
             (None, _) => {}
-            (Some(b'{'), true) if at == column => {}
+            (Some(b'{'), true) if is_aligned(at, column) => {}
             (Some(b']'), true) if at < column && self.scanner.in_array() => {}
             (Some(first), _) => {
                 let end = if first.is_ascii_whitespace() { Some(1) } else { memchr(b'\n', window.rest()) };
@@ -166,15 +166,24 @@ fn consume_until(end: Option<usize>, window: &mut Window) -> bool {
     end.is_some() || window.is_finished
 }
 
+/// Returns whether an object in column `at` follows one that started in `column`, instead of being nested in it. The
+/// first column always counts, because one indented fragment would otherwise hide all later lines of a log.
+fn is_aligned(at: usize, column: usize) -> bool {
+    at == column || at == 0
+}
+
 /// Returns whether an unclosed object is really a line truncated before a value, followed by further records. In that
-/// case each further line starts an object in the same column.
+/// case each further line starts an aligned object, or plain text follows the first of them.
 fn has_swallowed(object: &[u8], column: usize) -> bool {
     let mut lines =
         object.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii_end).filter(|line| indent(line) < line.len());
     let (Some(first), Some(second)) = (lines.next(), lines.next()) else { return false };
     // Elements of a nested array belong to the object even if they are not indented.
     let is_list = first.contains(&b'[') && !first.ends_with(b":") && second.ends_with(b"},");
-    !is_list && [second].into_iter().chain(lines).all(|line| indent(line) == column && line[column] == b'{')
+    let starts_record = |line: &[u8]| is_aligned(indent(line), column) && line[indent(line)] == b'{';
+    let precedes_text =
+        second.ends_with(b"}") && lines.clone().next().is_some_and(|line| line[0].is_ascii_alphanumeric());
+    !is_list && starts_record(second) && (precedes_text || lines.all(starts_record))
 }
 
 /// Returns the number of leading separator bytes.

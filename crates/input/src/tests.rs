@@ -91,6 +91,18 @@ fn truncation_at_any_offset_does_not_affect_other_lines() {
 }
 
 #[test]
+fn fragments_and_plain_text_in_a_log_hide_no_later_line() {
+    let good = r#"{"n":1}"#;
+    let dump = "Error: x\n  errors: [\n    {\n      code: 1\n    }\n  ]";
+    for fragment in ["    {", r#"  {"a":1"#, r#"[INFO] {"a":1"#, r#"{"a":1}{"b":"#, r#"{"a":"#, r#"[{"a":1"#, dump] {
+        for between in ["", "Traceback\n  File x\n"] {
+            let found = read(&format!("{fragment}\n{good}\n{between}{good}\n{good}\n"));
+            assert_eq!(found.iter().filter(|(_, text)| text == good).count(), 3, "{found:?}");
+        }
+    }
+}
+
+#[test]
 fn values_that_begin_a_line_stay_in_their_object() {
     for text in ["{\"a\":\n{}\n}", "{\"a\":\n{}}", "{\"a\":[\n{},\n{}\n]}", "{\"a\":[\n{},\n{}", "{\"a\":\n  {}"] {
         assert_eq!(read(text), owned(&[(1, text)]));

@@ -76,7 +76,7 @@ impl Window {
     /// Ends the current record, and returns it unless it has already been reported.
     pub(crate) fn take_record(&mut self) -> Option<Found> {
         let flaw = self.is_too_long().then_some(Flaw::TooLong);
-        self.record.take().map(|(offset, start)| Found { start, range: offset..self.scanned, flaw })
+        self.record.take().map(|(offset, start)| Found { start, range: offset..self.scanned, flaw, is_cut_off: false })
     }
 
     /// Whether the current record exceeds the limit. It must then be taken without waiting for its end.

@@ -22,12 +22,14 @@ async fn assert_narrow_scope(site: &Site) {
 #[tokio::test]
 async fn http_publishes_only_advertised_events() {
     let site = Site::with(SETTING).await;
-    for (path, status) in [("events", 200), ("events?invalid=skip", 200), ("topics/a", 200), ("requests", 404)] {
+    for (path, status) in [("events", 200), ("topics/a", 200), ("requests", 404)] {
         let line = format!("POST /v1/{path}");
         let refused = site.call(&line, "", r#"{"city":"Rome"}"#).await;
         assert!(refused.status == 403 && refused.body.contains("`advertise`"), "{refused:?}");
         assert_eq!(site.call(&line, "", r#"{"city":"Oslo"}"#).await.status, status);
     }
+    let batch = site.call("POST /v1/events?invalid=skip", "", r#"{"city":"Rome"}{"city":"Oslo"}"#).await.json();
+    assert_eq!([&batch["published"], &batch["skipped"]], [1, 1], "{batch}");
     let table = site.node.client().await.unwrap();
     table.subscribe("asks", ask_filter("north")).await.unwrap();
     let _query = Stream::open(&site, "/v1/live?table=north", "").await;

@@ -49,6 +49,26 @@ async fn an_invalid_record_is_skipped_or_ends_the_request_and_is_counted() {
 }
 
 #[tokio::test]
+async fn a_truncated_body_is_named_as_the_cause() {
+    let site = Site::start().await;
+    for body in ["{}\n{\"a\":{}", "[{},"] {
+        let answer = site.call("POST /v1/events", "", body).await.body;
+        assert!(answer.contains("is not closed") && answer.contains("whether the body is truncated"), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_batch_is_not_skipped_for_a_wrong_name_or_encoding() {
+    let (site, each) = (Site::start().await, format!("{SKIP}&each=logs"));
+    for (body, status) in [(r#"{"log":[{}]}"#, 400), (r#"{}{"logs":[{}]}{}"#, 200), (r#"{"logs":[]}"#, 200)] {
+        assert_eq!(site.call(&each, "", body).await.status, status, "{body}");
+    }
+    let protobuf = "content-type: application/x-protobuf";
+    assert_eq!(site.call(SKIP, protobuf, "\n\x02\x12\0").await.status, 415);
+    assert_eq!(site.call("POST /v1/events", protobuf, "{}").await.status, 200);
+}
+
+#[tokio::test]
 async fn a_valid_record_is_never_skipped() {
     let site = Site::with(&format!("anonymous = true\n{}publish = 'n = 1'", user("ann", "secret"))).await;
     assert_eq!(site.call(SKIP, "authorization: Bearer secret", "{}").await.status, 403);

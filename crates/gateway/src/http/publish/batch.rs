@@ -13,7 +13,7 @@ use crate::refusals::HttpRefusals;
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use enroute_filter::Event;
-use enroute_protocol::Receipt;
+use enroute_protocol::{Receipt, Refusal};
 use enroute_session::{ClientError, Mode, Publication, chain_digest};
 use futures::FutureExt;
 use serde::Serialize;
@@ -153,7 +153,12 @@ impl<'c> Batch<'c> {
         if let Err(problem) = super::check_topic(&event) {
             return self.add_invalid(line, problem).await;
         }
-        self.publisher.admit(&event).await.map_err(|error| self.refuse(line, error.into()))?;
+        match self.publisher.admit(&event).await {
+            Err(error @ ClientError::Refused(Refusal::NotAdvertised)) => {
+                return self.add_invalid(line, error.into()).await;
+            }
+            admitted => admitted.map_err(|error| self.refuse(line, error.into()))?,
+        }
         let window = (MAX_PENDING_BYTES / event.as_bytes().len().max(1)).clamp(1, MAX_PENDING_RECEIPTS);
         if let Some(digest) = digest {
             self.advance_key(Some(Deferred { line, event, digest }), false);

@@ -16,6 +16,7 @@ pub(super) use records::discard;
 
 use crate::access::Caller;
 use crate::app::App;
+use crate::http::header_text;
 use crate::http::input::read_bytes;
 use crate::http::parameters::Parameters;
 use crate::payload::Converted;
@@ -24,7 +25,8 @@ use crate::{mqtt, payload, topics};
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::http::HeaderMap;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use batch::Batch;
 use enroute_filter::{Event, Limit};
@@ -65,6 +67,12 @@ async fn publish_events(
         return batch.publish_one(read_binary_mode(headers, body).await?, None).await;
     }
     let reader = Reader::of(parameters, &[MODES, SELECTION, idempotency::PART_PARAMETERS].concat(), headers)?;
+    if is_protobuf_batch(parameters, headers) {
+        discard(body).await;
+        let problem =
+            Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "event_syntax", "the body is Protobuf, not JSON");
+        return Err(problem.hint("send JSON; OpenTelemetry calls that protocol http/json"));
+    }
     let each = parameters.single("each")?.map(enroute_input::array_name).transpose();
     let each = each.map_err(|error| Problem::bad("invalid_argument", format!("each: {error}")))?;
     let mut records = Records::of(headers, body, each.as_deref(), app.stopping())?;
@@ -74,6 +82,13 @@ async fn publish_events(
         records.discard().await;
     }
     answer
+}
+
+/// Protobuf is the default of most OpenTelemetry exporters, and would be skipped whole. A request without the
+/// parameters of a shipper may have any content type.
+fn is_protobuf_batch(parameters: &Parameters, headers: &HeaderMap) -> bool {
+    header_text(headers, CONTENT_TYPE).starts_with("application/x-protobuf")
+        && SELECTION.iter().any(|name| parameters.all(name).next().is_some())
 }
 
 /// `POST /v1/topics/a/b`: publishes any body under a topic.

@@ -23,7 +23,16 @@ pub(crate) struct Records {
     body: Body,
     text: CharsetDecoder,
     splitter: Splitter,
+    seen: Seen,
     stopping: CancellationToken,
+}
+
+/// What the body has held so far.
+enum Seen {
+    Nothing,
+    /// Only documents without the array of `each`. Skipping them all would answer a misspelt name with status 200.
+    NoArray,
+    Record,
 }
 
 /// The text of one object.
@@ -44,7 +53,7 @@ impl Records {
         stopping: CancellationToken,
     ) -> Result<Records, Problem> {
         let splitter = Splitter::new(each, MAX_OBJECT_BYTES);
-        Ok(Records { body, text: CharsetDecoder::of(headers)?, splitter, stopping })
+        Ok(Records { body, text: CharsetDecoder::of(headers)?, splitter, seen: Seen::Nothing, stopping })
     }
 
     /// Returns the next record, or `None` at the end of the body. After an error, no further record can be found.
@@ -53,27 +62,35 @@ impl Records {
         let found = loop {
             match self.splitter.find() {
                 Ok(Poll::Ready(Some(found))) => break found,
+                Ok(Poll::Ready(None)) if matches!(self.seen, Seen::NoArray) => {
+                    return Err(no_array("no document has the array that `each` names".to_owned()).with("line", 1));
+                }
                 Ok(Poll::Ready(None)) => return Ok(None),
                 Ok(Poll::Pending) => self.read().await?,
                 Err(broken) => return Err(Problem::bad("event_syntax", broken.to_string()).with("line", broken.line)),
             }
             follows_read = true;
         };
+        let is_cut_off = found.is_cut_off;
         let enroute_input::Record { line, json, original, .. } = self.splitter.record(found);
+        self.seen = match (&self.seen, &json) {
+            (Seen::Nothing | Seen::NoArray, Err(Flaw::NoArray(_))) => Seen::NoArray,
+            _ => Seen::Record,
+        };
         let json = match json {
             Ok(_) | Err(Flaw::TooLong) if !original.starts_with(b"{") => Err(no_object(original)),
+            Ok(_) if is_cut_off => Err(truncated("the object that starts on this line is not closed".to_owned())),
             json => json.map_err(|flaw| self.describe(&flaw)),
         };
         Ok(Some(Record { line, json, follows_read }))
     }
 
     fn describe(&self, flaw: &Flaw) -> Problem {
-        let syntax = || Problem::bad("event_syntax", flaw.to_string());
         match flaw {
             Flaw::TooLong => too_long(),
             Flaw::NotUtf8 => self.text.malformed(),
-            Flaw::NoArray(_) => syntax().hint("check the parameter each"),
-            Flaw::Remainder(_) | Flaw::OpenArray => syntax().hint("check whether the body is truncated"),
+            Flaw::NoArray(_) => no_array(flaw.to_string()),
+            Flaw::Remainder(_) | Flaw::OpenArray => truncated(flaw.to_string()),
         }
     }
 
@@ -101,9 +118,17 @@ impl Records {
 
 fn no_object(text: &[u8]) -> Problem {
     let text = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    let found: String = text.chars().take_while(|c| !c.is_control()).take(20).collect();
+    let found: String = text.chars().take_while(|c| !matches!(c, '\r' | '\n')).take(20).collect();
     Problem::bad("event_syntax", format!("expected a JSON object, found {found:?}"))
         .hint(r#"an event looks like {"kind":"flight","dep_delay":75}"#)
+}
+
+fn no_array(detail: String) -> Problem {
+    Problem::bad("event_syntax", detail).hint("check the parameter each")
+}
+
+fn truncated(detail: String) -> Problem {
+    Problem::bad("event_syntax", detail).hint("check whether the body is truncated")
 }
 
 fn too_long() -> Problem {
