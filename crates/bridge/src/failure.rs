@@ -97,3 +97,15 @@ pub(crate) fn log(place: impl Display, text: impl Display) {
     line.push('\n');
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
+
+/// Counts the messages that deserve the same warning.
+#[derive(Default)]
+pub(crate) struct Occurrences(u64);
+
+impl Occurrences {
+    /// Returns the warning with its count for the 1st, the 10th, the 100th message and so on.
+    pub(crate) fn add(&mut self, warning: impl Display) -> Option<String> {
+        self.0 += 1;
+        (self.0 == 10_u64.pow(self.0.ilog10())).then(|| format!("{warning} ({} so far)", self.0))
+    }
+}

@@ -1,7 +1,7 @@
 //! Publishes the messages of another system as durable events.
 
-use crate::failure::Failure;
-use crate::message::Incoming;
+use crate::failure::{Failure, Occurrences};
+use crate::message::{Addressing, Incoming};
 use crate::route::{MAX_RETRY_DELAY, Route};
 use crate::{advertisement, connection};
 use enroute_client::{Builder, Client, ClientError, Event, Filter, Mode, Refusal, RejectionKind, WireError};
@@ -44,7 +44,11 @@ impl Pending {
     /// Returns what to store instead of a refused event: a dead letter, and then one without the payload.
     fn replacement(self, error: &ClientError, route: &Route<'_>) -> Pending {
         let Some(reason) = &self.refusal else {
-            return Pending::dead_letter(self.message, error.to_string(), route);
+            let reason = match error {
+                ClientError::Refused(Refusal::NotAdvertised) => "it does not match `import.advertise`".to_owned(),
+                error => error.to_string(),
+            };
+            return Pending::dead_letter(self.message, reason, route);
         };
         Pending { event: self.message.to_dead_letter(route.name, &route.subscription(), reason, false), ..self }
     }
@@ -70,18 +74,18 @@ fn concerns_one_event(error: &ClientError) -> bool {
     }
 }
 
-/// Counts the messages of a route that have values which filters cannot see.
+/// Counts the messages of a route that filters cannot see, or see only in part.
 #[derive(Default)]
-struct HiddenValues {
-    messages: u64,
+struct Unseen {
+    hidden: Occurrences,
+    opaque: Occurrences,
+    returned: Occurrences,
 }
 
-impl HiddenValues {
-    /// Returns a warning for the 1st, the 10th, the 100th such message and so on.
+impl Unseen {
+    /// Returns a warning about an event's hidden values, at a limited rate.
     fn record(&mut self, event: &Event) -> Option<String> {
-        let warning = event.hidden_warning()?;
-        self.messages += 1;
-        (self.messages == 10_u64.pow(self.messages.ilog10())).then(|| format!("{warning} ({} so far)", self.messages))
+        self.hidden.add(event.hidden_warning()?)
     }
 }
 
@@ -115,14 +119,14 @@ async fn forward<S: Source>(
 ) -> Result<Infallible, Failure> {
     let mut source = route.connect(&connect).await?;
     route.log("ready");
-    let mut hidden = HiddenValues::default();
+    let mut unseen = Unseen::default();
     let mut held: Vec<Unstored> = Vec::new();
     loop {
         let received = route.unless_stopped(receive(&mut source, !held.is_empty())).await?;
         let retried = std::mem::take(&mut held).into_iter().map(|it| it.message);
         let result = match received {
             Ok(messages) => {
-                let batch: Vec<_> = retried.chain(messages).filter_map(|it| convert(it, route, &mut hidden)).collect();
+                let batch: Vec<_> = retried.chain(messages).filter_map(|it| convert(it, route, &mut unseen)).collect();
                 let count = batch.len();
                 let mut unstored = store(batch, route).await?;
                 // Only another message's success tells a forbidden message from a mistake in the bridge's right.
@@ -161,16 +165,28 @@ async fn receive(source: &mut impl Source, has_held: bool) -> Result<Vec<Incomin
 }
 
 /// Returns `None` if the message has crossed this bridge before.
-fn convert(message: Incoming, route: &Route<'_>, hidden: &mut HiddenValues) -> Option<Pending> {
+fn convert(message: Incoming, route: &Route<'_>, unseen: &mut Unseen) -> Option<Pending> {
+    let warn = |warning: Option<String>| {
+        if let Some(warning) = warning {
+            route.log(format_args!("warning: a message on {}: {warning}", message.location()));
+        }
+    };
+    // Echoes and plain payloads are normal elsewhere. Kafka's stream processors copy headers to new records, and its
+    // serialisers put a prefix before JSON.
+    let is_record = message.addressing == Addressing::Kafka;
     if message.has_crossed(route.name) {
+        if is_record {
+            warn(unseen.returned.add("skipped it, because its header Enroute-Via names this bridge"));
+        }
         return None;
     }
     let event = match message.to_event(route.name) {
         Ok(event) => event,
         Err(reason) => return Some(Pending::dead_letter(message, reason, route)),
     };
-    if let Some(warning) = hidden.record(&event) {
-        route.log(format_args!("warning: a message on {}: {warning}", message.address));
+    warn(unseen.record(&event));
+    if is_record && message.is_opaque() {
+        warn(unseen.opaque.add("its value is not JSON, so filters cannot see its fields"));
     }
     Some(Pending { message, event, refusal: None })
 }
@@ -189,13 +205,13 @@ async fn store(mut batch: Vec<Pending>, route: &mut Route<'_>) -> Result<Vec<Uns
             match result {
                 Ok(()) => {
                     if let Some(reason) = &pending.refusal {
-                        route.log(format_args!("error: dropped a message on {}: {reason}", pending.message.address));
+                        route.log(format_args!("error: dropped a message on {}: {reason}", pending.message.location()));
                     }
                     route.progressed();
                     continue;
                 }
                 Err(error) if concerns_one_event(&error) && pending.is_last_resort() => {
-                    let (address, reason) = (&pending.message.address, pending.refusal.unwrap_or_default());
+                    let (address, reason) = (pending.message.location(), pending.refusal.unwrap_or_default());
                     let text = format!("cannot store the dead letter of a message on {address} ({reason}): {error}");
                     unstored.push(Unstored { message: pending.message, failure: Failure::temporary(text) });
                     continue;
@@ -244,7 +260,7 @@ mod tests {
     #[test]
     fn warnings_about_hidden_values_are_rate_limited() {
         let [plain, marked] = [r#"{"mass":1}"#, r#"{"mass":1e999}"#].map(|text| Event::from_document(text).unwrap());
-        let mut hidden = HiddenValues::default();
+        let mut hidden = Unseen::default();
         assert_eq!(hidden.record(&plain), None);
         let logged: Vec<u32> = (1..=200).filter(|_| hidden.record(&marked).is_some()).collect();
         assert_eq!(logged, [1, 10, 100]);

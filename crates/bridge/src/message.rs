@@ -151,6 +151,24 @@ impl Incoming {
         self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
+    /// Describes where the source has this message, for the log.
+    pub(crate) fn location(&self) -> String {
+        let number = |index: usize| self.metadata.get(index).and_then(|(_, value)| value.as_ref().as_i64());
+        match (self.addressing, number(0), number(1)) {
+            (Addressing::Kafka, Some(partition), Some(offset)) => {
+                format!("{} (partition {partition}, offset {offset})", self.address)
+            }
+            _ => self.address.clone(),
+        }
+    }
+
+    /// Returns whether there is a payload that is not JSON, even for the lenient reader of fields.
+    pub(crate) fn is_opaque(&self) -> bool {
+        !self.payload.is_empty()
+            && serde_json::from_slice::<&RawValue>(&self.payload).is_err()
+            && fields(&self.payload, |_| None).values.is_empty()
+    }
+
     pub(crate) fn has_crossed(&self, bridge: &str) -> bool {
         bridges(self.header(VIA_HEADER).unwrap_or_default()).any(|name| name == bridge)
     }

@@ -102,6 +102,16 @@ class Records(Case):
         self.assertEqual((last["matched"], last["attributes"]["n"]), (['ann/"all"', "bob"], 3))
         self.assertEqual(dict(hits[3].headers())["Enroute-Id"].decode(), last["id"])
 
+    def test_likely_mistakes_are_logged(self):
+        bridge = self.start("set = 'new', key = 'absent'")
+        bridge.wait_for_log('the filter set "new" has no filters')
+        self.broker.call("set", "put", "new", "ann", "n = 1")
+        records = [{"value": '{"n":1}'}, {"value": None}, {"value": b'\0\0\0\0\1{"n":1}'}]
+        self.kafka.produce(self.source, [*records, {"value": "{}", "headers": {"Enroute-Via": "b"}}])
+        bridge.wait_for_log('an event lacks "absent"')
+        bridge.wait_for_log("(partition 0, offset 2): its value is not JSON")
+        bridge.wait_for_log("(partition 0, offset 3): skipped it")
+
     def test_no_record_returns_to_its_source(self):
         self.target = self.source
         bridge, records = (
@@ -265,6 +275,7 @@ class Advertisements(Case):
             send({"n": n} for n in range(3))
         stored = {(it["enroute.via"], it["n"]) for it in attributes(bridge, 12, events) if "enroute.failed" not in it}
         self.assertEqual(stored, {("k", 0), ("m", 1), ("n", 2), ("free", 0), ("free", 1), ("free", 2)})
+        bridge.wait_for_log("(partition 0, offset 1): it does not match `import.advertise`")
 
     def test_the_right_to_publish_must_cover_it(self):
         (self.directory / "rules.toml").write_text("[[access.rule]]\nname = 'r'\nwho = ['*']\npublish = 'n > 5'")
@@ -302,6 +313,8 @@ class Settings(Case):
             (source + "properties.pasword = 'top secret'", '"pasword"'),
             (source + "properties.sasl.password = 'top secret'", "security.protocol"),
             (source + "properties = { security.protocol = 'SSL', ssl.ca.location = 'none' }", "ssl.ca.location"),
+            (source + "properties.security.protocol = 'SASL_SSL'", "set it to PLAIN"),
+            (target + "export.set = 's'\nexport.key = '{{n}}'", "not a template"),
             (target, "either `filter` or `set`"),
             (target + "export.set = 's'\nexport.envelope = false", "needs the envelope"),
         ]:

@@ -156,7 +156,15 @@ impl<D: Destination> Forwarder<'_, D> {
             };
             Ok(consumer.max_in_flight((options.max_in_flight + LOOKAHEAD).min(MAX_IN_FLIGHT)).ignore_losses().await?)
         };
-        self.route.connect(attach).await
+        let consumer = self.route.connect(attach).await?;
+        // Attaching creates a set, so a misspelt name has no other symptom.
+        if let Selection::Set(name) = &options.selection {
+            let first = async { client.filter_set(name).await?.list("", None, 1).await };
+            if self.route.unless_stopped(first).await?.is_ok_and(|page| page.filters.is_empty()) {
+                self.route.log(format_args!("warning: the filter set {name:?} has no filters yet"));
+            }
+        }
+        Ok(consumer)
     }
 
     fn accept(&mut self, message: Message) -> Result<(), Failure> {

@@ -3,8 +3,9 @@
 use super::client::{Blocking, CRASHED, Reporter, WARNING_INTERVAL, look_up};
 use super::{Kafka, Target, properties, record};
 use crate::export::{Destination, Lost, Outcome, Ticket};
-use crate::failure::{Context, Failure};
+use crate::failure::{Context, Failure, Occurrences};
 use crate::message::Outgoing;
+use crate::template::attribute_text;
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
@@ -23,7 +24,15 @@ impl Kafka {
         let producer = Blocking::new(producer);
         let topic = target.topic.clone();
         producer.run(move |producer| find_topic(producer, &topic)).await.context(CRASHED)??;
-        Ok(Exporter { target, producer, reports, in_flight: 0, sole: None, waiting_since: Instant::now() })
+        Ok(Exporter {
+            target,
+            producer,
+            reports,
+            in_flight: 0,
+            sole: None,
+            waiting_since: Instant::now(),
+            keyless: Occurrences::default(),
+        })
     }
 }
 
@@ -66,9 +75,23 @@ pub(crate) struct Exporter<'a> {
     /// A record that has been alone in flight since it was sent, so that it shares its batch with no other.
     sole: Option<Ticket>,
     waiting_since: Instant,
+    keyless: Occurrences,
 }
 
 impl Exporter<'_> {
+    /// Returns the value of `export.key`. Only a tombstone is expected to lack it.
+    fn chosen_key(&mut self, message: &Outgoing) -> Option<Vec<u8>> {
+        let name = self.target.key.as_ref()?;
+        let key = attribute_text(&message.event, name);
+        if key.is_none()
+            && record::value(message).is_some()
+            && let Some(warning) = self.keyless.add(format_args!("warning: an event lacks {name:?} for `export.key`"))
+        {
+            self.producer.context().reporter.log(warning);
+        }
+        key.map(String::into_bytes)
+    }
+
     /// librdkafka retries some errors silently, such as a lack of in-sync replicas, so a long wait is logged.
     async fn report(&mut self) -> Report {
         loop {
@@ -88,7 +111,7 @@ impl Exporter<'_> {
 
 impl Destination for Exporter<'_> {
     async fn send(&mut self, ticket: Ticket, message: &Outgoing) -> Result<(), String> {
-        let key = record::key(&message.event, self.target.key.as_deref());
+        let key = self.chosen_key(message).or_else(|| record::key(&message.event));
         let record = BaseRecord::with_opaque_to(&self.target.topic, Box::new(ticket)).headers(record::headers(message));
         match self.producer.send(BaseRecord { key: key.as_deref(), payload: record::value(message), ..record }) {
             Ok(()) => {}

@@ -114,6 +114,9 @@ impl ExportSettings {
         if [&self.key, &self.set].into_iter().flatten().any(String::is_empty) {
             return Err(Failure::permanent("`export.key` and `export.set` must not be empty"));
         }
+        if self.key.as_ref().is_some_and(|key| key.contains("{{")) {
+            return Err(Failure::permanent("`export.key` is the name of an attribute, not a template"));
+        }
         let (selection, envelope) = match (self.filter, self.set, self.envelope) {
             (Some(filter), None, envelope) => (config::selection(&filter)?, envelope.unwrap_or(false)),
             (None, Some(set), None | Some(true)) => (Selection::Set(set), true),
@@ -134,5 +137,5 @@ fn check_topic(topic: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let failure = Failure::permanent(format_args!("{topic:?} is not a valid Kafka topic"));
-    Err(failure.hint("use up to 249 ASCII letters, digits, dots, hyphens and underscores"))
+    Err(failure.hint("use up to 249 ASCII letters, digits, dots, hyphens and underscores, and no pattern or template"))
 }

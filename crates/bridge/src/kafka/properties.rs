@@ -74,9 +74,14 @@ impl Properties {
         Ok(())
     }
 
-    /// librdkafka would ignore such properties, and connect without encryption or without a login.
+    /// librdkafka would ignore the properties of another protocol, and connect without encryption or without a login.
     fn check_security(&self) -> Result<(), Failure> {
         let protocol = self.values.get("security.protocol").map(|it| it.to_ascii_lowercase()).unwrap_or_default();
+        // The default mechanism is Kerberos, which this build lacks.
+        if protocol.contains("sasl") && !self.values.keys().any(|name| name.starts_with("sasl.mechanism")) {
+            let failure = Failure::permanent("SASL needs the property \"sasl.mechanism\"");
+            return Err(failure.hint("set it to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"));
+        }
         let is_unused =
             |name: &&String| ["ssl", "sasl"].iter().any(|it| name.starts_with(it) && !protocol.contains(it));
         let Some(name) = self.values.keys().find(is_unused) else { return Ok(()) };

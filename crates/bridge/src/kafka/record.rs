@@ -2,7 +2,6 @@
 
 use super::group::Loss;
 use crate::message::{Addressing, Incoming, Outgoing, has_own_handling};
-use crate::template::attribute_text;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use enroute_client::{Event, Timestamp, Value, ValueRef};
@@ -119,11 +118,10 @@ fn header_attributes(headers: &[RecordHeader<'_>]) -> BTreeMap<String, Value> {
     attributes
 }
 
-/// Returns the value of the chosen attribute, or else the key with which the event was imported.
-pub(super) fn key(event: &Event, attribute: Option<&str>) -> Option<Vec<u8>> {
-    let chosen = attribute.and_then(|name| attribute_text(event, name)).map(String::into_bytes);
+/// Returns the key with which the event was imported.
+pub(super) fn key(event: &Event) -> Option<Vec<u8>> {
     let bytes = |name| event.get(name).and_then(ValueRef::as_str).map(str::as_bytes);
-    chosen.or_else(|| bytes(KEY).map(Vec::from)).or_else(|| BASE64.decode(bytes(BINARY_KEY)?).ok())
+    bytes(KEY).map(Vec::from).or_else(|| BASE64.decode(bytes(BINARY_KEY)?).ok())
 }
 
 /// Returns `None` for a tombstone.
