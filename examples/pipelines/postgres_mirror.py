@@ -55,7 +55,7 @@ def parse_lsn(text: str) -> int:
     return int(high, 16) << 32 | int(low, 16)
 
 
-def convert(type_name: str, value: str | bool | None) -> object:
+def convert(type_name: str, value: str | bool | None, is_key: bool) -> object:
     """Converts a value from COPY or from wal2json, so that both give the same JSON."""
     if not isinstance(value, str):
         return value
@@ -65,8 +65,12 @@ def convert(type_name: str, value: str | bool | None) -> object:
         exact, rounded = Decimal(value), float(value)
         if not exact.is_finite():
             return None
-        is_float = type_name != "numeric" or (math.isfinite(rounded) and Decimal(repr(rounded)) == exact)
-        return rounded if is_float else value
+        if type_name != "numeric" or Decimal(repr(rounded)) == exact:
+            return rounded
+        if abs(exact) < 1 << 63 and exact == int(exact):
+            return int(exact)
+        # A filter on numbers would miss a value that is text, but rounding a key could merge two rows.
+        return value if is_key or math.isinf(rounded) else rounded
     if type_name == "boolean":
         return value == "t"
     return value.removeprefix("\\x") if type_name == "bytea" else value
@@ -97,9 +101,14 @@ class Table:
             raise MirrorError(f"{name} needs a primary key that is not deferrable")
         if identity != "f":
             raise MirrorError(f"updates would lack large columns; run ALTER TABLE {name} REPLICA IDENTITY FULL")
+        # A domain counts as its base type.
         columns = database.execute(
-            """SELECT attname, atttypid::regtype::text, attnum FROM pg_attribute
-               WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped ORDER BY attnum""",
+            """WITH RECURSIVE c AS (
+                   SELECT attname, atttypid, attnum FROM pg_attribute
+                   WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped
+                   UNION SELECT attname, typbasetype, attnum FROM c JOIN pg_type ON oid = atttypid AND typtype = 'd')
+               SELECT attname, atttypid::regtype::text, attnum
+               FROM c JOIN pg_type ON oid = atttypid AND typtype <> 'd' ORDER BY attnum""",
             [oid],
         ).fetchall()
         types = {column: type_name for column, type_name, _ in columns}
@@ -108,7 +117,7 @@ class Table:
     def row(self, values: dict[str, Any]) -> Row:
         if values.keys() != self.types.keys():
             raise Diverged(f"the columns or the replica identity of {self.name} have changed")
-        return {column: convert(type_name, values[column]) for column, type_name in self.types.items()}
+        return {name: convert(type_name, values[name], name in self.key) for name, type_name in self.types.items()}
 
     def key_of(self, row: Row) -> Row:
         return {column: row[column] for column in self.key}
@@ -217,6 +226,9 @@ class Mirror:
 
     def create_slot(self) -> State:
         table = Table.describe(self.database, self.table_name)
+        key_by = ", ".join(f"COALESCE(after.{column}, before.{column})" for column in table.key)
+        log(f'the Enroute table needs key_by = "{key_by}"')
+        log("the copy starts when all open transactions have ended")
         if not self.value("SELECT true FROM pg_replication_slots WHERE slot_name = %s", self.slot):
             self.value("SELECT pg_create_logical_replication_slot(%s, 'wal2json')", self.slot)
         state = State(table, self.slot_position())
@@ -271,8 +283,10 @@ class Mirror:
         """Publishes some transactions before `end` without consuming them, and returns the position after them."""
         names = self.table.schema, self.table.name
         pattern = ".".join("".join(c if c.isalnum() else f"\\{c}" for c in name) for name in names)
+        # Logical messages are left out. A round that they had filled would seem to have reached `end`.
         query = """COPY (SELECT data FROM pg_logical_slot_peek_changes(
-                       %s, %s, %s, 'format-version', '2', 'include-lsn', 'true', 'add-tables', %s)) TO STDOUT"""
+                       %s, %s, %s, 'format-version', '2', 'include-lsn', 'true', 'add-tables', %s,
+                       'add-msg-prefixes', 'enroute_none')) TO STDOUT"""
         commit = index = 0
         with self.database.cursor().copy(query, [self.slot, end, CHANGES_PER_ROUND, pattern]) as changes:
             for (text,) in changes.rows():

@@ -161,12 +161,40 @@ def test_changes_apply_in_commit_order(database, broker, mirror):
     assert_equal(database, broker)
 
 
+def test_the_messages_of_other_programs_hide_no_change(database, broker, mirror):
+    running = mirror()
+    running.expect("following")
+    running.crash()
+    # These messages belong to no transaction, and are more than two rounds read.
+    database.execute("SELECT count(pg_logical_emit_message(false, 'other', 'x')) FROM generate_series(1, 11000)")
+    database.execute("INSERT INTO customers VALUES (1, 'after the messages')")
+    database.execute("SELECT pg_logical_emit_message(true, 'other', '\\xff'::bytea)")
+    mirror().expect("following")
+    assert_equal(database, broker)
+
+
+def test_a_copy_says_that_it_waits_for_a_transaction(database, broker, mirror):
+    with database.connect() as other:
+        other.execute("BEGIN; INSERT INTO customers VALUES (1)")
+        running = mirror()
+        running.expect('key_by = "COALESCE(after.id, before.id)"')
+        running.expect("open transactions")
+        other.execute("COMMIT")
+    running.expect("following")
+    assert_equal(database, broker)
+
+
 def test_copied_and_changed_rows_have_the_same_values(database, broker, mirror):
+    for domain in ["amount AS int", "small_amount AS amount", "flag AS boolean"]:
+        database.execute(f"CREATE DOMAIN {domain}")
     cases = [
         ("boolean", "false", False),
         ("bigint", str(2**63 - 1), 2**63 - 1),
         ("numeric", "19.90", 19.9),
-        ("numeric", "0.12345678901234567890123", "0.12345678901234567890123"),
+        ("numeric", "0.12345678901234567890123", 0.12345678901234568),
+        ("numeric", str(2**53 + 1), 2**53 + 1),
+        ("small_amount", "5", 5),
+        ("flag", "true", True),
         ("real", "NaN", None),
         ("bytea", "\\x00ff", "00ff"),
         ("timestamptz", "2026-01-01 01:00+01", "2026-01-01 00:00:00+00"),
@@ -180,6 +208,7 @@ def test_copied_and_changed_rows_have_the_same_values(database, broker, mirror):
     database.execute("INSERT INTO customers VALUES (2)")
     values = {"name": None, "notes": None} | {f"c{n}": value for n, (_, _, value) in enumerate(cases)}
     assert mirrored(database, broker) == {key: {"id": key} | values for key in [1, 2]}
+    assert len(mirrored(database, broker, "--where", "after.c3 > 0.1 AND after.c9 >= '2026-01-01'")) == 2
 
 
 def test_a_query_sees_an_unchanged_column_of_nearly_a_megabyte(database, broker, mirror):
