@@ -262,7 +262,7 @@ impl Retention {
         }
         if net.interest.uplink.is_some()
             && lower.journal.ledger().publishes
-            && lower.sources.has_reader_before(upto, lower.pacer, net)
+            && lower.sources.has_reader_before(upto, lower.journal, lower.pacer, net)
         {
             self.last_unsent_eviction = Some(net.cx.now);
             net.cx.out.push(Output::Warning(UNSENT_EVICTION.into()));
@@ -343,7 +343,9 @@ pub(super) fn is_needed_elsewhere(
 ) -> bool {
     update_remote_homes(homes, lower.sources, lower.journal, net);
     let ledger = lower.journal.ledger();
-    let has_absent_home = ledger.remote_homes.values().any(|needs_after| *needs_after < upto);
+    let is_behind = |at: &Position| *at < upto && !lower.journal.has_nothing_published(*at, upto);
+    let has_absent_home = ledger.remote_homes.values().any(is_behind);
     sessions.has_queued_upto(upto)
-        || ledger.publishes && (has_absent_home || lower.sources.has_reader_before(upto, lower.pacer, net))
+        || ledger.publishes
+            && (has_absent_home || lower.sources.has_reader_before(upto, lower.journal, lower.pacer, net))
 }

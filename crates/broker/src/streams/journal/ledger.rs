@@ -452,6 +452,9 @@ impl Ledger {
             true => self.publishes && matches!(record, LogRecord::Run(_)),
             false => is_publication(record) && event.is_some(),
         };
+        if concerns_readers && !self.publishes {
+            self.lineage.published.note_first(at);
+        }
         self.lineage.published.note_entry(at, concerns_readers);
         match record {
             LogRecord::Published { publisher } => {

@@ -31,6 +31,13 @@ impl LastEntries {
         }
     }
 
+    /// Records that no such entry precedes a position, if there has been none. Those segments have no rows of their own.
+    pub(super) fn note_first(&mut self, at: Position) {
+        if self.last.is_unset() {
+            self.by_segment_end.insert(super::before(at), self.last);
+        }
+    }
+
     /// The last such entry in the older half of the segments.
     pub(crate) fn middle(&self) -> Position {
         self.by_segment_end.values().nth(self.by_segment_end.len() / 2).copied().unwrap_or_default()

@@ -146,15 +146,15 @@ impl Sources {
 
     /// Whether a known reader may still need durable events of this broker at or before a position. A reader is known
     /// until it has been unreachable for [`Config::grace`](crate::Config).
-    pub(super) fn has_reader_before(&self, upto: Position, pacer: &Pacer, net: &Network) -> bool {
+    pub(super) fn has_reader_before(&self, upto: Position, journal: &Journal, pacer: &Pacer, net: &Network) -> bool {
         let source = &self.streams[net.cx.own_stream(Stream::Durable)];
-        let upto = upto.min(source.head());
+        let is_behind = |at| at < upto.min(source.head()) && !journal.has_nothing_published(at, upto);
         if net.interest.uplink.is_some() {
             let Backlog { after: needed, expires_at } = source.backlog;
             let is_responding = pacer.outbox((core_of(net), Stream::Durable)).is_some_and(|it| it.is_busy());
-            return source.sent_up < upto || (needed < upto && (net.cx.now < expires_at || is_responding));
+            return is_behind(source.sent_up) || (is_behind(needed) && (net.cx.now < expires_at || is_responding));
         }
-        source.readers.values().any(|reader| reader.is_due() && reader.acked < upto)
+        source.readers.values().any(|reader| reader.is_due() && is_behind(reader.acked))
     }
 
     /// Retains a newly published event, evicting older ones if necessary, and sends it to the live readers that want
