@@ -109,6 +109,8 @@ fn a_prefix_is_replaced_only_by_a_complete_and_valid_list() {
         replace("a/", &[], truncated).fails("not a complete JSON array");
     }
     replace("a/", &["--count", "3"], first_line).fails("1 filter instead of 3");
+    replace("a/", &["--count", "0"], "").fails("a failed export");
+    replace("a/", &[], r#"[{"id":1}]"#).fails("an invalid entry");
     for (name, filter) in [("a/typo", "n >"), ("a/wide", "TRUE"), ("b/foreign", "n = 1")] {
         replace("a/", &[], &array(&[(name, filter)])).fails(name);
     }

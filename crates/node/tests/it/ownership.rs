@@ -238,6 +238,12 @@ async fn a_restricted_client_adopts_a_set_replaces_it_at_its_limit_and_fails_a_n
     let list = |names: &str| names.chars().map(|name| (name.to_string(), filter("n = 1"))).collect();
     own.replace("", list("ab")).await.unwrap();
     assert!(own.replace("", list("cde")).await.is_err());
+    // One removal would not make room while another client's filter takes the set beyond the quota.
+    let unlimited = admin.filter_set("orders").await.unwrap();
+    unlimited.put("z", filter("n = 2")).await.unwrap();
+    assert!(own.replace("a", vec![("a2".into(), filter("n = 1"))]).await.is_err());
+    assert!(unlimited.remove("z").await.unwrap());
+    assert_eq!(own.list("", None, 9).await.unwrap().filters.len(), 2, "a failed call has removed a filter");
     assert_eq!(own.replace("", list("bc")).await.map(|it| (it.stored, it.removed)).unwrap(), (1, 1));
 
     let mut worker = own.consumer().await.unwrap();

@@ -26,11 +26,12 @@ impl FilterSet {
     /// Makes the filters whose names start with `prefix` equal to a list, and writes only the differences. The list has
     /// whole names, and the last filter of a name counts. An empty list removes all filters below the prefix.
     ///
-    /// The change is not atomic: it stores first, and then removes. Repeat it after a lost connection.
+    /// The change is not atomic: it stores first, and then removes. Filters that fit the client's quota only after the
+    /// removals are stored last. Repeat the call after a lost connection.
     ///
     /// # Errors
     /// [`ClientError::Refused`] if a name lacks the prefix, or if a filter is refused. Other filters may then be stored,
-    /// but none is removed, except to make room in a set that has reached a limit.
+    /// but none is removed.
     pub async fn replace(&self, prefix: &str, filters: Vec<(String, Filter)>) -> Result<ReplaceReport, ClientError> {
         let mut wanted: BTreeMap<_, _> =
             filters.into_iter().map(|(name, filter)| checked(prefix, name, filter)).collect::<Result<_, _>>()?;
@@ -38,11 +39,7 @@ impl FilterSet {
         let surplus = self.compare(prefix, &mut wanted).await?;
         let stored = wanted.len() as u64;
         let mut report = self.put_many(wanted.clone().into_iter().collect()).await?;
-        // A set at its limit could never change otherwise.
-        let may_fit = |it: &RefusedFilter| is_limit(&it.reason) && report.refused.len() <= surplus.len();
-        if let Some(refused) = report.refused.iter().find(|it| !may_fit(it)) {
-            return Err(error_of(refused.clone()));
-        }
+        self.check_refusals(&report.refused, surplus.len()).await?;
         let removed = self.remove_all(&surplus).await?;
         if !report.refused.is_empty() {
             let rest = report.refused.iter().filter_map(|it| wanted.remove_entry(&*it.name)).collect();
@@ -76,6 +73,17 @@ impl FilterSet {
         }
     }
 
+    /// Fails unless removing the surplus names ends all refusals. A set at its quota could never change otherwise.
+    async fn check_refusals(&self, refused: &[RefusedFilter], surplus: usize) -> Result<(), ClientError> {
+        if refused.is_empty() {
+            return Ok(());
+        }
+        let current = self.queue().show().await?.filters.unwrap_or_default();
+        let needed = (current + refused.len() as u64).saturating_sub(surplus as u64);
+        let lasting = refused.iter().find(|it| quota_of(&it.reason).is_none_or(|quota| quota < needed));
+        lasting.map_or(Ok(()), |it| Err(error_of(it.clone())))
+    }
+
     async fn remove_all(&self, names: &[Arc<str>]) -> Result<u64, ClientError> {
         let mut removed = 0;
         for batch in names.chunks(BATCH_FILTERS) {
@@ -99,9 +107,12 @@ fn checked(prefix: &str, name: String, filter: Filter) -> Result<(String, Filter
     Err(error_of(named.refused(reason)))
 }
 
-/// Rejections travel in the same variant as limits.
-fn is_limit(refusal: &Refusal) -> bool {
-    matches!(refusal, Refusal::Limit { .. }) && refusal.rejection().is_none()
+/// The client's quota of filters, if that is the cause. Removals need not make room under the limits of a whole broker.
+fn quota_of(refusal: &Refusal) -> Option<u64> {
+    match refusal {
+        Refusal::Limit { what, limit } if what.starts_with("filters of a set") => Some(*limit),
+        _ => None,
+    }
 }
 
 /// Adds the name to a refusal that has a message.

@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// An entry of a file, and a line of `list`.
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with a name and a filter")]
 pub(super) struct FilterLine {
     pub(super) name: String,
     pub(super) filter: String,
@@ -48,6 +48,10 @@ impl FilterList {
     pub(super) fn from_array(file: &Path, parameters: &Parameters) -> Result<FilterList, Failure> {
         let text = std::io::read_to_string(Source::open(Some(file))?.text()?).context("cannot read the filters")?;
         let entries: Vec<FilterLine> = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
+            if error.is_data() && text.trim_start_matches('\u{feff}').trim_start().starts_with('[') {
+                return Failure::new(format!("the array has an invalid entry: {error}"))
+                    .hint(r#"each entry has only the strings "name" and "filter""#);
+            }
             Failure::new(format!("the input is not a complete JSON array of filters: {error}"))
                 .hint("an empty list is []; lines of JSON need --count, which shows that none is missing")
         })?;

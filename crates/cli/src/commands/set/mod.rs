@@ -95,10 +95,10 @@ pub(crate) struct Replace {
     target: Target,
     /// The start of the names to replace, such as acme/; "" is the whole set
     prefix: String,
-    /// Read a JSON array of {"name":…,"filter":…}; - is standard input. A bad or truncated input changes nothing
+    /// Read a JSON array of {"name":…,"filter":…}; - is standard input. A bad or truncated input removes nothing
     #[arg(long)]
     file: PathBuf,
-    /// Read exactly this many lines, as `set list` prints them, instead of an array
+    /// Read exactly this many lines, as `set list` prints them, instead of an array. Take N from the database
     #[arg(long, value_name = "N")]
     count: Option<u64>,
     #[command(flatten)]
@@ -157,6 +157,10 @@ fn put(Put { target, name, filter, file, parameters }: Put) -> Result<(), Failur
 
 fn replace(Replace { target, prefix, file, count, parameters }: Replace) -> Result<(), Failure> {
     let list = match count {
+        Some(0) => {
+            return Err(Failure::new("a failed export has 0 lines too, so the set is unchanged")
+                .hint("to remove all filters below the prefix, give the array [] without --count"));
+        }
         Some(_) => FilterList::from_lines(&file, &parameters)?,
         None => FilterList::from_array(&file, &parameters)?,
     };
