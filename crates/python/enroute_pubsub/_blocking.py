@@ -127,13 +127,14 @@ class Hit(BaseHit, Delivery):
     `with hit:`, reject all names.
     """
 
-    def publish_each(self, build: Callable[[str], Data | None]) -> None:
+    def publish_each(self, build: Callable[[str], Data | None], *, step: str = "") -> None:
         """Publishes the durable event `build(name)` for each name, in batches, and waits until they are stored.
 
-        A name is skipped if `build` returns None. It fails if `build` raises or its event is not stored. The events
-        have idempotency keys, so a redelivery within ten minutes publishes none of them twice.
+        A name is skipped if it has failed already, or if `build` returns None. It fails if `build` raises or its event
+        is not stored. The events have idempotency keys, so a redelivery within ten minutes publishes none of them
+        twice. The keys include `step`, so each call for one hit needs its own, such as "inbox" and "push".
         """
-        for name, publication in self._publications(build):
+        for name, publication in self._publications(build, step):
             with self.attempt(name):
                 block(publication)
 

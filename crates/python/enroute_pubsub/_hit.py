@@ -19,8 +19,8 @@ _BATCH_BYTES = 2 << 20
 
 
 class BaseHit(BaseDelivery):
-    #: The calls of `publish_each` so far. Each has its own idempotency keys.
-    _rounds = 0
+    #: The steps of `publish_each` so far. They have names and not numbers, because a retry may skip some.
+    _steps: frozenset[str] = frozenset()
 
     @cached_property
     def _names(self) -> frozenset[str]:
@@ -55,10 +55,14 @@ class BaseHit(BaseDelivery):
                 logger.warning("event %s has failed for %r, and perhaps for later names", self.id, name, exc_info=True)
             self.fail(name, f"{type(exception).__name__}: {exception}")
 
-    def _publications(self, build: Callable[[str], Data | None]) -> Iterator[tuple[str, _native.Operation[object]]]:
+    def _publications(
+        self, build: Callable[[str], Data | None], step: str
+    ) -> Iterator[tuple[str, _native.Operation[object]]]:
         """Starts the publications a batch at a time, and yields them for the caller to wait for."""
-        self._rounds += 1
-        client, scope = self._subscription._client._native, (self._message.subscription(), self.id, self._rounds)
+        if step in self._steps:
+            raise error("invalid_argument", 'each publish_each() of one hit needs its own step, such as step="push"')
+        self._steps |= {step}
+        client, scope = self._subscription._client._native, (self._message.subscription(), self.id, step)
         size = min(_BATCH, 1 + _BATCH_BYTES // (len(self._event.document()) + len(self.payload)))
         batch: list[tuple[str, _native.Operation[object]]] = []
         for name in self.matched:

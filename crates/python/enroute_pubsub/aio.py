@@ -127,9 +127,9 @@ class Delivery(BaseDelivery):
 class Hit(BaseHit, Delivery):
     """A message of a filter set. Its acknowledgement covers the `matched` names, except for those that have failed."""
 
-    async def publish_each(self, build: Callable[[str], Data | None]) -> None:
+    async def publish_each(self, build: Callable[[str], Data | None], *, step: str = "") -> None:
         """Publishes the durable event `build(name)` for each name, in batches, and waits until they are stored."""
-        for name, publication in self._publications(build):
+        for name, publication in self._publications(build, step):
             with self.attempt(name):
                 await suspend(publication)
 

@@ -150,3 +150,20 @@ def test_asyncio_retries_only_the_failed_names(broker: Broker) -> None:
             assert (await client.durable_info("out"))["waiting"] == 1
 
     asyncio.run(main())
+
+
+def test_a_retry_may_skip_a_step(client: enroute.Client) -> None:
+    alerts = client.filter_set("alerts")
+    alerts.create(backoff=0.001)
+    alerts.put("ann", "n = 1")
+    client.create_durable("out", "via IS NOT NULL")
+    client.publish({"n": 1}, durable=True)
+    hits = alerts.consume()
+    with hits.next(WAIT) as hit:
+        hit.publish_each(lambda _: {"via": "inbox"})
+        with pytest.raises(enroute.InvalidArgumentError, match="its own step"):
+            hit.publish_each(lambda _: {"via": "push"})
+        hit.fail("ann")
+    with hits.next(WAIT) as hit:
+        hit.publish_each(lambda _: {"via": "push"}, step="push")
+    assert client.durable_info("out")["waiting"] == 2
