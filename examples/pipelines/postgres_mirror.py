@@ -36,7 +36,7 @@ Row = dict[str, object]
 
 
 class MirrorError(Exception):
-    """A failure that waiting does not cure."""
+    """A failure that a retry cannot fix."""
 
 
 class Diverged(MirrorError):
