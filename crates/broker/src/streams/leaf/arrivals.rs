@@ -92,6 +92,7 @@ impl Arrivals {
     /// Records a copy. Returns whether it is the first of a chain that may overtake earlier events.
     pub(super) fn note(&mut self, Arrival { at, route, time, trust, horizon }: Arrival) -> bool {
         let is_overtaking = route.chain.is_some_and(|it| self.chain.replace(it) != Some(it) && it.is_entry());
+        self.end_gaps_at(at);
         let previous = self.spans.range_mut(..=at).next_back().map(|(_, span)| span);
         let (after, chain) = previous.as_ref().map(|span| (span.last, span.route.chain)).unwrap_or_default();
         self.queued_copies += usize::from(trust == Trust::Interest);
@@ -119,6 +120,18 @@ impl Arrivals {
             self.open_seam(after, at, time, horizon);
         }
         is_overtaking
+    }
+
+    /// Ends the reported range at the first new copy, so that the events of a later outage get a gap of their own. The
+    /// age of the report cannot ensure that, because a slow uplink makes it seem younger.
+    fn end_gaps_at(&mut self, at: Position) {
+        let is_within = self.gaps.as_ref().is_some_and(|(range, _)| range.contains(&at));
+        if is_within
+            && self.highest() < at
+            && let Some((range, _)) = &mut self.gaps
+        {
+            range.end = at;
+        }
     }
 
     fn open_seam(&mut self, after: Position, at: Position, time: Time, horizon: Time) {
