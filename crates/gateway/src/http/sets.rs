@@ -127,7 +127,12 @@ pub(super) async fn create(target: Target, headers: HeaderMap, body: Body) -> Re
     authorize(&target)?;
     let client = target.app.administrator(&target.caller).await?;
     let set = FilterSet::from(find_here(&client, &target.name, true).await?);
+    let is_provisional = within.is_none() && options == DurableOptions::default();
     if let Err(denial) = authorize_backlog(&target.caller, set.queue()).await {
+        // Consumers send such a request too, and must not change a set.
+        if is_provisional {
+            return Err(denial);
+        }
         // A worker with wider rights may have created the set. The broker narrows it only if it has never been used.
         let within = if within.is_some() { within } else { default_scope(&target.caller)? };
         match set.create(within, options).await {
@@ -136,7 +141,6 @@ pub(super) async fn create(target: Target, headers: HeaderMap, body: Body) -> Re
         };
         return Ok(json(&set.queue().show().await?));
     }
-    let is_provisional = within.is_none() && options == DurableOptions::default();
     let (status, within) = match show_if_exists(set.queue()).await? {
         Some(_) => (StatusCode::OK, within),
         None if within.is_some() => (StatusCode::CREATED, within),

@@ -125,7 +125,8 @@ async fn only_its_configured_owner_narrows_the_unused_set_of_a_worker() {
     }
     assert_eq!(site.call("PUT /v1/sets/shop:defined", BACKEND, r#"{"filter":"secret"}"#).await.status, 201);
     assert_eq!(site.call("PUT /v1/sets/shop:used/filters?name=x", BACKEND, within).await.status, 200);
-    for (name, body, filter) in [("shop:a", within, "n > 5"), ("shop:b", "{}", "n > 0")] {
+    assert_eq!(site.call("PUT /v1/sets/shop:b", &shop, "{}").await.status, 403);
+    for (name, body, filter) in [("shop:a", within, "n > 5"), ("shop:b", r#"{"max_attempts":3}"#, "n > 0")] {
         let response = site.call(&format!("PUT /v1/sets/{name}"), &shop, body).await;
         assert!(response.status == 200 && response.body.contains(filter), "{response:?}");
     }
