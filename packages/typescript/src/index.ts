@@ -41,14 +41,6 @@ export type {
   TopicOptions,
 } from "./publish.js";
 export type { Recipients } from "./recipients.js";
-export type {
-  FilterEntry,
-  FilterSet,
-  Hit,
-  MatchedMessage,
-  PutReport,
-  ReplaceReport,
-  SetConsumerOptions,
-} from "./sets.js";
+export type { FilterEntry, FilterSet, MatchedMessage, PutReport, ReplaceReport, SetConsumerOptions } from "./sets.js";
 export type { SubscribeOptions, Subscription } from "./subscription.js";
 export type { ClientOptions } from "./transport.js";

@@ -37,14 +37,11 @@ export interface ReplaceReport extends Pick<PutReport, "warnings" | "unconfirmed
   removed: number;
 }
 
-/** An event of a filter set. */
-export interface MatchedMessage<T = JsonObject> extends SharedMessage<T> {
+/** An event of a filter set, whose names can fail one by one. */
+export interface MatchedMessage<T = JsonObject> extends SharedMessage<T>, Recipients {
   /** The names of the filters that matched. A very long list is divided among messages with the same `id`. */
   matched: string[];
 }
-
-/** An event of a filter set, whose names can fail one by one. */
-export interface Hit<T = JsonObject> extends MatchedMessage<T>, Recipients {}
 
 export type SetConsumerOptions = Omit<SharedOptions, "params" | "force">;
 
@@ -175,10 +172,10 @@ export class FilterSet {
   }
 
   /** Joins the workers that share the set's events, as `Client.shared` does. */
-  async consume<T = JsonObject>(options: SetConsumerOptions = {}): Promise<Receiver<Hit<T>>> {
+  async consume<T = JsonObject>(options: SetConsumerOptions = {}): Promise<Receiver<MatchedMessage<T>>> {
     checkOptions(options, ["signal", "onGap", "ackWait", "maxInFlight", "key", "jobTimeout"]);
     await this.create({ signal: options.signal });
-    return (await this.#consume<T>(options)) as Receiver<Hit<T>>;
+    return (await this.#consume<T>(options)) as Receiver<MatchedMessage<T>>;
   }
 
   async #putBatch(batch: string[], report: PutReport, { signal }: Abortable): Promise<void> {
