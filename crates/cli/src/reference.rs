@@ -7,7 +7,6 @@ use std::{env, fs};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/commands.md");
 const REGENERATE: &str = "UPDATE_EXPECT=1 cargo test --bin enroute reference";
-const MAX_REPEATED_BYTES: usize = 80;
 
 #[test]
 fn the_command_reference_is_current() {
@@ -58,18 +57,9 @@ fn add_subcommands(parent: &Command, global: &[String], connection: &[String], b
             let usage = command.clone().render_usage().to_string().replace("Usage:", "");
             blocks.push(usage.lines().map(|line| format!("    {}", line.trim())).collect::<Vec<_>>().join("\n"));
         }
-        blocks.push(own.into_iter().map(|item| abbreviate(item, blocks)).collect::<Vec<_>>().join("\n"));
+        blocks.push(own.join("\n"));
         add_subcommands(command, global, connection, blocks);
     }
-}
-
-/// Replaces the text of a long item with a link, if an earlier section has the same item.
-fn abbreviate(item: String, blocks: &[String]) -> String {
-    let first = blocks.iter().position(|block| block.lines().any(|line| line == item));
-    let Some(first) = first.filter(|_| item.len() > MAX_REPEATED_BYTES) else { return item };
-    let heading = blocks[..first].iter().rfind(|block| block.starts_with('#')).unwrap();
-    let command = heading.trim_start_matches(['#', ' ']);
-    format!("{}: See [`{command}`](#{}).", item.split_once(": ").unwrap().0, command.replace(' ', "-"))
 }
 
 /// Returns a list item for each visible argument, with the positional ones first.
