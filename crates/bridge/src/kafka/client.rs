@@ -1,4 +1,4 @@
-//! What the consumer and the producer have in common: blocking calls, the first contact, and reports of errors.
+//! Code that the Kafka consumer and producer share: blocking calls, the initial connection, and error reporting.
 
 use crate::failure::{Failure, log};
 use rdkafka::ClientContext;

@@ -39,7 +39,7 @@ pub(super) struct Loss {
     pub(super) reason: String,
 }
 
-/// What rebalances have found since the last batch.
+/// The results of the rebalances since the last batch.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) losses: Vec<Loss>,

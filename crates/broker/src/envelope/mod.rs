@@ -1,8 +1,8 @@
 //! The content of event frames.
 //!
-//! Four protocols travel in event frames, so that brokers which do not know them still route them: streams, groups,
-//! lookups and replies. A broker that only forwards a frame decodes nothing. The destination decodes it into an
-//! [`Envelope`]. [`reserved`] lists the values that tell the protocols apart.
+//! Six protocols travel in event frames, so that brokers which do not know them still route them: streams, groups,
+//! lookups, replies, stored sessions and retained messages. A broker that only forwards a frame decodes nothing. The
+//! destination decodes it into an [`Envelope`]. [`reserved`] lists the values that tell the protocols apart.
 
 mod archive;
 pub(crate) mod content;

@@ -27,7 +27,7 @@ pub(crate) struct Records {
     stopping: CancellationToken,
 }
 
-/// What the body has held so far.
+/// The kind of content that has been read from the body so far.
 enum Seen {
     Nothing,
     /// Only documents without the array of `each`. Skipping them all would answer a misspelt name with status 200.
