@@ -1,0 +1,68 @@
+"""The tables from netsim."""
+
+from statistics import mean
+
+from .cells import markdown
+from .runner import Runner, table
+
+STRATEGIES = {"flooding": "flooding", "one shared tree, covering": "shared tree", "enroute": "Enroute"}
+FLEET = "netsim/scenarios/fleet/sites.toml"
+
+
+@table(is_timed=False)
+def crossings(run: Runner) -> list[str]:
+    rows = []
+    for scenario in ["january", "hundred"]:
+        report = run.simulation(f"compare netsim/scenarios/{scenario}.toml")
+        for scheme in report["schemes"]:
+            traffic = [f"{scheme['crossings'] / report['events']:.2f}", f"{scheme['event_bytes']:,}"]
+            paths = [f"{scheme['stretch']:.2f}", f"{scheme['control_bytes']:,}"]
+            rows.append([scenario, STRATEGIES[scheme["name"]], *traffic, *paths])
+    header = ["scenario", "strategy", "links per event", "event bytes", "stretch", "control bytes"]
+    return markdown(header, rows, labels=2)
+
+
+@table(is_timed=False)
+def large_networks(run: Runner) -> list[str]:
+    rows = []
+    for brokers in [10, 100] if run.is_quick else [10, 100, 1000, 10000]:
+        # The first phase is the start of the network, which the larger scenarios skip.
+        phases = run.simulation(f"run netsim/scenarios/scale/changes-{brokers}.toml")["settles"][1:]
+        rows.append([f"{brokers:,}", *(f"{it['control']['bytes']:,}; {it['took_us'] / 1e6:.2f} s" for it in phases)])
+    header = ["brokers", "ten new publishers", "one subscription", "one link fails", "one broker crashes"]
+    return markdown(header, rows, labels=0)
+
+
+@table(is_timed=False)
+def healing(run: Runner) -> list[str]:
+    seeds = range(1, 2 if run.is_quick else 21)
+    reports = [run.simulation("compare netsim/scenarios/scale/healing-1000.toml", f"--seed={seed}") for seed in seeds]
+    rows = []
+    for schemes in zip(*(report["schemes"] for report in reports), strict=True):
+        # The third phase is the second after the first failure.
+        phases = [scheme["losses"][2] for scheme in schemes]
+        lost = [phase["lost"] for phase in phases]
+        numbers = [mean(phase["expected"] for phase in phases), mean(lost), min(lost), max(lost)]
+        rows.append([STRATEGIES[schemes[0]["name"]], *(f"{number:,.0f}" for number in numbers)])
+    return markdown(["strategy", "expected deliveries", "lost: mean", "minimum", "maximum"], rows)
+
+
+@table(is_timed=False)
+def fleets(run: Runner) -> list[str]:
+    sizes = [3, 10] if run.is_quick else [100, 1000]
+    reports = [run.simulation(f"run {FLEET} --leaves {leaves}") for leaves in sizes]
+    rows = [
+        [f"`{phases[0]['phase']}`", *(f"{phase['uplink_bytes']:,}" for phase in phases)]
+        for phases in zip(*(report["simulated"]["phases"] for report in reports), strict=True)
+    ]
+    rows.append(["a month, estimated", *(f"{report['month']['site_megabytes']:.1f} MB" for report in reports)])
+    return markdown(["phase", *(f"bytes per uplink, {leaves:,} leaves" for leaves in sizes)], rows)
+
+
+@table("netsim-real", is_timed=False)
+def real_fleet(run: Runner) -> list[str]:
+    rows = []
+    for phase in run.simulation(f"real {FLEET} --leaves {run.size('100', '3')}")["real"]["phases"]:
+        peak = max(hub["memory_bytes"] or 0 for hub in phase["hubs"])
+        rows.append([f"`{phase['phase']}`", f"{phase['uplink_bytes']:,}", str(peak >> 20)])
+    return markdown(["phase", "bytes per uplink", "a hub's peak memory, MiB"], rows)
