@@ -4,6 +4,10 @@
 //! With the argument `rabbitmq`, it is RabbitMQ's client in `enroute-bench filtering`. With `quamina`, it runs that
 //! matcher for `enroute-bench match --shapes`.
 
+/// Included by path, like `role`.
+#[path = "../../src/support/clock.rs"]
+#[allow(dead_code)]
+mod clock;
 mod jetstream;
 mod mosquitto;
 /// Included by path, like `role`.
@@ -13,6 +17,10 @@ mod mqtt;
 mod nats;
 #[cfg(feature = "nats-library")]
 mod nats_library;
+/// Included by path, like `role`.
+#[path = "../../src/support/platform.rs"]
+#[allow(dead_code)]
+mod platform;
 mod quamina_engine;
 mod rabbitmq;
 /// Included by path, so that this program builds without Enroute.
