@@ -37,11 +37,13 @@ impl Connection {
             if let Some((packet, payload_bytes)) = packets.get(key) {
                 return self.wire.put_encoded(packet).then_some(payload_bytes);
             }
+            // Recipients in this process share an event's memory, so nobody else needs the packet of a unique one.
+            let is_shared = !event.as_bytes().is_unique();
             let publish = copy(event, cause, &[subscription], self.held_up_since)?;
             let (payload_bytes, expires) = (publish.payload.len(), message::expires(&publish));
             let packet = self.wire.put(publish.into()).ok()?;
             // The remaining lifetime changes from one delivery to the next.
-            if !expires {
+            if is_shared && !expires {
                 packets.insert(key, packet, payload_bytes);
             }
             Some(payload_bytes)
