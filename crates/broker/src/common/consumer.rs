@@ -124,6 +124,9 @@ impl<K: Ord + Clone> FilterIndex<K> {
     }
 
     pub(crate) fn matches(&mut self, event: &Event) -> Vec<K> {
+        if self.is_empty() {
+            return Vec::new();
+        }
         let mut owners = Vec::new();
         self.peer_tests.add_owners(event, &mut owners);
         let mut keys: Vec<K> = owners.iter().filter_map(|id| self.keys.get(&SubscriptionId(id.0)).cloned()).collect();
