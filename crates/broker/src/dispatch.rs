@@ -190,6 +190,7 @@ impl Broker {
             | Timer::RetryRetainedAnnouncement(_)
             | Timer::RetryRetainedPull(_)
             | Timer::RetryRetainedCheck
+            | Timer::RetryRetainedConfirmation
             | Timer::StoreRetainedSources
             | Timer::StoreRetainedSourcesSoon => self.retained.on_timer(timer, streams, net),
             Timer::Sessions => self.sessions.on_timer_due(),

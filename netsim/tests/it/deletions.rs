@@ -181,3 +181,35 @@ fn a_site_of_an_earlier_release_keeps_a_message_whose_tombstone_was_evicted() {
         Story { cause: Cause::Eviction, hub: Hub::Same, are_caches: [false; 2], is_legacy: true, seed: 1 }.run();
     assert!(report.complaints.iter().any(|it| it.contains("site serves an outdated retained message")), "{report}");
 }
+
+/// The site announces its message after a minute. Each run cuts the link during another message of that exchange.
+#[test]
+fn a_site_that_has_lost_a_confirmation_revives_nothing() {
+    for cut_ms in (50_000..51_000).step_by(200) {
+        let mut steps = Steps::default();
+        steps.add("'cut', link = ['site', 'b01']");
+        steps.add("'configure', broker = 'b00', tombstone_bytes = 0");
+        steps.add("'start-gateway', broker = 'b00'");
+        steps.add("'start-gateway', broker = 'site', wanted_retained = true");
+        steps.wait(60_000);
+        steps.retain("device", "deleted", false);
+        steps.wait(9_900);
+        // The site does not copy this, so equal maps cannot replace the confirmation.
+        steps.retain("app", "other", false);
+        steps.wait(cut_ms);
+        steps.add("'cut', link = ['site', 'b00']");
+        steps.wait(10_000);
+        steps.add("'heal', link = ['site', 'b00']");
+        steps.wait(120_000);
+        steps.add("'crash', broker = 'site'");
+        steps.retain("app", "deleted", true);
+        steps.wait(120_000);
+        steps.add("'restart-all'");
+        steps.wait(120_000);
+        steps.add("'heal-all'");
+        steps.add("'check-mqtt'");
+        let links = "links = { delay_us = [200_000, 200_000] }";
+        let report = run_text(&format!("{NETWORK}\n{links}\nstep = [\n{}\n]", steps.0.join(",\n")), 0);
+        assert!(report.is_good(), "{cut_ms}: {report}");
+    }
+}

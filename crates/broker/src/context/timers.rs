@@ -129,6 +129,8 @@ pub(crate) enum Timer {
     RetryRetainedPull(BrokerId),
     /// The parent has not said which of this leaf's retained messages were deleted.
     RetryRetainedCheck,
+    /// The parent has not said which of this leaf's retained messages it has stored.
+    RetryRetainedConfirmation,
     /// The positions of the intake of retained messages are stored, as they are regularly.
     StoreRetainedSources,
     /// They are stored because it has received an event.

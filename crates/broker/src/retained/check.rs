@@ -3,7 +3,8 @@
 //! The guarantee: a leaf neither keeps nor returns such a message, and never removes one that no parent has had.
 //!
 //! 1. A leaf's message is **shared** if it came from a parent, or if a parent has confirmed that it has stored it. The
-//!    leaf asks for that whenever the parent pulls. A parent's cursor is no proof, because it also passes refused messages.
+//!    leaf asks for that on each new connection and whenever the parent pulls, and repeats an unanswered question.
+//!    A parent's cursor is no proof, because it also passes refused messages.
 //!    A parent that is a leaf without a log confirms only the messages that are shared in its own map.
 //! 2. A check is **due** if the parent has forgotten a change that the leaf may have missed. For a new parent, that is any.
 //! 3. While a check is due, the leaf sends its parent no shared message whose version is in the forgotten range.
@@ -27,8 +28,11 @@ use std::time::Duration;
 const MAX_QUESTIONS: usize = 64;
 /// The longest delay before a page is asked about again. An incomplete parent decides nothing until it restarts.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(6 * 3_600);
+/// The delay before the first repetition of a request for a confirmation. Nothing waits for the answer, so it is long.
+const CONFIRMATION_DELAY: Duration = Duration::from_secs(30);
 /// The most memory of the answers that wait for a parent's disk.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
+const ALL_VERSIONS: RangeInclusive<u64> = 0..=u64::MAX;
 
 /// A question that has no answer yet.
 #[derive(Debug)]
@@ -37,6 +41,13 @@ struct Question {
     fingerprints: Vec<u64>,
     /// The last change that it covers, if it is a page of the current round.
     page_end: Option<Position>,
+}
+
+impl Question {
+    fn send(&self, parent: &Peer, net: &mut Network) {
+        let message = RetainedMessage::Check { request: self.request, fingerprints: self.fingerprints.clone() };
+        parent.path.send(parent.id, &message, net);
+    }
 }
 
 /// The parent's head, and what it had forgotten then.
@@ -77,6 +88,8 @@ pub(super) struct Check {
     round: Option<Round>,
     questions: VecDeque<Question>,
     last_request: u64,
+    /// How often the oldest request for a confirmation has been repeated.
+    repetitions: u32,
     /// The head of this map when it last equalled a parent's. All messages up to there are shared.
     equal_at: Position,
 }
@@ -95,7 +108,7 @@ impl Check {
     pub(super) fn on_summary(&mut self, parent: &Peer, summary: MapSummary, streams: &mut Streams, net: &mut Network) {
         let Some(horizon) = summary.horizon else { return };
         let (head, parent_map) = (summary.head.at, ParentMap { broker: parent.id, began: horizon.began });
-        self.stated = Some(Statement { map: parent_map, head, forgotten: horizon.forgotten });
+        let is_first = self.stated.replace(Statement { map: parent_map, head, forgotten: horizon.forgotten }).is_none();
         let map = streams.journal.retained();
         match map.horizon.checked {
             // A restored parent has gone back. It may need this leaf's messages, so that alone makes no check due.
@@ -110,12 +123,21 @@ impl Check {
             }
             None => {}
         }
-        if summary.digest == streams.journal.retained().digest() {
+        let is_equal = summary.digest == streams.journal.retained().digest();
+        if is_equal {
             self.round = None;
             note_checked(Checked { parent: parent_map, at: head, upto: u64::MAX }, streams, net);
             self.share_all(parent, horizon.is_stored, streams, net);
         }
         self.start_if_due(streams, net);
+        // The last connection may have taken an answer with it, and the parent does not pull those messages again.
+        let asks_about_all = self.round.as_ref().is_some_and(|round| round.versions == ALL_VERSIONS);
+        if is_first && !is_equal && !asks_about_all {
+            let map = streams.journal.retained();
+            let unshared = map.messages_after(self.equal_at).filter(|message| !map.is_shared(message.fingerprint));
+            let offered = unshared.filter(|message| parent.may_read(&message.event));
+            self.ask_to_confirm(parent, offered.map(|message| message.fingerprint).collect(), map, net);
+        }
         let checked = streams.journal.retained().horizon.checked;
         if let Some(checked) = checked.filter(|_| self.round.is_none() && !net.cx.retains_on_demand()) {
             // The parent has forgotten none of the changes that this leaf has pulled meanwhile.
@@ -162,7 +184,7 @@ impl Check {
                 (Checked { at: checked.at, ..result }, checked.upto + 1..=forgotten.version)
             }
             // A first check also finds out which messages of an earlier release are shared.
-            Some(_) | None => (result, 0..=u64::MAX),
+            Some(_) | None => (result, ALL_VERSIONS),
         };
         let (after, upto) = (RetainedMap::START, map.head());
         self.round = Some(Round { result, versions, after, upto, stage: Stage::Copying, has_removed: false });
@@ -179,20 +201,44 @@ impl Check {
     pub(super) fn ask_to_confirm(&mut self, parent: &Peer, mut asked: Vec<u64>, map: &RetainedMap, net: &mut Network) {
         asked.retain(|fingerprint| map.has_message(*fingerprint) && !map.is_shared(*fingerprint));
         if self.stated.is_some() {
+            let was_idle = self.oldest_unconfirmed().is_none();
             for page in asked.chunks(MAX_PAGE_CHANGES).take(MAX_QUESTIONS / 2) {
                 self.ask(parent, page.to_vec(), None, net);
+            }
+            if was_idle {
+                self.await_confirmation(net);
             }
         }
     }
 
+    fn oldest_unconfirmed(&self) -> Option<&Question> {
+        self.questions.iter().find(|question| question.page_end.is_none())
+    }
+
+    /// Begins the wait for the oldest request for a confirmation, if there is one.
+    fn await_confirmation(&mut self, net: &mut Network) {
+        self.repetitions = 0;
+        let deadline = self.oldest_unconfirmed().map(|_| net.cx.now + CONFIRMATION_DELAY);
+        net.cx.timers.set(Timer::RetryRetainedConfirmation, deadline);
+    }
+
+    /// Repeats that request. The others wait, because the link may only be slow.
+    pub(super) fn retry_confirmation(&mut self, parent: &Peer, net: &mut Network) {
+        let Some(question) = self.oldest_unconfirmed() else { return };
+        question.send(parent, net);
+        self.repetitions += 1;
+        let delay = (CONFIRMATION_DELAY * 2_u32.saturating_pow(self.repetitions)).min(MAX_RETRY_DELAY);
+        net.cx.timers.set(Timer::RetryRetainedConfirmation, Some(net.cx.now + delay));
+    }
+
     fn ask(&mut self, parent: &Peer, fingerprints: Vec<u64>, page_end: Option<Position>, net: &mut Network) {
         self.last_request += 1;
-        let request = self.last_request;
-        parent.path.send(parent.id, &RetainedMessage::Check { request, fingerprints: fingerprints.clone() }, net);
+        let question = Question { request: self.last_request, fingerprints, page_end };
+        question.send(parent, net);
         if self.questions.len() == MAX_QUESTIONS {
             self.questions.pop_front();
         }
-        self.questions.push_back(Question { request, fingerprints, page_end });
+        self.questions.push_back(question);
     }
 
     /// Begins to ask, if the parent's changes have been copied.
@@ -241,8 +287,12 @@ impl Check {
         streams: &mut Streams,
         net: &mut Network,
     ) -> bool {
+        let is_oldest = self.oldest_unconfirmed().is_some_and(|question| question.request == answer.request);
         let index = self.questions.iter().position(|question| question.request == answer.request);
         let Some(question) = index.and_then(|index| self.questions.remove(index)) else { return false };
+        if is_oldest {
+            self.await_confirmation(net);
+        }
         let lacking: BTreeSet<u64> = answer.fingerprints.into_iter().collect();
         let map = streams.journal.retained();
         let (mut lacked, mut held): (Vec<u64>, Vec<u64>) =

@@ -219,6 +219,11 @@ impl Retained {
                     self.continue_check(streams, net);
                 }
             }
+            Timer::RetryRetainedConfirmation => {
+                if let Some(parent) = parent_of(&mut self.peers, net) {
+                    self.check.retry_confirmation(parent, net);
+                }
+            }
             Timer::SendWithheld => self.send_wanted(streams, net),
             Timer::RetainedLookup => self.demand.on_timeout(streams, net),
             _ => {
