@@ -23,6 +23,7 @@ const MEMORY_OWNERS = {
   filter_set_bytes: "filter sets",
   table_bytes: "tables",
   durable_cache_bytes: "durable cache",
+  live_query_bytes: "live queries",
 };
 
 /**

@@ -14,6 +14,8 @@ const TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::fr
 
 type Predicate = Arc<dyn Fn(&Event) -> bool + Send + Sync>;
 
+pub(crate) const DEFAULT_MAX_BYTES: usize = 1 << 30;
+
 /// The definition of a table, which holds the latest event of each key.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -43,7 +45,7 @@ impl TableOptions {
     /// Defines a table. The scope must match every event about its keys, whatever their state: a row keeps its last
     /// value when later events for its key fall outside the scope.
     pub fn new(scope: Filter, key: impl Into<String>) -> TableOptions {
-        let (max_rows, max_bytes, max_readers) = (1_000_000, 1 << 30, 256);
+        let (max_rows, max_bytes, max_readers) = (1_000_000, DEFAULT_MAX_BYTES, 256);
         TableOptions {
             scope,
             key: key.into(),

@@ -57,7 +57,7 @@ pub(crate) struct Rows {
     by_topic: Directory,
     /// The topic's hash and the slot of each retained row that `by_topic` lacks, because its topic has several keys.
     superseded: BTreeSet<(u32, u32)>,
-    by_value: ValueIndexes,
+    pub(crate) by_value: ValueIndexes,
     /// Greater than the stamps of all rows.
     next_stamp: Stamp,
     bytes: usize,

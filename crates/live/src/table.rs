@@ -4,7 +4,7 @@ use crate::blocks::{Block, Blocks, Epochs};
 use crate::key;
 use crate::latest::Latest;
 use crate::message::{Addressed, UNREADABLE};
-use crate::options::{millis, span};
+use crate::options::{DEFAULT_MAX_BYTES, millis, span};
 use crate::retained::{FROM_MAP, stated_time};
 use crate::rows::StoredRow;
 use crate::view::Contents;
@@ -15,7 +15,7 @@ use enroute_protocol::{BrokerId, EventId, is_table_event};
 use serde::Serialize;
 use std::time::Duration;
 
-/// The views together may use a quarter of the limit for rows, or this much if that is more.
+/// The views and their indexes together may use a quarter of the limit for rows, or this much if that is more.
 const MIN_VIEW_BYTES: usize = 256 << 20;
 /// A deletion is kept until the table has all events of this period after it, in which a publisher may repeat older ones.
 const DELETION_HORIZON: Duration = Duration::from_secs(7 * 86_400);
@@ -64,6 +64,8 @@ pub struct Table {
     stored: Option<(Blocks, i64)>,
     /// The time before which all published events have arrived, if that is known.
     complete_until: Option<i64>,
+    /// The limit on the views and their indexes, if the broker's `memory_limit` has set it.
+    reader_share: Option<usize>,
 }
 
 impl Table {
@@ -86,6 +88,7 @@ impl Table {
             key_buffer: Vec::new(),
             stored: None,
             complete_until: None,
+            reader_share: None,
             options,
         }
     }
@@ -207,9 +210,21 @@ impl Table {
             return Vec::new();
         }
         self.expire();
+        self.limit_indexes();
         let mut replies = self.views.serve(&mut self.contents, &mut self.next_page);
-        replies.extend(self.views.shrink_to(MIN_VIEW_BYTES.max(self.options.max_bytes / 4), self.contents.now));
+        replies.extend(self.views.shrink_to(self.max_reader_bytes(), self.contents.now));
+        self.limit_indexes();
         replies
+    }
+
+    fn max_reader_bytes(&self) -> usize {
+        self.reader_share.unwrap_or(MIN_VIEW_BYTES.max(self.options.max_bytes / 4))
+    }
+
+    /// An index only saves time, so it displaces neither a row nor a reader.
+    fn limit_indexes(&mut self) {
+        let room = self.max_reader_bytes().saturating_sub(self.views.bytes());
+        self.contents.latest.rows.by_value.limit_to(room.min(self.options.max_bytes / 4));
     }
 
     fn can_serve(&self) -> bool {
@@ -356,6 +371,17 @@ impl Table {
         let Some((blocks, epoch)) = &mut self.stored else { return Vec::new() };
         let epochs = Epochs { published: *epoch, heard: *epoch + span(self.contents.now) - self.contents.clock() };
         blocks.take(&mut self.contents.latest, epochs)
+    }
+
+    /// An estimate of the memory of the rows, the readers and their indexes.
+    pub fn memory(&self) -> usize {
+        self.contents.latest.bytes() + self.views.bytes() + self.contents.latest.rows.by_value.bytes()
+    }
+
+    /// Lowers the limit on the readers and their indexes. They keep their quarter of a size that the user has chosen.
+    pub fn set_reader_share(&mut self, bytes: usize) {
+        let chosen = if self.options.max_bytes == DEFAULT_MAX_BYTES { 0 } else { self.options.max_bytes };
+        self.reader_share = Some(bytes.min(MIN_VIEW_BYTES).max(chosen / 4));
     }
 
     /// Changes the limit on memory.

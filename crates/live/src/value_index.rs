@@ -10,6 +10,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The most indexed attributes of a table. A further one replaces the least recently used.
 const MAX_INDEXES: usize = 8;
+/// The memory of an entry, including the free space of its tree.
+const ENTRY_BYTES: usize = 20;
 /// Testing this many rows is too cheap to be worth another index.
 const FEW_ROWS: usize = 32;
 
@@ -17,6 +19,7 @@ const FEW_ROWS: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct ValueIndexes {
     by_attribute: BTreeMap<Arc<str>, Index>,
+    max_bytes: usize,
     /// The number of the current search.
     search: u64,
     /// The encoding of the current value.
@@ -37,6 +40,16 @@ struct Equality<'a> {
 }
 
 impl ValueIndexes {
+    pub(crate) fn bytes(&self) -> usize {
+        self.by_attribute.values().map(|index| index.entries.len() * ENTRY_BYTES).sum()
+    }
+
+    /// Sets the limit on memory, and drops the least recently used indexes beyond it.
+    pub(crate) fn limit_to(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+        while self.bytes() > max_bytes && self.drop_unused_since(u64::MAX) {}
+    }
+
     /// Records that a slot has got, changed or lost its row.
     pub(crate) fn update(&mut self, slot: u32, old: Option<&Event>, new: Option<&Event>) {
         for (attribute, index) in &mut self.by_attribute {
@@ -81,7 +94,9 @@ impl ValueIndexes {
             let slots = self.fewest_slots(equalities);
             let is_enough = slots.as_ref().is_some_and(|slots| slots.len() <= FEW_ROWS);
             match equalities.iter().find(|it| !self.by_attribute.contains_key(it.attribute)) {
-                Some(next) if !is_enough && self.make_room() => self.build(next.attribute, rows),
+                Some(next) if !is_enough && self.make_room(rows.len() * ENTRY_BYTES) => {
+                    self.build(next.attribute, rows)
+                }
                 _ => return slots,
             }
         }
@@ -100,12 +115,19 @@ impl ValueIndexes {
         None
     }
 
-    /// Returns whether another index fits, after dropping one that the current search does not use if necessary.
-    fn make_room(&mut self) -> bool {
-        if self.by_attribute.len() < MAX_INDEXES {
-            return true;
+    /// Returns whether another index fits, after dropping those that the current search does not use if necessary.
+    fn make_room(&mut self, bytes: usize) -> bool {
+        while self.by_attribute.len() >= MAX_INDEXES || self.bytes() + bytes > self.max_bytes {
+            if bytes > self.max_bytes || !self.drop_unused_since(self.search) {
+                return false;
+            }
         }
-        let unused = self.by_attribute.iter().filter(|(_, index)| index.last_search < self.search);
+        true
+    }
+
+    /// Drops the least recently used index, unless this search or a later one has used it.
+    fn drop_unused_since(&mut self, search: u64) -> bool {
+        let unused = self.by_attribute.iter().filter(|(_, index)| index.last_search < search);
         let oldest = unused.min_by_key(|(_, index)| index.last_search).map(|(attribute, _)| attribute.clone());
         oldest.is_some_and(|attribute| self.by_attribute.remove(&attribute).is_some())
     }

@@ -68,6 +68,10 @@ impl Views {
         self.by_reader.len()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn get(&self, reader: ReaderId) -> Option<&View> {
         self.by_reader.get(&reader)
     }

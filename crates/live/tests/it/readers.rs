@@ -144,3 +144,24 @@ fn a_reader_does_not_visit_the_rows_of_others() {
         }
     }
 }
+
+#[test]
+fn indexes_count_as_memory_and_give_way_to_rows_and_readers() {
+    const ROOM: usize = 100_000;
+    let memory_of_readers = |limit: fn(&mut Table)| {
+        let mut site = Site::new();
+        limit(&mut site.table);
+        for key in 0..1_000 {
+            site.put(&json!({ "k": key, "a": key, "b": key, "c": key, "d": key, "e": key, "f": key }));
+        }
+        let mut clients = ["a", "b", "c", "d", "e", "f"].map(|name| Client::new(&format!("{name} = 7"), 1_000));
+        while site.turn(&mut clients) {}
+        assert!(clients.iter().all(|client| client.rows.keys().eq(&[7])));
+        assert_eq!(site.table.stats().rows, 1_000);
+        site.table.memory() - site.table.stats().bytes
+    };
+    assert!(memory_of_readers(|_| {}) > ROOM);
+    assert!((ROOM / 2..=ROOM).contains(&memory_of_readers(|table| table.set_max_bytes(4 * ROOM - 4_000))));
+    assert!((ROOM / 2..=ROOM).contains(&memory_of_readers(|table| table.set_reader_share(ROOM))));
+    assert!(memory_of_readers(|table| table.set_reader_share(1_000)) <= 1_000);
+}

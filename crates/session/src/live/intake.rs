@@ -3,6 +3,7 @@
 use super::stored::{Storage, StoredFeed};
 use super::subscription::SubscriptionFeed;
 use crate::consume::handle::mismatch;
+use crate::memory::Charge;
 use crate::{Client, ClientError, ConnectionStatus, Response};
 use enroute_filter::{Event, Filter};
 use enroute_live::{Table, TableOptions};
@@ -29,6 +30,8 @@ pub(super) struct Intake {
     /// For a named table whose replay covers its broker's age: that period and that age. An older event shows that the
     /// network has a longer past.
     covered: Option<(Duration, Duration)>,
+    /// Present if the table runs in a broker's process.
+    charge: Option<Charge>,
 }
 
 enum Feed {
@@ -47,11 +50,20 @@ async fn broker_age(client: &Client) -> Result<(Duration, bool), ClientError> {
 }
 
 impl Intake {
+    fn new(client: &Client, mut table: Table, feed: Feed, started: Instant) -> Intake {
+        let account = client.memory().get();
+        if let Some(share) = account.and_then(|account| account.reader_share()) {
+            table.set_reader_share(share);
+        }
+        let charge = account.cloned().map(Charge::for_table);
+        Intake { table, feed, started, connection: client.connection(), covered: None, charge }
+    }
+
     pub(super) async fn private(client: &Client, options: TableOptions) -> Result<Intake, ClientError> {
         options.check().map_err(ClientError::invalid)?;
         let feed = Feed::Subscription(Box::new(SubscriptionFeed::start(client, &options).await?));
         let table = Table::new(options, rand::random());
-        Ok(Intake { table, feed, started: Instant::now(), connection: client.connection(), covered: None })
+        Ok(Intake::new(client, table, feed, Instant::now()))
     }
 
     /// The readers of a named table do not know how far back it reaches, so it warns them if its broker is older.
@@ -91,11 +103,14 @@ impl Intake {
             table.set_interrupted();
         }
         let feed = Feed::Stored(Box::new(feed));
-        Ok(Intake { table, feed, started, connection: client.connection(), covered })
+        Ok(Intake { covered, ..Intake::new(client, table, feed, started) })
     }
 
     /// Waits until [`Intake::update`] has something to do, and fails when the events have ended. Cancel safe.
     pub(super) async fn changed(&mut self) -> Result<(), ClientError> {
+        if let Some(charge) = &mut self.charge {
+            charge.set(self.table.memory());
+        }
         let feed = async {
             match &mut self.feed {
                 Feed::Subscription(feed) => feed.changed(&mut self.table).await,

@@ -24,6 +24,8 @@ pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_INPUT_BYTES: usize = 32 << 20;
 /// The share of input is the limit divided by this.
 const INPUT_DIVISOR: u64 = 32;
+/// The same for the readers of each table, with their indexes.
+const READER_DIVISOR: u64 = 8;
 /// Memory is short from this percentage of the limit.
 const SHORT_PERCENT: u64 = 80;
 /// While memory is short, publishers need this long to send as many bytes as are still free. It exceeds
@@ -38,6 +40,7 @@ pub struct Account {
     limit: Option<u64>,
     resident: AtomicU64,
     buffered: AtomicUsize,
+    live: AtomicUsize,
     leases: Leases,
     /// The broker's account, if this one holds only the input of one connection.
     parent: Option<Arc<Account>>,
@@ -56,8 +59,8 @@ impl Account {
     pub fn new(limit: Option<u64>) -> Account {
         let share = limit.and_then(|limit| usize::try_from(limit / INPUT_DIVISOR).ok());
         let leases = Leases::new(share.map_or(MAX_INPUT_BYTES, |share| share.min(MAX_INPUT_BYTES)));
-        let (resident, buffered, input) = Default::default();
-        Account { limit, resident, buffered, leases, parent: None, input }
+        let (resident, buffered, live, input) = Default::default();
+        Account { limit, resident, buffered, live, leases, parent: None, input }
     }
 
     /// The account from which a new connection leases room for its input.
@@ -94,9 +97,19 @@ impl Account {
         self.input.load(Ordering::Relaxed)
     }
 
-    /// The sum of all [`Charge`]s.
+    /// The sum of the [`Charge`]s of all connections.
     pub fn buffered_bytes(&self) -> usize {
         self.buffered.load(Ordering::Relaxed)
+    }
+
+    /// The same for the tables of live queries: their rows, their readers and their indexes.
+    pub fn live_query_bytes(&self) -> usize {
+        self.live.load(Ordering::Relaxed)
+    }
+
+    /// The memory that the readers of one table may take, if there is a limit.
+    pub(crate) fn reader_share(&self) -> Option<usize> {
+        usize::try_from(self.limit? / READER_DIVISOR).ok()
     }
 
     /// The time for which a message of this size delays the next one.
@@ -107,17 +120,23 @@ impl Account {
     }
 }
 
-/// The part of an account that the buffers of one connection take. Dropping it returns that part.
+/// The part of an account that one table, or the buffers of one connection, take. Dropping it returns that part.
 #[derive(Debug)]
 pub struct Charge {
     account: Arc<Account>,
+    total: fn(&Account) -> &AtomicUsize,
     bytes: usize,
 }
 
 impl Charge {
-    /// Creates a charge of 0 bytes.
+    /// Creates a charge of 0 bytes for a connection.
     pub fn new(account: Arc<Account>) -> Charge {
-        Charge { account, bytes: 0 }
+        Charge { account, total: |account| &account.buffered, bytes: 0 }
+    }
+
+    /// The same for a table.
+    pub(crate) fn for_table(account: Arc<Account>) -> Charge {
+        Charge { account, total: |account| &account.live, bytes: 0 }
     }
 
     /// The account that is charged.
@@ -129,7 +148,7 @@ impl Charge {
     pub fn set(&mut self, bytes: usize) {
         let bytes = bytes - bytes % STEP_BYTES;
         if bytes != self.bytes {
-            self.account.buffered.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+            (self.total)(&self.account).fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
             self.bytes = bytes;
         }
     }

@@ -54,6 +54,8 @@ pub struct MemoryUsage {
     pub table_bytes: u64,
     /// The cache of the latest durable events, which the log has too.
     pub durable_cache_bytes: u64,
+    /// The rows, readers and indexes of the tables in the broker's process, including those of HTTP queries.
+    pub live_query_bytes: u64,
 }
 
 impl MemoryUsage {
@@ -69,6 +71,7 @@ impl MemoryUsage {
             ("filter_sets", self.filter_set_bytes),
             ("tables", self.table_bytes),
             ("durable_cache", self.durable_cache_bytes),
+            ("live_queries", self.live_query_bytes),
         ]
         .into_iter()
     }

@@ -5,6 +5,7 @@ use crate::site::{Site, Stream, soon};
 use enroute_filter::Event;
 use enroute_node::{MemoryLimit, Mode, Node, NodeBuilder, Settings};
 use enroute_session::MemoryUsage;
+use enroute_session::live::TableOptions;
 use enroute_session::memory::Inlet;
 use enroute_testkit::TempDir;
 use rmqtt_codec::types::{Publish, QoS};
@@ -181,4 +182,18 @@ async fn stalled_clients_leave_a_healthy_one_its_whole_window() {
     for _ in 0..WINDOW {
         assert_eq!(healthy.message().await.payload.len(), 100_000);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_is_in_the_account_until_it_stops() {
+    let site = Site::of(Node::builder(), MQTT).await;
+    let (server, publisher) = (site.node.client().await.unwrap(), site.node.client().await.unwrap());
+    let table = server.serve_table("notes", TableOptions::new("id >= 0".parse().unwrap(), "id")).await.unwrap();
+    for id in 0..200 {
+        let row = Event::builder().attribute("id", id).attribute("text", "x".repeat(1_000));
+        publisher.publish(row.build().unwrap()).await.unwrap();
+    }
+    soon(async { while usage(&site).await.live_query_bytes < 200_000 {} }).await;
+    drop(table);
+    soon(async { while usage(&site).await.live_query_bytes > 0 {} }).await;
 }
