@@ -54,7 +54,7 @@ impl Stores<'_> {
         &mut self,
         record: &LogRecord,
         event: &Event,
-        action: OnCommit,
+        mut action: OnCommit,
         journal: &mut Journal,
         net: &mut Network,
     ) {
@@ -63,6 +63,9 @@ impl Stores<'_> {
         journal.begin_incarnation(cx);
         // The map's entry goes first, so that no crash can leave an acknowledged message without it.
         self.retained.retain_local(event, journal, cx);
+        if let OnCommit::Publish(_, _, copy, _) = &mut action {
+            journal.retained().share_memory_with(copy);
+        }
         journal.append(record, Some(event), action, cx);
         if journal.failure().is_none() {
             self.adoptions.collect_appended(journal);

@@ -111,3 +111,15 @@ fn a_broker_that_evicts_a_recent_tombstone_still_copies_the_latest_of_a_peer() {
     world.advance(CONVERGENCE_TIME);
     assert_eq!([small, absent].map(|broker| world.retained(broker).len()), [0, 0]);
 }
+
+#[test]
+fn the_map_and_the_durable_stream_share_a_large_message() {
+    let mut world = World::new();
+    let a = world.start_gateway("a");
+    world.subscribe(a, 2, "maps", "topic = 'map'");
+    world.advance(SECOND);
+    world.retain(a, "map", &"x".repeat(2_000));
+    let reply = world.call(a, 1, CommandExt::FindRetained(RetainedQuery::new(Filter::always(), None)));
+    let Ok(ReplyExt::Retained(page)) = reply else { panic!("{reply:?}") };
+    assert_eq!(world.deliveries(a, 2)[0].1.as_bytes().as_ptr(), page.events[0].as_ptr());
+}

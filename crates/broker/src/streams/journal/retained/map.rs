@@ -30,6 +30,8 @@ const MESSAGE_OVERHEAD: usize = 300;
 const TERM_BYTES: usize = 34;
 /// The same for the mark of a shared message.
 const SHARED_BYTES: usize = 16;
+/// A second copy of a shorter message costs less than the search for the first.
+const MIN_REUSED_BYTES: usize = 1 << 10;
 
 /// A change of the map. Released variants never change, and new ones are added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -329,6 +331,17 @@ impl RetainedMap {
     pub(crate) fn get(&self, topic: &str) -> Option<Cow<'_, MapEntry>> {
         let message = self.by_topic.get(topic).and_then(|slot| self.entries.get(slot));
         message.map(Cow::Borrowed).or_else(|| self.tombstones.get(topic).map(Cow::Owned))
+    }
+
+    /// Replaces a copy of a large message with a reference to the map's, so that caches and queues add no memory.
+    #[inline]
+    pub(crate) fn share_memory_with(&self, copy: &mut Event) {
+        if copy.as_bytes().len() >= MIN_REUSED_BYTES
+            && let Some(entry) = retained_topic(copy).and_then(|topic| self.get(topic))
+            && entry.event.as_bytes() == copy.as_bytes()
+        {
+            *copy = entry.event.clone();
+        }
     }
 
     pub(crate) fn with_fingerprint(&self, fingerprint: u64) -> Option<Cow<'_, MapEntry>> {
