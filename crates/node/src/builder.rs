@@ -227,7 +227,7 @@ impl NodeBuilder {
         let mut replicated = replicated.filter(|_| FULL_FEATURED);
         let replicated_files = replicated.as_ref().map(|storage| storage.files());
         let NodeBuilder { mut config, mut settings, core, keypair, access, proxied } = self;
-        let shares = Shares::of(&config, &settings)?;
+        let shares = Shares::of(&config, &settings, replicated.is_some())?;
         let mut core = core.unwrap_or_else(|| {
             let mut core = Config::default();
             if let Some(shares) = &shares {

@@ -1,4 +1,5 @@
-//! Watches the node's memory: it measures the process, reports the use by owner, and ends stalled clients in a shortage.
+//! Watches the node's memory: it measures the process, reports the use by owner, and in a shortage takes
+//! memory back from stalled clients.
 
 use crate::cgroup;
 use crate::channels::event_loop::{ControlInput, CoreHandle, CoreMemory};
@@ -50,7 +51,7 @@ impl Memory {
             let now = samples.tick().await;
             if self.account.is_short() && now >= next_sweep {
                 next_sweep = now + SWEEP_INTERVAL;
-                visit_outboxes(&core, |outbox| outbox.disconnect_if_stalled(now)).await;
+                visit_outboxes(&core, |outbox| outbox.reclaim_if_stalled(now)).await;
             }
         }
     }
@@ -118,7 +119,7 @@ async fn visit_outboxes(core: &CoreHandle, mut visit: impl FnMut(&Outbox)) {
 fn shortage(resident: u64, limit: u64) -> Problem {
     let cause = format!(
         "the broker uses {} MiB of a memory_limit of {} MiB, so it slows publishers, refuses new stored state and \
-         disconnects stalled clients",
+         takes memory back from stalled clients",
         resident >> 20,
         limit >> 20
     );

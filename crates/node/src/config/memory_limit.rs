@@ -7,6 +7,8 @@ use enroute_broker::Config;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const MIN_LIMIT: u64 = 64 << 20;
+/// The memory that a replica sets aside for the buffers of replication, unless that exceeds a quarter of its limit.
+const REPLICATION_BYTES: u64 = 128 << 20;
 
 /// The memory that a broker's process may use. See [`Settings::memory_limit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +67,8 @@ impl<'de> Deserialize<'de> for MemoryLimit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shares {
     pub(crate) limit: u64,
+    /// The part of the limit from which the shares follow.
+    divided: u64,
     pub(crate) client_queues: usize,
     pub(crate) link_queues: usize,
     /// The events that wait for the holders of stored sessions without being stored.
@@ -77,19 +81,25 @@ pub(crate) struct Shares {
 
 impl Shares {
     /// Returns `None` without a limit.
-    pub(crate) fn of(config: &NodeConfig, settings: &Settings) -> Result<Option<Shares>, NodeError> {
+    pub(crate) fn of(
+        config: &NodeConfig,
+        settings: &Settings,
+        is_replicated: bool,
+    ) -> Result<Option<Shares>, NodeError> {
         let Some(limit) = settings.memory_limit else { return Ok(None) };
         let limit = limit.bytes(cgroup::limit)?;
+        let divided = limit - if is_replicated { REPLICATION_BYTES.min(limit / 4) } else { 0 };
         // A share grows to hold any limit that the operator has changed.
         let changed = |value: usize, default: usize| if value == default { 0 } else { value };
         let defaults = NodeConfig::default();
         Ok(Some(Shares {
             limit,
-            client_queues: part(limit, 8).max(changed(config.client_queue_bytes, defaults.client_queue_bytes)),
-            link_queues: part(limit, 8).max(changed(config.link_queue_bytes, defaults.link_queue_bytes)),
-            passing: part(limit, 16),
-            durable_cache: part(limit, 32).min(Config::default().stream_bytes),
-            stored: part(limit, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),
+            divided,
+            client_queues: part(divided, 8).max(changed(config.client_queue_bytes, defaults.client_queue_bytes)),
+            link_queues: part(divided, 8).max(changed(config.link_queue_bytes, defaults.link_queue_bytes)),
+            passing: part(divided, 16),
+            durable_cache: part(divided, 32).min(Config::default().stream_bytes),
+            stored: part(divided, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),
         }))
     }
 
@@ -101,8 +111,8 @@ impl Shares {
 
     /// Lowers the core's limits on events that wait for the disk, for readers and for other brokers.
     pub(crate) fn lower(&self, core: &mut Config) {
-        core.stream_bytes = core.stream_bytes.min(part(self.limit, 8));
-        core.waiting_bytes = core.waiting_bytes.min(part(self.limit, 8));
+        core.stream_bytes = core.stream_bytes.min(part(self.divided, 8));
+        core.waiting_bytes = core.waiting_bytes.min(part(self.divided, 8));
     }
 }
 
@@ -115,7 +125,7 @@ mod tests {
     use super::*;
 
     fn shares(text: &str) -> Result<Option<Shares>, NodeError> {
-        Settings::from_toml(text).and_then(|(config, settings)| Shares::of(&config, &settings))
+        Settings::from_toml(text).and_then(|(config, settings)| Shares::of(&config, &settings, false))
     }
 
     #[test]
@@ -125,6 +135,15 @@ mod tests {
         assert_eq!((derived.client_queues, derived.stored, derived.tombstones()), (20 << 20, 32 << 20, 16 << 20));
         let raised = shares("memory_limit = '160 MiB'\nclient_queue_bytes = '50 MiB'\nmax_retained_size = '60 MiB'");
         assert_eq!(raised.unwrap(), Some(Shares { client_queues: 50 << 20, stored: 60 << 20, ..derived }));
+    }
+
+    #[test]
+    fn a_replica_divides_only_what_replication_leaves() {
+        for (limit, left) in [(64, 48), (512, 384), (4_096, 3_968)] {
+            let (config, settings) = Settings::from_toml(&format!("memory_limit = '{limit} MiB'")).unwrap();
+            let shares = Shares::of(&config, &settings, true).unwrap().unwrap();
+            assert_eq!((shares.limit, shares.client_queues), (limit << 20, (left / 8) << 20));
+        }
     }
 
     #[test]

@@ -149,24 +149,39 @@ impl Outbox {
         self.holding().memory + self.state.lock().undroppable_bytes()
     }
 
-    /// Disconnects the client if durable deliveries wait for it, and it has taken none since a call [`STALL_TIMEOUT`]
-    /// ago. They cannot be dropped, but the log has them for its next connection.
-    pub(crate) fn disconnect_if_stalled(&self, now: Instant) {
+    /// Frees the memory of a client that has taken nothing since a call [`STALL_TIMEOUT`] ago. Otherwise it would keep
+    /// the broker short of memory, and all publishers slowed, for as long as it stays.
+    ///
+    /// Its queue stays at the lowest ceiling until it reads again. If durable deliveries wait, it is disconnected: they
+    /// cannot be dropped, but the log has them for its next connection.
+    pub(crate) fn reclaim_if_stalled(&self, now: Instant) {
         let mut state = self.state.lock();
-        let delivered = state.delivered;
-        if state.deliveries.finished || state.undroppable_bytes() < WINDOW_BYTES {
+        let (delivered, has_undroppable) = (state.delivered, state.undroppable_bytes() >= WINDOW_BYTES);
+        if state.deliveries.finished || !has_undroppable && state.deliveries.queued().1 <= GUARANTEED_BYTES {
             state.stall = None;
             return;
         }
         let since = state.stall.filter(|stall| stall.delivered == delivered).map_or(now, |stall| stall.since);
         state.stall = Some(Stall { delivered, since });
-        if now >= since + STALL_TIMEOUT {
+        if now < since + STALL_TIMEOUT {
+            return;
+        }
+        if has_undroppable || state.deliveries.policy == SlowSubscriber::Disconnect {
             tracing::warn!("disconnected a stalled client, because the broker is near its memory_limit");
             state.replies = Default::default();
             let queued = state.deliveries.disconnect();
             self.conclude(&mut state, queued);
             self.unlock_and_wake(state);
+        } else {
+            state.reclaimed_at = Some(delivered);
+            drop(state);
+            self.shorten(GUARANTEED_BYTES);
         }
+    }
+
+    /// The size beyond which this queue may not grow.
+    pub(super) fn ceiling(&self, state: &State) -> usize {
+        if state.reclaimed_at == Some(state.delivered) { GUARANTEED_BYTES } else { self.budget.ceiling() }
     }
 }
 

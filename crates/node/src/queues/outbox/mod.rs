@@ -71,6 +71,8 @@ struct State {
     /// The time since which this client has blocked publishers.
     backpressure: Option<Instant>,
     stall: Option<Stall>,
+    /// The value of `delivered` when a shortage of memory last shortened this queue.
+    reclaimed_at: Option<u64>,
     goodbye: Option<Goodbye>,
     /// The permissions of a restricted client that reads a durable subscription, whose filter other clients can change.
     permit: Option<Permit>,
@@ -131,6 +133,7 @@ impl Outbox {
             counted: 0,
             backpressure: None,
             stall: None,
+            reclaimed_at: None,
             goodbye: None,
             permit: None,
             writer: None,
@@ -466,7 +469,7 @@ impl Outbox {
 
     /// The current size limit. A queue above the ceiling may not grow, but keeps its events until it is shortened.
     fn max_bytes(&self, state: &State) -> usize {
-        match self.budget.ceiling() {
+        match self.ceiling(state) {
             ceiling if ceiling >= self.max_bytes => self.max_bytes,
             ceiling => state.deliveries.queued().1.clamp(ceiling, self.max_bytes),
         }

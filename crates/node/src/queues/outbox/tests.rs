@@ -284,11 +284,35 @@ fn a_consumer_is_disconnected_only_if_it_takes_nothing() {
         assert!(stalled.memory() > 400_000);
         slow.take().now_or_never().unwrap().unwrap();
         for outbox in &outboxes {
-            outbox.disconnect_if_stalled(start + Duration::from_secs(seconds));
+            outbox.reclaim_if_stalled(start + Duration::from_secs(seconds));
         }
     }
     assert_eq!(sent(stalled), [ServerFrame::Goodbye(Goodbye::TooSlow)]);
     assert!(slow.memory() > 0);
+}
+
+#[test]
+fn a_shortage_keeps_a_stalled_queue_short_until_its_client_reads() {
+    let policies = [SlowSubscriber::DropOldest, SlowSubscriber::DropOldest, SlowSubscriber::PushBack];
+    let outboxes = policies.map(|policy| Outbox::new(2, policy, usize::MAX, 4 * MIB));
+    let (start, [stalled, slow, _]) = (Instant::now(), &outboxes);
+    let offer = |outbox: &Outbox| (0..4_000).for_each(|sequence| _ = outbox.deliver(&delivery(sequence)));
+    let read_one = |outbox: &Outbox| {
+        outbox.add_credit(1);
+        outbox.take().now_or_never().unwrap().unwrap();
+    };
+    outboxes.iter().for_each(offer);
+    for seconds in [0, 9, 10] {
+        assert_eq!(stalled.counts().dropped, 0);
+        read_one(slow);
+        outboxes.iter().for_each(|outbox| outbox.reclaim_if_stalled(start + Duration::from_secs(seconds)));
+    }
+    assert_eq!(outboxes.each_ref().map(|it| it.counts().dropped > 0), [true, false, false]);
+    offer(stalled);
+    assert!(stalled.memory() <= GUARANTEED_BYTES);
+    read_one(stalled);
+    offer(stalled);
+    assert!(stalled.memory() > 400_000);
 }
 
 #[test]

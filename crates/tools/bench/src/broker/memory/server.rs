@@ -113,6 +113,8 @@ impl Server {
         command.envs(self.limit_mib.map(|limit| ("ENROUTE_RUN_MEMORY_LIMIT", format!("{limit}MiB"))));
         if self.system == System::Leader {
             command.args(["--replicas", SET_FILE, "--replica-listen", &replica.to_string()]);
+            // The replicas share one disk and the CPUs, and a failover would end the measurement.
+            command.env("ENROUTE_RUN_REPLICA_ELECTION_TIMEOUT", "5s");
         }
         Process::start_listener(&name, &mut command, &[mqtt.port(), http.port()], &self.directory)
     }
