@@ -222,23 +222,22 @@ fn an_eviction_at_the_share_warns_only_if_a_broker_may_keep_the_message() {
 
 #[test]
 fn a_confirmation_that_a_link_has_dropped_is_repeated() {
-    let (mut world, hub, site) = hub_and_site(true);
-    world.retain(hub, "unwanted", "3");
-    world.slow_down(site, hub, 1_000, SECOND);
-    world.retain_briefly(site, "own", "4");
-    world.advance(10 * SECOND);
-    // The hub first pulls, and then answers the site's question.
-    let hub_sends = |_: &u32| {
-        world.start_recording();
-        world.advance(SECOND / 10);
-        world.take_recording().contains("hub -> site: control frame")
-    };
-    (0..1_000).filter(hub_sends).nth(1).expect("the hub answers");
-    world.drop_frames_in_flight();
-    assert_eq!([world.frames_in(CONVERGENCE_TIME), world.frames_in(HOUR)], [2, 0]);
-    world.cut(site, hub);
-    world.retain(hub, "own", "");
-    world.attach(site, hub);
-    world.advance(CONVERGENCE_TIME);
-    assert_eq!(world.topics(site), ["deleted", "kept", "unwanted"]);
+    // Each run drops another step of the exchange, until one has no step left to drop.
+    for dropped in 0.. {
+        let (mut world, hub, site) = hub_and_site(true);
+        world.retain(hub, "unwanted", "3");
+        world.slow_down(site, hub, 1_000, SECOND / 2);
+        world.retain_briefly(site, "own", "4");
+        if (0..800).filter(|_| world.frames_in(SECOND / 10) > 0).nth(dropped).is_none() {
+            return assert!(dropped >= 3, "a pull, a question and an answer take {dropped} steps");
+        }
+        world.drop_frames_in_flight();
+        world.advance(CONVERGENCE_TIME);
+        assert_eq!(world.frames_in(CONVERGENCE_TIME), 0);
+        world.cut(site, hub);
+        world.retain(hub, "own", "");
+        world.attach(site, hub);
+        world.advance(60 * SECOND);
+        assert_eq!(world.topics(site), ["deleted", "kept", "unwanted"], "step {dropped}");
+    }
 }
