@@ -78,6 +78,8 @@ impl Streams {
             }
             self.roster.on_proxy_changed((origin.0, proxy), Some(prompt.incarnation), &mut self.journal, net);
             self.replays.fetch_for_replays(origin.0, base!(self), net);
+        } else if self.readers.is_source_reachable(origin, &self.sources, net) {
+            self.roster.on_core_returned(origin.0, prompt.incarnation, &mut self.journal, net);
         }
         if origin.1 == Stream::Durable && known.incarnation != prompt.incarnation {
             self.replays.revalidate_replays(origin.0, read, known.is_entry(), base!(self), net);

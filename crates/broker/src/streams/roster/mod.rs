@@ -267,6 +267,22 @@ impl Roster {
         }
     }
 
+    /// Ends the retirement of a core broker that offers a stream. Its events can arrive long before its own entry.
+    pub(super) fn on_core_returned(
+        &mut self,
+        core: BrokerId,
+        incarnation: u64,
+        journal: &mut Journal,
+        net: &mut Network,
+    ) {
+        if is_kept(&net.cx) && journal.is_retired(core) {
+            // The revision stays in the earlier run, so that the broker's own entry wins.
+            let revision = revise(core, RosterState::Connected, None, journal, &net.cx).revision;
+            let entry = revise(core, RosterState::Connected, Some(incarnation), journal, &net.cx);
+            self.put(RosterEntry { revision, ..entry }, None, journal, net);
+        }
+    }
+
     /// Retires a broker that has been absent for this long.
     pub(super) fn retire(&mut self, broker: BrokerId, age: Duration, journal: &mut Journal, net: &mut Network) {
         if journal.is_retired(broker) {
