@@ -109,8 +109,8 @@ pub(crate) struct Sessions {
     peers: Peers,
     /// The peers through which each home is reachable. The last one is used.
     routes: BTreeMap<BrokerId, Vec<BrokerId>>,
-    /// The same routes, as pairs of a peer and a home.
-    routes_by_peer: BTreeSet<(BrokerId, BrokerId)>,
+    /// The same routes, by peer and home.
+    routes_by_peer: BTreeMap<(BrokerId, BrokerId), places::Route>,
     absences: Absences,
     circuits: BTreeMap<CircuitId, Circuit>,
     last_circuit: u64,
@@ -270,7 +270,7 @@ impl Sessions {
             SessionMessage::Synced => self.on_synced(from, 0, lower),
             SessionMessage::SyncedWith(capabilities) => self.on_synced(from, capabilities, lower),
             SessionMessage::Announce { home, name, standing } => self.on_announce(from, home, &name, standing, lower),
-            SessionMessage::HomeGone { home } => self.on_home_gone(from, home),
+            SessionMessage::HomeGone { home } => self.on_home_gone(from, home, lower),
             SessionMessage::Supersede { name, .. } if self.crosses_site_border(&name, from, lower.net) => {}
             SessionMessage::Supersede { home, name, floor } => self.supersede(home, &name, floor, lower),
             SessionMessage::Query { name, ticket } => self.on_query_received(from, name, ticket, lower),

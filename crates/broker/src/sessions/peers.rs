@@ -329,7 +329,7 @@ impl Sessions {
             self.peers.parent_awaited_until = lower.net.cx.now + FAILOVER_TIMEOUT;
         }
         if self.peers.all.get(&id).is_some_and(Peer::is_up) {
-            self.drop_routes_through(id);
+            self.drop_routes_through(id, lower);
             self.drop_circuits_through(id, lower);
             // The locks that are granted now must not count an unreachable peer as a silent one.
             if self.peers.all.get(&id).is_some_and(|peer| !is_connected(id, peer.kind, lower.net)) {

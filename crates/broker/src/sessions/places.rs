@@ -9,6 +9,7 @@ use super::{Layers, PeerKind, Sessions};
 use crate::context::Context;
 use crate::envelope::session::{Place, SessionMessage, Standing};
 use crate::output::Output;
+use crate::streams::Journal;
 use crate::{BrokerId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,10 +35,27 @@ impl Absences {
     }
 }
 
+/// The way to a home through one peer.
+#[derive(Debug)]
+pub(super) struct Route {
+    /// The known sessions that the peer's listing lacked. They stay while the home has another route, because a former
+    /// parent of a leaf lists its old sessions until it notices that the leaf has moved.
+    unlisted: BTreeSet<Arc<str>>,
+}
+
 /// The listing of a home for the parent or the other core brokers.
 fn listing(home: BrokerId, mut sessions: Vec<(Arc<str>, Standing)>, cx: &Context) -> SessionMessage {
     sessions.retain(|(name, _)| !stays_at_site(name, cx));
     SessionMessage::Listing { home, sessions }
+}
+
+/// The directory's entries for these sessions of a home.
+fn standings<'a>(
+    home: BrokerId,
+    names: impl Iterator<Item = &'a Arc<str>>,
+    journal: &Journal,
+) -> impl Iterator<Item = (Arc<str>, Standing)> {
+    names.filter_map(move |name| Some((name.clone(), journal.directory().place(name, home)?.standing)))
 }
 
 impl Sessions {
@@ -57,8 +75,7 @@ impl Sessions {
         self.peers.send(peer, &listing(own, journal.session_standings(), &lower.net.cx));
         for (&home, peers) in &self.routes {
             if peers.iter().any(|peer| self.peers.is_leaf(*peer)) {
-                let standing = |name: &Arc<str>| Some((name.clone(), journal.directory().place(name, home)?.standing));
-                let sessions = journal.directory().names_at(home).filter_map(standing).collect();
+                let sessions = standings(home, journal.directory().names_at(home), journal).collect();
                 self.peers.send(peer, &listing(home, sessions, &lower.net.cx));
             }
         }
@@ -83,15 +100,20 @@ impl Sessions {
         let peers = self.routes.entry(home).or_default();
         peers.retain(|peer| *peer != from);
         peers.push(from);
-        self.routes_by_peer.insert((from, home));
-        if self.peers.is_leaf(from) {
-            self.peers.send_upwards(&listing(home, sessions.clone(), &lower.net.cx));
-        }
+        let may_be_outdated = home != from && peers.len() > 1;
         let (journal, listed) = (&mut lower.streams.journal, sessions.iter().map(|it| &it.0).collect::<BTreeSet<_>>());
-        let gone: Vec<_> = journal.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
-        for name in gone {
-            journal.set_place(&name, home, None, &mut lower.net.cx);
+        let mut unlisted: BTreeSet<_> =
+            journal.directory().names_at(home).filter(|name| !listed.contains(name)).cloned().collect();
+        if !may_be_outdated {
+            for name in std::mem::take(&mut unlisted) {
+                journal.set_place(&name, home, None, &mut lower.net.cx);
+            }
         }
+        if self.peers.is_leaf(from) {
+            let all = standings(home, unlisted.iter(), journal).chain(sessions.iter().cloned());
+            self.peers.send_upwards(&listing(home, all.collect(), &lower.net.cx));
+        }
+        self.routes_by_peer.insert((from, home), Route { unlisted });
         for (name, standing) in &sessions {
             self.learn(home, name, *standing, lower);
         }
@@ -105,9 +127,8 @@ impl Sessions {
         standing: Option<Standing>,
         lower: &mut Layers,
     ) {
-        if !self.routes.get(&home).is_some_and(|peers| peers.contains(&from)) {
-            return;
-        }
+        let Some(route) = self.routes_by_peer.get_mut(&(from, home)) else { return };
+        route.unlisted.remove(name);
         if self.peers.is_leaf(from) && !stays_at_site(name, &lower.net.cx) {
             self.peers.send_upwards(&SessionMessage::Announce { home, name: name.clone(), standing });
         }
@@ -117,7 +138,7 @@ impl Sessions {
         }
     }
 
-    pub(super) fn on_home_gone(&mut self, from: BrokerId, home: BrokerId) {
+    pub(super) fn on_home_gone(&mut self, from: BrokerId, home: BrokerId, lower: &mut Layers) {
         let Some(peers) = self.routes.get_mut(&home).filter(|peers| peers.contains(&from)) else { return };
         peers.retain(|peer| *peer != from);
         self.routes_by_peer.remove(&(from, home));
@@ -127,6 +148,12 @@ impl Sessions {
         if peers.is_empty() {
             self.routes.remove(&home);
             self.absences.unrouted.push(home);
+        } else if let [only] = peers[..]
+            && let Some(route) = self.routes_by_peer.get_mut(&(only, home))
+        {
+            for name in std::mem::take(&mut route.unlisted) {
+                self.on_announce(only, home, &name, None, lower);
+            }
         }
     }
 
@@ -160,10 +187,10 @@ impl Sessions {
         }
     }
 
-    pub(super) fn drop_routes_through(&mut self, peer: BrokerId) {
+    pub(super) fn drop_routes_through(&mut self, peer: BrokerId, lower: &mut Layers) {
         let homes = self.routes_by_peer.range((peer, BrokerId(0))..=(peer, BrokerId(u64::MAX)));
-        for home in homes.map(|(_, home)| *home).collect::<Vec<_>>() {
-            self.on_home_gone(peer, home);
+        for home in homes.map(|((_, home), _)| *home).collect::<Vec<_>>() {
+            self.on_home_gone(peer, home, lower);
         }
     }
 
