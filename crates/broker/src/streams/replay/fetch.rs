@@ -215,6 +215,7 @@ impl Replays {
         let is_dispensable = part.status == FetchStatus::CaughtUp
             && matches!(replay.target, Target::Feed(leaf, _) if net.supports(leaf, Capability::BriefFeeds))
             && base.sources.cannot_match((source, Stream::Durable), &replay.filter, net);
+        let has_bookmark = replay.has_bookmark_for(source, base.journal, &net.cx);
         let has_margin = !replay.target.is_feed() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
@@ -254,6 +255,7 @@ impl Replays {
             }
             let (id, age) = (event_id(source, part.at), Age { running: part.age, downtime: progress.downtime });
             let counted = if part.event.is_empty() { age.total() } else { replay.options.counted(age) };
+            let counted = if has_bookmark { age.running } else { counted };
             let is_too_old = progress.is_before_window && counted > window && !may_follow_request;
             progress.is_before_window &= is_too_old || part.event.is_empty();
             let is_known_loss =

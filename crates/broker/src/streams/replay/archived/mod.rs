@@ -18,10 +18,12 @@ pub(crate) use audit::Finding;
 
 use super::{Key, Progress, Replay, Replays, Target};
 use crate::common::is_expired;
+use crate::context::Context;
 use crate::envelope::{ArchiveEntry, EntryKind, FeedGap, LostRange, PositionKind, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::archive::{Archive, Item};
 use crate::streams::base::Base;
+use crate::streams::journal::Journal;
 use crate::streams::shared::{event_id, gap_of};
 use crate::{BrokerId, Gap, Position};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,6 +98,14 @@ impl Replay {
             (_, None) => true,
             (_, Some(it)) => it.asks_all || !archive.covers(source) || it.detached.contains_key(&source),
         }
+    }
+
+    /// Whether the bookmark of the request may have replaced the receiver's position in a source. Downtime then does not
+    /// count towards the time window, or a clock that was set forward would hide the events after that position.
+    pub(super) fn has_bookmark_for(&self, source: BrokerId, journal: &Journal, cx: &Context) -> bool {
+        let given =
+            self.reading.as_ref().filter(|it| it.relies_on_bookmark).and_then(|it| it.given.get(&cx.identity.id));
+        given.zip(journal.archive().heads.get(&source)).is_some_and(|(given, head)| head.first <= *given)
     }
 
     /// Whether the replay has yet to reach the end of the archive.
@@ -217,8 +227,9 @@ impl Replays {
             return self.suspect(leaf, source, age.total(), elapsed);
         }
         // No wall clock decides what durable subscriptions get.
+        let ignores_clocks = is_feed || replay.has_bookmark_for(source, base.journal, &net.cx);
         let counted = if item.event.is_some() { replay.options.counted(age) } else { age.total() };
-        let is_old = if is_feed { age.running } else { counted } > replay.window_length(net.cx.now);
+        let is_old = if ignores_clocks { age.running } else { counted } > replay.window_length(net.cx.now);
         let Some(reading) = &mut replay.reading else { return };
         let mut progress = replay.sources.get(&source).copied().unwrap_or(Progress::by_time());
         let head = index.head(source).at;
