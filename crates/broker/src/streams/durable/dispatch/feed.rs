@@ -121,7 +121,9 @@ impl Durables {
         } else if resume < after {
             lower.readers.move_feed_cursor((source, Stream::Durable), resume, lower.journal, cx);
             let current_run = self.backfills.take_restored_run(source).unwrap_or(resume);
-            self.note_rewind(source, [after, resume], current_run, lower.journal, cx);
+            // A backfill may have read later runs of the lost branch than the feed has.
+            let end = lost.filter(|it| it.is_open()).map_or(after, |it| it.until);
+            self.note_rewind(source, [end, resume], current_run, lower.journal, cx);
             true
         } else {
             lower.readers.advance((source, Stream::Durable), resume, lower.journal, cx)
