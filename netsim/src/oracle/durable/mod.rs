@@ -62,6 +62,8 @@ struct Subscription {
     shared: Option<SharedDeliveries>,
     /// The gaps that were reported to its consumers.
     gaps: Vec<Gap>,
+    /// At a leaf: the publications that it had received before a gap for the whole past of their restored source.
+    repeatable: BTreeSet<usize>,
     /// If it starts with the oldest event: the moment of its creation or of that seek.
     backfill: Option<u64>,
     /// The brokers that were retired then, each with the moment up to which all others had read it.
@@ -191,6 +193,16 @@ impl DurableOracle {
         }
     }
 
+    /// Lets a leaf repeat a source's events if a gap shows that a restore has made it read that log again.
+    pub(crate) fn allow_repeats(&mut self, connection: u64, gap: Gap, reliable: &ReliableOracle) {
+        if gap.after.incarnation == 0 && gap.until.incarnation == Gap::OPEN_INCARNATION {
+            let is_covered = |number: &&usize| reliable.get(**number).is_some_and(|event| event.is_in(&gap));
+            for it in self.subscriptions.values_mut().filter(|it| it.is_on_leaf && it.has_consumer(connection)) {
+                it.repeatable.extend(it.delivered.keys().filter(is_covered));
+            }
+        }
+    }
+
     /// Records a broker's crash. Until the network converges, events that it had read or published may be delivered to
     /// new subscriptions.
     pub(crate) fn crash(&mut self, host: usize, is_leaf: bool) {
@@ -311,12 +323,15 @@ impl DurableOracle {
             let is_waiting =
                 subscription.is_owed(event) && !is_acknowledged(*number) && log.has_for(&event.event, &place.1);
             // After a seek, only a backfill's copy of another broker's event counts, and its source may have none.
-            let is_lost_in_seek =
-                event.is_older(subscription.moved) && subscription.gaps.iter().any(|gap| event.is_in(gap));
-            let is_refetched = (is_lost_in_seek || subscription.backfill.is_some_and(|moment| event.is_older(moment)))
-                && event.id.is_some_and(|id| id.origin != log.broker)
-                && !log.has_backfilled(&event.event, &place.1);
-            is_waiting && !is_refetched && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
+            let mut gaps = subscription.gaps.iter().filter(|gap| event.is_in(gap));
+            let is_refetched = event.is_older(subscription.moved) && gaps.clone().next().is_some()
+                || subscription.backfill.is_some_and(|moment| event.is_older(moment));
+            // A backfill also brings the new events, and a seek discards the copies of the one before it.
+            let has_backfill = subscription.backfill.is_some() || subscription.first_event.is_some();
+            let is_lost = has_backfill && gaps.any(|gap| !gap.is_unreachable());
+            let lacks_copy = event.id.is_some_and(|id| id.origin != log.broker)
+                && (is_lost || is_refetched && !log.has_backfilled(&event.event, &place.1));
+            is_waiting && !lacks_copy && !filter.matches(&event.event) && !log.reports(event, &[], &subscription.gaps)
         };
         reliable.acknowledged().find(is_discarded).map(|(number, _)| number)
     }
@@ -408,6 +423,7 @@ impl DurableOracle {
         // best-effort events it had received.
         let in_one_incarnation = before.is_none_or(|before| before.incarnation == at.incarnation);
         let is_guaranteed = !subscription.is_on_leaf || promised.map_or(in_one_incarnation, |it| it.is_durable);
+        let is_guaranteed = is_guaranteed && !subscription.repeatable.contains(&number);
         if before.is_some() && is_guaranteed {
             complain("was stored twice");
         }
@@ -515,6 +531,7 @@ impl Subscription {
             consumers: BTreeMap::new(),
             shared: None,
             gaps: Vec::new(),
+            repeatable: BTreeSet::new(),
             backfill: None,
             retired: BTreeMap::new(),
             retired_later: BTreeMap::new(),

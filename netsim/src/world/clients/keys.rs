@@ -32,6 +32,8 @@ struct Attempt {
     fingerprint: usize,
     /// The broker's running time at the attempt.
     ran: Duration,
+    /// Whether it widens its broker's scope to "anything" if it is stored. A repetition does not.
+    is_unadvertised: bool,
 }
 
 /// An earlier attempt with the same owner and key.
@@ -61,16 +63,17 @@ fn check_reused(earlier: &[Earlier]) -> Checked {
 impl World {
     /// Publishes a durable event with an idempotency key. The client is the key's owner.
     pub(crate) fn publish_once(&mut self, client: usize, key: &str, content: &Event) {
-        let number = self.oracle.publications();
+        let (number, published_anything) = (self.oracle.publications(), self.clients[client].publishes_anything);
         let Some((pending, event)) = self.record_publication(client, content, Purpose::Event(Mode::Durable)) else {
             return;
         };
+        let is_unadvertised = std::mem::replace(&mut self.clients[client].publishes_anything, published_anything);
         let (ran, keys) = (self.hosts[self.clients[client].host].disk.ran(self.now), &mut self.clients.keys);
         let fingerprint = keys.contents.iter().position(|it| it == content).unwrap_or_else(|| {
             keys.contents.push(content.clone());
             keys.contents.len() - 1
         });
-        keys.attempts.insert(number, Attempt { client, key: key.into(), fingerprint, ran });
+        keys.attempts.insert(number, Attempt { client, key: key.into(), fingerprint, ran, is_unadvertised });
         self.metrics.latency.published(&event, self.now);
         let mut keyed = KeyedEvent::new(key, fingerprint as u64, event);
         keyed.owner = self.clients[client].name.to_string();
@@ -98,6 +101,9 @@ impl World {
         let Some(earlier) = self.earlier_attempts(number) else { return false };
         match reply {
             Reply::Published(_) => {
+                let Attempt { client, is_unadvertised, .. } = self.clients.keys.attempts[&number];
+                let client = &mut self.clients[client];
+                client.publishes_anything |= is_unadvertised && client.advertisements.is_empty();
                 self.oracle.history.count("keys_stored");
                 self.report(format_args!("publication {number}"), check_stored(&earlier));
                 false
