@@ -202,21 +202,32 @@ impl Inbox {
         self.queues.get(&source).is_some_and(|queue| queue.overflow.is_some())
     }
 
-    /// Delivers the held messages of a source up to a position.
+    /// Delivers the held messages of a source that the replay has reached. It drops the late copies of an earlier run,
+    /// which the replay would have brought if they were the new events of a restored source.
     pub(super) fn release(&mut self, source: BrokerId, upto: Position, clients: &mut Clients, cx: &mut Context) {
-        let Some(queue) = self.queues.get_mut(&source) else { return };
-        let released: Vec<_> = queue.messages.extract_if(..=upto, |_, _| true).collect();
-        queue.overflow.take_if(|at| *at <= upto);
-        if queue.messages.is_empty() && queue.overflow.is_none() {
-            self.queues.remove(&source);
-        }
-        for (at, (event, arrived)) in released {
-            self.held_bytes -= held_size(&event);
-            self.deliver(event_id(source, at), &event, arrived, clients, cx);
+        let last = self.last(source).filter(|last| *last <= upto);
+        for (at, (event, arrived)) in self.take_held(source, upto) {
+            let id = event_id(source, at);
+            if last <= Some(at) || self.is_overtaken(id) || self.has_passed(id) {
+                self.deliver(id, &event, arrived, clients, cx);
+            }
         }
     }
 
     pub(super) fn release_all(&mut self, source: BrokerId, clients: &mut Clients, cx: &mut Context) {
-        self.release(source, Position { incarnation: u64::MAX, number: u64::MAX }, clients, cx);
+        for (at, (event, arrived)) in self.take_held(source, Position { incarnation: u64::MAX, number: u64::MAX }) {
+            self.deliver(event_id(source, at), &event, arrived, clients, cx);
+        }
+    }
+
+    fn take_held(&mut self, source: BrokerId, upto: Position) -> Vec<(Position, (Event, Time))> {
+        let Some(queue) = self.queues.get_mut(&source) else { return Vec::new() };
+        let taken: Vec<_> = queue.messages.extract_if(..=upto, |_, _| true).collect();
+        queue.overflow.take_if(|at| *at <= upto);
+        if queue.messages.is_empty() && queue.overflow.is_none() {
+            self.queues.remove(&source);
+        }
+        self.held_bytes -= taken.iter().map(|(_, (event, _))| held_size(event)).sum::<usize>();
+        taken
     }
 }

@@ -85,7 +85,7 @@ struct Path {
     interest_version: u64,
     /// The time until which copies are distrusted even after the audit.
     recovers_until: Time,
-    /// The start of the first replay that has caught up. The sources had the interest for all later copies.
+    /// The first replay that has caught up shows that the sources had the interest for all copies since this time.
     trusted_since: Option<Time>,
     joined: BTreeSet<BrokerId>,
     /// The request of the latest replay.

@@ -69,7 +69,10 @@ impl Retrieval {
             (_, Some(RelayState::Unsupported | RelayState::Refused)) => self.end(clients, replays, base, net),
             (Phase::Fetching, Some(RelayState::CaughtUp)) => {
                 if let Some(request) = &mut self.path.request {
-                    self.path.trusted_since.get_or_insert(request.sent_at);
+                    // A source that has left before the end may have sent its held copies without the interest.
+                    let has_left = |(source, _)| replays.relay_of(&key()).is_some_and(|it| it.has_reported(source));
+                    let since = if self.inbox.stalled().any(has_left) { net.cx.now } else { request.sent_at };
+                    self.path.trusted_since.get_or_insert(since);
                     request.active_at = net.cx.now;
                 }
                 self.phase = Phase::Concluding;
