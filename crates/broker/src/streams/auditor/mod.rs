@@ -33,6 +33,7 @@ use super::readers::Cursor;
 use super::replay::Finding;
 use super::roster::{concerns, gap_filter_on, state_bound};
 use super::shared::{FOREVER, before, event_id};
+use super::signals::MIN_TRANSIT_MARGIN;
 use super::sources::Sources;
 use crate::capabilities::Capability;
 use crate::common::PeerFilter;
@@ -85,6 +86,8 @@ struct Progress {
     /// The covered sources that have to be asked, if the archive is searched.
     suspects: Option<BTreeSet<BrokerId>>,
     plain_filters: Option<Arc<PlainFilters>>,
+    /// The time of the last finding in each source, until the leaf asks to continue there.
+    found_at: BTreeMap<BrokerId, Time>,
 }
 
 /// A leaf's request.
@@ -189,6 +192,7 @@ impl Auditor {
                 pending: 1 + usize::from(archive.is_some()),
                 suspects,
                 plain_filters,
+                found_at: BTreeMap::new(),
             },
         );
         for origin in origins.iter().filter(|it| cursors.get(it).is_some_and(|it| it.is_given_up_since(start))) {
@@ -260,8 +264,11 @@ impl Auditor {
         let (origin, cursors) = ((source, stream), base.readers.cursors());
         let Some(progress) = self.latest.get_mut(&(leaf, stream)) else { return };
         progress.id = id;
+        // The ages were measured after the finding, and a congested uplink can delay them for longer than their margin.
+        let measured_at =
+            progress.found_at.remove(&source).map_or(net.cx.now, |at| net.cx.now.min(at + MIN_TRANSIT_MARGIN));
         if !starts.is_empty() && !starts.iter().flat_map(|it| it.filter.conjunctions()).any(has_reserved_constraint) {
-            progress.plain_filters = Some(Arc::new(PlainFilters::new(starts, net.cx.now)));
+            progress.plain_filters = Some(Arc::new(PlainFilters::new(starts, measured_at)));
         }
         // Besides the cursors, an audit can wait for this broker's own stream, its start and its archive.
         let can_ask = progress.pending <= 2 * cursors.len() + 3
