@@ -83,6 +83,7 @@ impl World {
             | Output::DeliverDurably { client, .. }
             | Output::Gap { client, .. }
             | Output::CaughtUp { client, .. }
+            | Output::TakenOver { client, .. }
                 if self.readers.owns(client) =>
             {
                 self.later(Duration::ZERO, Box::new(move |world| world.on_reader_output(client, output)));

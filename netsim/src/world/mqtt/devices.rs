@@ -14,6 +14,9 @@ use enroute_filter::Event;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The most bytes that precede the announcement of a leaf's sessions on its new path.
+const MAX_QUEUED_BYTES: u64 = 32 << 10;
+
 /// The time that a device takes to acknowledge a message, in which a fault causes a redelivery.
 const ACK_DELAY: Duration = Duration::from_millis(30);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -103,7 +106,8 @@ impl World {
     /// A refused device waits for its next step, so that a partitioned network can converge.
     pub(super) fn on_claim_refused(&mut self, client: ClientId) {
         self.oracle.history.count("sessions_refused");
-        self.check_site_refusal(&self.mqtt.connections[&client].device.clone());
+        let connection = &self.mqtt.connections[&client];
+        self.check_site_refusal(&connection.device.clone(), connection.began.0);
         self.close_connection(client);
     }
 
@@ -135,9 +139,14 @@ impl World {
         // A leaf with an uplink relies on its core broker, which may be any.
         let is_asked = |other: &usize| *other == host || self.net.is_leaf(host) && !self.net.is_leaf(*other);
         let has_heard = (0..self.hosts.len()).filter(is_asked).all(|it| session.known_at.contains(&it));
+        // The announcement of a leaf that has just returned can wait behind its backlog.
+        let queued_us = self.settings.link.bandwidth.map_or(0, |rate| MAX_QUEUED_BYTES * 1_000_000 / rate.max(1));
+        let since =
+            |home| Time(began.0.saturating_sub(if home != host && self.net.is_leaf(home) { queued_us } else { 0 }));
         // A leaf reaches other homes only through the core, even its own parent.
-        let can_ask =
-            |home| (home == host || self.net.reaches_core(host)) && self.net.paths.joined(host, home, began, self.now);
+        let can_ask = |home| {
+            (home == host || self.net.reaches_core(host)) && self.net.paths.joined(host, home, since(home), self.now)
+        };
         let opening = Opening {
             home,
             is_present: state.is_present,

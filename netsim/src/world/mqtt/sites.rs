@@ -93,8 +93,10 @@ impl World {
         self.report(format_args!("device {device}"), checked);
     }
 
-    pub(super) fn check_site_refusal(&mut self, device: &str) {
-        if self.mqtt.scoped_id(device).and_then(|id| id.site).is_some_and(|it| !self.hosts[it].disk.has_had_fault) {
+    /// A site may refuse a claim only if its disk has failed, or if the claim has timed out during a suspend.
+    pub(super) fn check_site_refusal(&mut self, device: &str, began: Time) {
+        let site = self.mqtt.scoped_id(device).and_then(|id| id.site).map(|it| &self.hosts[it]);
+        if site.is_some_and(|it| !it.disk.has_had_fault && it.woke_at <= began) {
             self.complain(format!("device {device} was refused by its own site"));
         }
     }

@@ -82,7 +82,10 @@ impl World {
         // A replay by time keeps wall time, and a source cannot tell a clock that was set forward from a long downtime.
         let may_have_left_window = |it: &ReliableEvent| {
             let mut jumps = self.oracle.replays.clock_jumps.iter();
-            matches!(plan.kind, ReaderKind::Replay | ReaderKind::Browser)
+            // Earlier releases retrieve the messages of a clean session with such a replay.
+            let is_old_retrieval =
+                plan.kind == ReaderKind::CleanSession && self.net.is_leaf(*host) && self.hosts[*host].profile.legacy;
+            (is_old_retrieval || matches!(plan.kind, ReaderKind::Replay | ReaderKind::Browser))
                 && !plan.from_start
                 && jumps.any(|jump| (jump.host == it.host || jump.has_archive) && jump.at >= it.time)
                 && !model.has_earlier_of_source(it)
