@@ -174,7 +174,7 @@ impl Sources {
             return 0;
         }
         if !self.serves(own) {
-            self.begin_stream(stream, outlets.pacer, net);
+            self.begin_stream(stream, id, outlets.pacer, net);
         }
         self.retain(own, id, event, outlets.pacer, net);
         match net.interest.uplink {
@@ -209,9 +209,10 @@ impl Sources {
     }
 
     /// Starts one of this broker's streams at its first event, and prompts the other brokers.
-    fn begin_stream(&mut self, stream: Stream, pacer: &mut Pacer, net: &mut Network) {
+    fn begin_stream(&mut self, stream: Stream, first: EventId, pacer: &mut Pacer, net: &mut Network) {
         let own = net.cx.own_stream(stream);
-        let beginning = net.cx.own_position(0);
+        // The broker may have jumped to a new incarnation while the event was waiting for the disk.
+        let beginning = Position { number: 0, ..first.into() };
         self.streams[own].evicted = Some(Moment { at: beginning, time: net.cx.uptime() });
         if stream == Stream::Reliable {
             self.unconfirmed.start = beginning;
