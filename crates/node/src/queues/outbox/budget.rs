@@ -166,16 +166,19 @@ impl Outbox {
         if now < since + STALL_TIMEOUT {
             return;
         }
-        if has_undroppable || state.deliveries.policy == SlowSubscriber::Disconnect {
+        let (events, bytes) = state.deliveries.queued();
+        if has_undroppable || events > 1 && state.deliveries.policy == SlowSubscriber::Disconnect {
             tracing::warn!("disconnected a stalled client, because the broker is near its memory_limit");
             state.replies = Default::default();
             let queued = state.deliveries.disconnect();
             self.conclude(&mut state, queued);
             self.unlock_and_wake(state);
         } else {
-            state.reclaimed_at = Some(delivered);
             drop(state);
-            self.shorten(GUARANTEED_BYTES);
+            // A queue that blocks publishers is not shortened, and keeps its room too.
+            if self.shorten(GUARANTEED_BYTES) < bytes {
+                self.state.lock().reclaimed_at = Some(delivered);
+            }
         }
     }
 

@@ -295,7 +295,7 @@ fn a_consumer_is_disconnected_only_if_it_takes_nothing() {
 fn a_shortage_keeps_a_stalled_queue_short_until_its_client_reads() {
     let policies = [SlowSubscriber::DropOldest, SlowSubscriber::DropOldest, SlowSubscriber::PushBack];
     let outboxes = policies.map(|policy| Outbox::new(2, policy, usize::MAX, 4 * MIB));
-    let (start, [stalled, slow, _]) = (Instant::now(), &outboxes);
+    let (start, [stalled, slow, blocking]) = (Instant::now(), &outboxes);
     let offer = |outbox: &Outbox| (0..4_000).for_each(|sequence| _ = outbox.deliver(&delivery(sequence)));
     let read_one = |outbox: &Outbox| {
         outbox.add_credit(1);
@@ -308,6 +308,7 @@ fn a_shortage_keeps_a_stalled_queue_short_until_its_client_reads() {
         outboxes.iter().for_each(|outbox| outbox.reclaim_if_stalled(start + Duration::from_secs(seconds)));
     }
     assert_eq!(outboxes.each_ref().map(|it| it.counts().dropped > 0), [true, false, false]);
+    assert!(blocking.ceiling(&blocking.state.lock()) > GUARANTEED_BYTES);
     offer(stalled);
     assert!(stalled.memory() <= GUARANTEED_BYTES);
     read_one(stalled);
