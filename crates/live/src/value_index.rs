@@ -125,7 +125,7 @@ impl ValueIndexes {
         true
     }
 
-    /// Drops the least recently used index, unless this search or a later one has used it.
+    /// Drops the least recently used index, unless the search with this number or a later one has used it.
     fn drop_unused_since(&mut self, search: u64) -> bool {
         let unused = self.by_attribute.iter().filter(|(_, index)| index.last_search < search);
         let oldest = unused.min_by_key(|(_, index)| index.last_search).map(|(attribute, _)| attribute.clone());

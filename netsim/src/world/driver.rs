@@ -152,7 +152,9 @@ impl World {
             Output::Gap { client, gap } => {
                 self.check_gap_against_sleeper(host, gap);
                 let replaying = self.clients.of(client).filter(|&it| self.oracle.replays.has(it));
-                self.oracle.durable.allow_repeats(client.0, gap, &self.oracle.reliable);
+                if self.hosts.iter().any(|it| it.id == gap.until.origin && it.was_restored) {
+                    self.oracle.durable.allow_repeats(client.0, gap, &self.oracle.reliable);
+                }
                 for gap in self.bounded(gap) {
                     self.oracle.reliable.gap(client.0, gap, self.oracle.history.moment());
                     self.oracle.durable.gap(client.0, gap);

@@ -130,7 +130,7 @@ impl Check {
             self.share_all(parent, horizon.is_stored, streams, net);
         }
         self.start_if_due(streams, net);
-        // The last connection may have taken an answer with it, and the parent does not pull those messages again.
+        // An answer may have been lost with the last connection, and the parent does not pull those messages again.
         let asks_about_all = self.round.as_ref().is_some_and(|round| round.versions == ALL_VERSIONS);
         if is_first && !is_equal && !asks_about_all {
             let map = streams.journal.retained();

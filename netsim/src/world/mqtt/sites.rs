@@ -96,7 +96,7 @@ impl World {
     /// A site may refuse a claim only if its disk has failed, or if the claim has timed out during a suspend.
     pub(super) fn check_site_refusal(&mut self, device: &str, began: Time) {
         let site = self.mqtt.scoped_id(device).and_then(|id| id.site).map(|it| &self.hosts[it]);
-        if site.is_some_and(|it| !it.disk.has_had_fault && it.woke_at <= began) {
+        if site.is_some_and(|it| !it.disk.has_had_fault && it.woke_at.since(began) <= MAX_OPENING_TIME) {
             self.complain(format!("device {device} was refused by its own site"));
         }
     }

@@ -277,7 +277,7 @@ impl Auditor {
         let narrow = narrow.zip(progress.plain_filters.clone()).map(|(reported, filters)| Narrow {
             filters,
             reported,
-            received_at: net.cx.now,
+            measured_at,
         });
         let fetch = AuditFetch::new(&progress.audit, origin, base.readers, &net.cx);
         let number = self.register_audit_fetch(fetch.continued(after, received, narrow), base.readers);

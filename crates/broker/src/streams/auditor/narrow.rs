@@ -30,7 +30,7 @@ impl PlainFilters {
 pub(super) struct Narrow {
     pub(super) filters: Arc<PlainFilters>,
     pub(super) reported: Reported,
-    pub(super) received_at: Time,
+    pub(super) measured_at: Time,
 }
 
 impl Narrow {
@@ -39,7 +39,7 @@ impl Narrow {
     pub(super) fn accepts(&self, at: Position, event: &Event, age: Duration, now: Time) -> bool {
         let PlainFilters { starts, measured_at, .. } = &*self.filters;
         let is_reported =
-            at <= self.reported.until && self.reported.age < age.saturating_sub(now.since(self.received_at));
+            at <= self.reported.until && self.reported.age < age.saturating_sub(now.since(self.measured_at));
         let least_age = age.saturating_sub(now.since(*measured_at));
         !is_reported && starts.iter().any(|(start, filter)| least_age <= *start && filter.may_match(event))
     }

@@ -203,12 +203,19 @@ impl Inbox {
     }
 
     /// Delivers the held messages of a source that the replay has reached. It drops the late copies of an earlier run,
-    /// which the replay would have brought if they were the new events of a restored source.
-    pub(super) fn release(&mut self, source: BrokerId, upto: Position, clients: &mut Clients, cx: &mut Context) {
+    /// which a replay with the filter `requested` would have brought if they were the new events of a restored source.
+    pub(super) fn release(
+        &mut self,
+        source: BrokerId,
+        upto: Position,
+        requested: &Filter,
+        clients: &mut Clients,
+        cx: &mut Context,
+    ) {
         let last = self.last(source).filter(|last| *last <= upto);
         for (at, (event, arrived)) in self.take_held(source, upto) {
             let id = event_id(source, at);
-            if last <= Some(at) || self.is_overtaken(id) || self.has_passed(id) {
+            if last <= Some(at) || self.is_overtaken(id) || self.has_passed(id) || !requested.matches(&event) {
                 self.deliver(id, &event, arrived, clients, cx);
             }
         }

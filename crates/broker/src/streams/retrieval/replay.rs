@@ -199,7 +199,7 @@ impl Retrieval {
             self.inbox.skip_to(id, cx.now);
         }
         let arrived = self.inbox.arrival_of(id);
-        self.inbox.release(source, id.into(), clients, cx);
+        self.inbox.release(source, id.into(), &request.filter, clients, cx);
         match arrived {
             Some(arrived) => self.try_join(id, arrived, clients, cx),
             None if self.inbox.has_passed(id) || self.inbox.remembers(id) => {}
@@ -220,9 +220,12 @@ impl Retrieval {
         let Some((relay, request)) = replays.relay_of(&key()).zip(self.path.request.as_ref()) else { return };
         let (&Request { sent_at, asks_leaves, active_at, .. }, now) = (request, net.cx.now);
         let mut has_stalled = false;
-        for (source, since) in self.inbox.stalled().collect::<Vec<_>>() {
+        let stalled: Vec<_> = self.inbox.stalled().collect();
+        for &(source, _) in &stalled {
             // The replay skips the messages that have expired or precede its window.
-            self.inbox.release(source, relay.position(source), clients, &mut net.cx);
+            self.inbox.release(source, relay.position(source), &request.filter, clients, &mut net.cx);
+        }
+        for (source, since) in stalled {
             if now.since(since.max(self.path.found_at)) >= RECOVERY_TIME && now.since(active_at) >= STALL_TIME {
                 self.give_up(source, clients, &mut net.cx);
             }
