@@ -305,7 +305,9 @@ fn a_shortage_keeps_a_stalled_queue_short_until_its_client_reads() {
     for seconds in [0, 9, 10] {
         assert_eq!(stalled.counts().dropped, 0);
         read_one(slow);
-        outboxes.iter().for_each(|outbox| outbox.reclaim_if_stalled(start + Duration::from_secs(seconds)));
+        for outbox in &outboxes {
+            outbox.reclaim_if_stalled(start + Duration::from_secs(seconds));
+        }
     }
     assert_eq!(outboxes.each_ref().map(|it| it.counts().dropped > 0), [true, false, false]);
     assert!(blocking.ceiling(&blocking.state.lock()) > GUARANTEED_BYTES);
