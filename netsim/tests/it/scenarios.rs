@@ -85,3 +85,15 @@ fn the_schedules_of_past_faults_pass() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
+
+/// The oracle accepts any gap of a plain subscriber whose leaf has had an outage.
+#[test]
+fn an_event_from_before_a_subscription_is_no_gap() {
+    let gaps = |name| {
+        let scenario = read_scenario("tests/schedules", name);
+        let seed = scenario.seed;
+        let report = Run::new(scenario, seed).and_then(Run::run_extended).unwrap();
+        serde_json::json!(report)["exercised"]["gaps_checked"].as_u64()
+    };
+    assert_eq!(["audit-reaches-before-subscription.toml", "source-cut-off-unnoticed.toml"].map(gaps), [None, Some(1)]);
+}

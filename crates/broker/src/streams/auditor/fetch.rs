@@ -9,7 +9,7 @@ use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::RESPONSE_SILENCE;
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::{Cursor, Readers};
+use crate::streams::readers::{Cursor, DETECTION_MARGIN, Readers};
 use crate::streams::roster::state_bound;
 use crate::streams::shared::{before, gap_of};
 use crate::streams::signals::transit_margin;
@@ -22,8 +22,6 @@ use std::time::Duration;
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A source that can be queried gets this much more time, because its response may only wait behind others.
 const CONGESTION_TIME: Duration = Duration::from_secs(1_800);
-/// A source can publish into a dead link for this long before its readers notice the interruption.
-const DETECTION_MARGIN: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug)]
 pub(super) struct AuditFetch {

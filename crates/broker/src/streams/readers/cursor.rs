@@ -298,10 +298,10 @@ impl Cursor {
     }
 
     pub(super) fn interrupt(&mut self, now: Time) {
-        self.interruptions.begin(now, self.offset);
+        self.interruptions.begin(now, self.offset, self.active_at.unwrap_or(now));
     }
 
-    /// The interruption that includes a time, if the cursor has moved since.
+    /// The interruption that may include a time, if the cursor has moved since.
     pub(crate) fn interruption_at(&self, time: Time) -> Option<Interruption> {
         self.interruptions.at(time).filter(|it| it.offset < self.offset && self.is_active_since(time))
     }

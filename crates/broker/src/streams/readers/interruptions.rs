@@ -1,9 +1,12 @@
 //! The periods in which a reader could not follow a stream. The events of such a period pass this broker only at its
 //! end, so a leaf can miss them in an outage that began long after their publication.
 
+use crate::streams::shared::before;
 use crate::{Position, Time};
 use std::time::Duration;
 
+/// A source can publish into a dead link for this long before its readers notice the interruption.
+pub(crate) const DETECTION_MARGIN: Duration = Duration::from_secs(300);
 /// Shorter interruptions lie within the margin of an audit.
 const MIN_LENGTH: Duration = Duration::from_secs(5);
 /// Beyond this number, the two oldest interruptions count as one.
@@ -12,9 +15,12 @@ const MAX_KEPT: usize = 16;
 /// The start of an interruption.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Interruption {
+    /// When the reader noticed it.
     pub(crate) since: Time,
     /// The reader's position at that time.
     pub(crate) offset: Position,
+    /// When the reader had reached that position. The link may have been dead from then on.
+    moved_at: Time,
 }
 
 #[derive(Debug, Default)]
@@ -31,8 +37,8 @@ struct Ended {
 }
 
 impl Interruptions {
-    pub(super) fn begin(&mut self, since: Time, offset: Position) {
-        self.current.get_or_insert(Interruption { since, offset });
+    pub(super) fn begin(&mut self, since: Time, offset: Position, moved_at: Time) {
+        self.current.get_or_insert(Interruption { since, offset, moved_at });
     }
 
     pub(super) fn current(&self) -> Option<Interruption> {
@@ -48,10 +54,10 @@ impl Interruptions {
         }
     }
 
-    /// The interruption that includes a time.
+    /// The interruption that may include a time.
     pub(super) fn at(&self, time: Time) -> Option<Interruption> {
         let next = self.ended.iter().find(|it| time <= it.end).map(|it| it.start);
-        next.or(self.current).filter(|it| it.since < time)
+        next.or(self.current).filter(|it| it.moved_at.max(before(it.since, DETECTION_MARGIN)) < time)
     }
 }
 
@@ -65,7 +71,7 @@ mod tests {
         let time = |seconds| Time(0) + Duration::from_secs(seconds);
         let mut interruptions = Interruptions::default();
         for number in 1..=20 {
-            interruptions.begin(time(100 * number), at(number));
+            interruptions.begin(time(100 * number), at(number), time(100 * number));
             interruptions.end(time(100 * number + 50));
         }
         let found = [90, 110, 310, 1_910, 1_960].map(|seconds| interruptions.at(time(seconds)).map(|it| it.offset));
