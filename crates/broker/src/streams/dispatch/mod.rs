@@ -208,6 +208,9 @@ impl Streams {
                 self.on_prompt(theirs, from, prompt, local, net)
             }
             StreamMessage::Fetch { prompt, fetch_id, after, since, .. } => {
+                if requested == net.cx.own_stream(Stream::Reliable) {
+                    self.sources.supersede_lost_run(prompt, &mut self.pacer, net);
+                }
                 self.sources.on_fetch(
                     Response::new(from, requested, fetch_id, None, after),
                     prompt,

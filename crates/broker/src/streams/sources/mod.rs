@@ -129,6 +129,14 @@ impl Sources {
         }
     }
 
+    /// Offers an empty reliable stream if a reader has the prompt of a lost run with this broker's incarnation. Nothing
+    /// else would show that reader that the run has ended.
+    pub(super) fn supersede_lost_run(&mut self, prompt: Position, pacer: &mut Pacer, net: &mut Network) {
+        if prompt.incarnation == net.cx.identity.incarnation && !self.serves(net.cx.own_stream(Stream::Reliable)) {
+            self.begin_stream(Stream::Reliable, prompt.incarnation, pacer, net);
+        }
+    }
+
     /// Whether this broker retains events for readers. While it does, its scope must not be narrowed.
     pub(super) fn retains_events(&self, cx: &Context) -> bool {
         let [reliable, durable] = Stream::ALL.map(|stream| &self.streams[cx.own_stream(stream)]);
@@ -174,7 +182,8 @@ impl Sources {
             return 0;
         }
         if !self.serves(own) {
-            self.begin_stream(stream, id, outlets.pacer, net);
+            // The broker may have jumped to a new incarnation while the event was waiting for the disk.
+            self.begin_stream(stream, id.incarnation, outlets.pacer, net);
         }
         self.retain(own, id, event, outlets.pacer, net);
         match net.interest.uplink {
@@ -208,11 +217,10 @@ impl Sources {
         net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
-    /// Starts one of this broker's streams at its first event, and prompts the other brokers.
-    fn begin_stream(&mut self, stream: Stream, first: EventId, pacer: &mut Pacer, net: &mut Network) {
+    /// Starts one of this broker's streams in an incarnation, and prompts the other brokers.
+    fn begin_stream(&mut self, stream: Stream, incarnation: u64, pacer: &mut Pacer, net: &mut Network) {
         let own = net.cx.own_stream(stream);
-        // The broker may have jumped to a new incarnation while the event was waiting for the disk.
-        let beginning = Position { number: 0, ..first.into() };
+        let beginning = Position::start_of(incarnation);
         self.streams[own].evicted = Some(Moment { at: beginning, time: net.cx.uptime() });
         if stream == Stream::Reliable {
             self.unconfirmed.start = beginning;
