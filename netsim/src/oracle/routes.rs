@@ -4,13 +4,26 @@ use crate::World;
 use crate::oracle::EventPath;
 use crate::oracle::paths::{Graph, links_in_tree};
 use crate::world::network::link::Connection;
-use enroute_broker::{BrokerId, LinkId, LinkStatus, NO_PUBLISHERS};
+use enroute_broker::{BrokerId, LinkId, LinkStatus, NO_PUBLISHERS, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most paths to check. In a larger network, only the paths from an evenly spaced sample of brokers are checked.
 const MAX_CHECKED_PATHS: usize = 250_000;
 
+/// A broker without publishers receives no announcements, so its view does not matter.
+fn is_unsynchronised(status: &Status) -> bool {
+    !status.complete && status.scope != NO_PUBLISHERS
+}
+
 impl World {
+    /// Whether a broker in the core, or with a path to it, has yet to announce its scope or to get the answers.
+    pub(crate) fn has_unsynchronised_broker(&mut self) -> bool {
+        self.hosts.iter_mut().enumerate().any(|(index, host)| {
+            host.core.as_mut().is_some_and(|core| is_unsynchronised(&core.brief_status()))
+                && self.net.reaches_core(index)
+        })
+    }
+
     /// Checks that nothing is pending, that subscriptions are synchronised, and that every broker's routes match the
     /// true network in reachability and cost and are symmetric.
     pub(crate) fn check_settled(&mut self) {
@@ -18,10 +31,9 @@ impl World {
         for host in 0..self.hosts.len() {
             let Some(status) = self.hosts[host].core.as_mut().map(|core| core.brief_status()) else { continue };
             self.note_costs(&status.links);
-            // A broker without publishers receives no announcements, so its view does not matter. A leaf without a path
-            // to the core cannot know the remote subscriptions, and must report that.
+            // A leaf without a path to the core cannot know the remote subscriptions, and must report that.
             let (reaches_core, name) = (self.net.reaches_core(host), self.hosts[host].name.clone());
-            let incomplete = !status.complete && status.scope != NO_PUBLISHERS && reaches_core;
+            let incomplete = is_unsynchronised(&status) && reaches_core;
             if status.complete && status.scope != NO_PUBLISHERS && !reaches_core {
                 self.complain(format!("{name} reports synchronised subscriptions, but has no path to the core"));
             }

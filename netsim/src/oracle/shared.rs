@@ -28,7 +28,7 @@ enum DeliveryState {
     AckSent,
     /// The broker confirmed at this moment that its acknowledgement is stored.
     Done(u64),
-    /// The broker crashed before it confirmed the acknowledgement.
+    /// The broker crashed before it confirmed the acknowledgement, or could not store it.
     AckUncertain,
 }
 
@@ -149,6 +149,14 @@ impl World {
             false => (DurableRequest::Done(place, at), Command::Acknowledge { name, upto: at }),
         };
         self.ask(client, PendingRequest::Durable(about), command);
+    }
+
+    /// Records that a failed disk has kept the broker from storing an event's acknowledgement.
+    pub(crate) fn on_shared_ack_refused(&mut self, place: &DurableId, at: Position) {
+        let state = self.oracle.durable.shared(place).and_then(|shared| shared.events.get_mut(&at));
+        if let Some(state @ DeliveryState::AckSent) = state {
+            *state = DeliveryState::AckUncertain;
+        }
     }
 
     /// Records that an event's acknowledgement is stored.

@@ -113,7 +113,9 @@ impl World {
             let next = self.scheduler.next_time();
             if !self.scheduler.has_work() && self.clients.open.is_empty() && !self.can_leaf_attach() {
                 let quiet_at = self.scheduler.last_activity.max(start) + quiet;
-                if next.is_none_or(|next| next > quiet_at) {
+                // A broker without links narrows its scope without any output, and may be in the pause after that.
+                let pause_end = quiet_at + self.settings.config.scope_pause;
+                if next.is_none_or(|next| next > pause_end || next > quiet_at && !self.has_unsynchronised_broker()) {
                     self.now = self.now.max(quiet_at);
                     break;
                 }

@@ -441,8 +441,11 @@ impl DurableOracle {
             if is_old && subscription.before.sources.contains(&promised.host) {
                 complain("predates the subscription but was delivered");
             }
-            // An event that was published after the target follows it, even if a restore has lowered its id.
-            let first = subscription.first_event.filter(|_| promised.is_older(subscription.first_published));
+            // An event that was published after the target follows it, even if a restore has lowered its id. So
+            // can one that a restore has brought back.
+            let first = subscription
+                .first_event
+                .filter(|_| promised.is_older(subscription.first_published) && !promised.is_revived);
             if first.and_then(|first| seek::compare(promised, first)).is_some_and(Ordering::is_lt) {
                 complain("precedes the target of a seek but was delivered");
             }

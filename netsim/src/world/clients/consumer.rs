@@ -268,7 +268,12 @@ impl World {
             (DurableRequest::Done(place, at), Reply::Stored) => self.on_shared_ack_stored(place, *at),
             (DurableRequest::Refused(_), Reply::Stored) => {}
             (request, Reply::Refused(Refusal::StorageFailed { .. }))
-                if self.hosts[request.host()].disk.has_failed() => {}
+                if self.hosts[request.host()].disk.has_failed() =>
+            {
+                if let DurableRequest::Done(place, at) = request {
+                    self.on_shared_ack_refused(place, *at);
+                }
+            }
             (DurableRequest::Seek(place, seek), reply) => self.on_seek_reply(place, seek, reply),
             (DurableRequest::Acknowledged(place, upto), Reply::Stored) => {
                 self.oracle.durable.acknowledged(place, *upto, moment)
