@@ -16,7 +16,6 @@ use crate::envelope::{
 };
 use crate::interest::Network;
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::DETECTION_MARGIN;
 use crate::streams::shared::{core_of, event_id};
 use crate::streams::signals::MIN_TRANSIT_MARGIN;
 use crate::subscribers::Clients;
@@ -129,10 +128,7 @@ impl LeafStreams {
         let arrivals = audits.arrivals.get(&origin);
         let may_repeat = arrivals.is_some_and(|it| it.reported(after.into(), net.cx.now).is_some());
         // The audit of an interrupted source reaches back further than this leaf has asked.
-        let start = audits.outages[Stream::Durable as usize].as_ref().map(|it| it.audited_from(Stream::Durable, net));
-        let may_predate = |created: Time| {
-            start < Some(created + DETECTION_MARGIN) && arrivals.is_none_or(|it| it.audit_position(created).is_none())
-        };
+        let may_predate = |created| arrivals.is_none_or(|it| it.audit_position(created).is_none());
         let is_exact = !may_repeat
             && matches!(&plain[..], [(created, only)] if audits.filter.as_ref() == Some(only) && !may_predate(*created));
         if plain.is_empty() || is_exact || !net.supports(core_of(net), Capability::Inquiries) {
