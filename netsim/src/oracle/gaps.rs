@@ -143,7 +143,7 @@ pub(super) mod tests {
             asked: moment,
             time: Time(0),
             answered: moment,
-            is_revived: false,
+            revived: None,
             id: Some(id(moment)),
         }
     }

@@ -261,7 +261,7 @@ impl Oracle {
     ) {
         let (asked, answered) = (self.history.moment(), u64::MAX);
         let promised =
-            ReliableEvent { client, host, is_durable, event, asked, time: now, answered, is_revived: false, id: None };
+            ReliableEvent { client, host, is_durable, event, asked, time: now, answered, revived: None, id: None };
         self.reliable.publications.insert(number, promised);
     }
 

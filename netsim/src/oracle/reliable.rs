@@ -39,8 +39,8 @@ pub(crate) struct ReliableEvent {
     pub(crate) time: Time,
     /// The moment of the receipt.
     pub(super) answered: u64,
-    /// Whether a restore has brought it back, so that it can follow the events that were published in its absence.
-    pub(crate) is_revived: bool,
+    /// The moment at which a restore last brought it back. It can follow the events that were published in its absence.
+    pub(crate) revived: Option<u64>,
     /// The event id from the receipt. It stays `None` if the broker crashed first.
     pub(crate) id: Option<EventId>,
 }
@@ -142,9 +142,11 @@ impl ReliableOracle {
     }
 
     /// Notes the events that a restore of their broker has brought back.
-    pub(crate) fn revive(&mut self, host: usize, is_back: impl Fn(&Event) -> bool) {
+    pub(crate) fn revive(&mut self, host: usize, moment: u64, is_back: impl Fn(&Event) -> bool) {
         for publication in self.publications.values_mut().filter(|it| it.host == host && it.is_durable) {
-            publication.is_revived |= is_back(&publication.event);
+            if is_back(&publication.event) {
+                publication.revived = Some(moment);
+            }
         }
     }
 
@@ -226,7 +228,7 @@ impl ReliableOracle {
             history.complain(format!("client {client} received {kind} publication {number} twice"));
         }
         let last = self.last.insert((connection, publication.client, publication.is_durable), number);
-        if let Some(last) = last.filter(|&last| last > number && !on_leaf && !publication.is_revived) {
+        if let Some(last) = last.filter(|&last| last > number && !on_leaf && publication.revived.is_none()) {
             history.complain(format!("client {client} received {kind} publication {number} after {last}"));
         }
         let current = history.matching(client, &publication.event).filter(|it| it.withdrawn.is_none());

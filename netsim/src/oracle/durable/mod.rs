@@ -442,17 +442,17 @@ impl DurableOracle {
                 complain("predates the subscription but was delivered");
             }
             // An event that was published after the target follows it, even if a restore has lowered its id. So
-            // can one that a restore has brought back.
+            // can one that a restore has brought back since.
             let first = subscription
                 .first_event
-                .filter(|_| promised.is_older(subscription.first_published) && !promised.is_revived);
+                .filter(|_| promised.revived.unwrap_or(promised.asked) <= subscription.first_published);
             if first.and_then(|first| seek::compare(promised, first)).is_some_and(Ordering::is_lt) {
                 complain("precedes the target of a seek but was delivered");
             }
             let last = consumer.last_of.insert(promised.order(), number);
             if last.is_some_and(|last| last > number)
                 && is_guaranteed
-                && !promised.is_revived
+                && promised.revived.is_none()
                 && subscription.shared.is_none()
             {
                 complain("was delivered out of its publisher's order");

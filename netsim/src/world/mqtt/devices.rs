@@ -258,7 +258,7 @@ impl World {
         let Some((number, event)) = number.zip(event) else {
             return self.complain(format!("device {name} received the unexpected event {}", delivery.id));
         };
-        let (publisher, is_redelivery) = ((!event.is_revived).then_some(event.order().0), flags & REDELIVERY != 0);
+        let (publisher, is_redelivery) = (event.revived.is_none().then_some(event.order().0), flags & REDELIVERY != 0);
         self.oracle.history.count(match device.session.is_diverged {
             true => "session_messages_delivered_while_diverged",
             false if is_redelivery => "session_messages_redelivered",

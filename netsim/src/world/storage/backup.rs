@@ -54,7 +54,8 @@ impl World {
         }
         let had: BTreeSet<Position> = replaced.readable().map(|entry| entry.at).collect();
         let returned: Vec<_> = machine.disk.log.readable().filter(|entry| !had.contains(&entry.at)).collect();
-        self.oracle.reliable.revive(host, |event| returned.iter().any(|entry| stores(&entry.bytes, event)));
+        let moment = self.oracle.history.moment();
+        self.oracle.reliable.revive(host, moment, |event| returned.iter().any(|entry| stores(&entry.bytes, event)));
         if backup.is_plain {
             machine.disk.losses.reassign_after(stored, unmarked);
         }
