@@ -37,7 +37,7 @@ impl Connection {
             if let Some((packet, payload_bytes)) = packets.get(key) {
                 return self.wire.put_encoded(packet).then_some(payload_bytes);
             }
-            // Recipients in this process share an event's memory, so nobody else needs the packet of a unique one.
+            // Recipients in this process share an event's memory, so the packet of an unshared event is never reused.
             let is_shared = !event.as_bytes().is_unique();
             let publish = copy(event, cause, &[subscription], self.held_up_since)?;
             let (payload_bytes, expires) = (publish.payload.len(), message::expires(&publish));
