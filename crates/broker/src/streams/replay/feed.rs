@@ -27,7 +27,7 @@ impl Replays {
         let (starts, has_starts) = (Starts::of(&request), !request.starts.is_empty());
         drop_starts(&mut request);
         let FeedRequest { feed, mut since, after, filter, .. } = request;
-        if !has_starts && !net.supports(leaf, Capability::FeedStarts) {
+        if !has_starts {
             // Without starts, the leaf does not notice that its request was slow. It skips the events that this adds.
             since = since.saturating_add(START_MARGIN);
         }

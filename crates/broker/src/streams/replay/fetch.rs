@@ -21,7 +21,7 @@ use enroute_filter::Event;
 use std::time::Duration;
 
 const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
-/// A feed does not measure the transit of its fetches, so they reach back this much further than its starts.
+/// A feed reads this much further back than its starts, which another broker's clock has measured.
 pub(super) const START_MARGIN: Duration = Duration::from_secs(60);
 /// A leaf that has left a barrier unanswered counts as overdue for this long, unless it answers another one.
 const OVERDUE_TIME: Duration = Duration::from_secs(180);
@@ -216,7 +216,7 @@ impl Replays {
             && matches!(replay.target, Target::Feed(leaf, _) if net.supports(leaf, Capability::BriefFeeds))
             && base.sources.cannot_match((source, Stream::Durable), &replay.filter, net);
         let has_bookmark = replay.has_bookmark_for(source, base.journal, &net.cx);
-        let has_margin = !replay.target.is_feed() && source != net.cx.identity.id;
+        let has_margin = replay.target.has_subscribers() && source != net.cx.identity.id;
         let Some(progress) = replay.sources.get_mut(&source) else { return };
         if progress.barrier != Barrier::Done {
             self.overdue.remove(&source);

@@ -140,6 +140,11 @@ impl Target {
         matches!(self, Target::Feed(_, feed) if FeedKind::of(feed) == FeedKind::BriefFeed)
     }
 
+    /// Whether the events go to subscribers, here or at a leaf. A fetch that begins too late would cost them events.
+    fn has_subscribers(self) -> bool {
+        matches!(self, Target::Local(_) | Target::Feed(..) | Target::Relay(..))
+    }
+
     /// Whether no client waits for the replay, which then adds no interest and ignores wall clocks.
     fn is_feed(self) -> bool {
         !matches!(self, Target::Local(_) | Target::Relay(..))
