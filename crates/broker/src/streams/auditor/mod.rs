@@ -141,7 +141,9 @@ impl Auditor {
         if request.filter.conjunctions().iter().any(has_reserved_constraint) {
             return;
         }
-        let own = Some(net.cx.own_stream(stream)).filter(|own| base.sources.serves(*own));
+        // A restore may have taken all durable events of this broker, which only the leaf's position reveals.
+        let is_named = stream == Stream::Durable && request.after.iter().any(|it| it.0 == net.cx.identity.id);
+        let own = Some(net.cx.own_stream(stream)).filter(|own| is_named || base.sources.serves(*own));
         let start = before(net.cx.now, request.since);
         let cursors = base.readers.cursors();
         // An earlier run may have read from a source, and rule 2 does not apply a second time.
