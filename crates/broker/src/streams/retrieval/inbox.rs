@@ -58,6 +58,8 @@ struct Queue {
     overflow: Option<Position>,
     /// The time at which the queue began, or the source's position last moved.
     stalled_since: Time,
+    /// The arrival of the latest copy.
+    heard_at: Time,
 }
 
 fn held_size(event: &Event) -> usize {
@@ -170,6 +172,7 @@ impl Inbox {
 
     pub(super) fn hold(&mut self, id: EventId, event: &Event, now: Time) {
         let queue = self.queues.entry(id.origin).or_insert_with(|| Queue { stalled_since: now, ..Queue::default() });
+        queue.heard_at = now;
         if self.held_bytes >= MAX_HELD_BYTES {
             queue.overflow = queue.overflow.max(Some(id.into()));
         } else if queue.messages.insert(id.into(), (event.unshared(), now)).is_none() {
@@ -184,6 +187,11 @@ impl Inbox {
     /// The sources with held messages, each with the time since which it has made no progress.
     pub(super) fn stalled(&self) -> impl Iterator<Item = (BrokerId, Time)> {
         self.queues.iter().map(|(source, queue)| (*source, queue.stalled_since))
+    }
+
+    /// The arrival of the latest copy of a source with held messages.
+    pub(super) fn heard_at(&self, source: BrokerId) -> Time {
+        self.queues.get(&source).map_or_else(Time::default, |queue| queue.heard_at)
     }
 
     pub(super) fn arrival_of(&self, id: EventId) -> Option<Time> {

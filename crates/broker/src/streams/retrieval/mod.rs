@@ -35,7 +35,7 @@ use std::time::Duration;
 
 /// The time that other brokers get to recover from the fault that has changed this leaf's path. An audit does not wait
 /// for the sources that a restarted core broker has yet to meet, so their copies are distrusted for this long. It is
-/// also the longest time for which a copy waits for a source that has left again.
+/// also the time for which a copy waits for a source that has left again. New copies extend that wait to at most twice this.
 const RECOVERY_TIME: Duration = Duration::from_secs(120);
 /// The interval at which waiting sources are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
