@@ -120,7 +120,10 @@ impl Router {
     /// Returns the stored link state to a neighbour that has sent a lower one of another run. A restored broker can start
     /// below an earlier run that only distant brokers remember. It supersedes that run when the record reaches it.
     fn answer_outranked_run(&mut self, link: LinkId, record: &LinkState, cx: &mut Context) {
-        let outranks = |held: &Arc<LinkState>| held.start_nonce != record.start_nonce && held.version > record.version;
+        let outranks = |held: &Arc<LinkState>| {
+            held.start_nonce != record.start_nonce
+                && (held.version, held.start_nonce) > (record.version, record.start_nonce)
+        };
         if self.topology.link_state(record.origin).is_some_and(outranks) {
             self.send_link_state(link, record.origin, cx);
         }

@@ -301,6 +301,8 @@ impl Topology {
     /// Stores a link state if it is newer than the stored one, or is a signed copy of an unsigned one.
     pub(super) fn accept_link_state(&mut self, record: Arc<LinkState>) -> Accepted {
         let origin = record.origin;
+        // A restored broker can repeat a version. The nonce then makes all brokers keep the same record.
+        let rank = |it: &LinkState| (it.version, it.seal.is_some(), it.start_nonce);
         let (is_new_incarnation, links_changed) = match self.link_state(origin) {
             // A signature proves ownership of the id.
             Some(held) if held.peer_id != record.peer_id && record.seal.is_some() && held.seal.is_none() => {
@@ -308,9 +310,7 @@ impl Topology {
                 (true, true)
             }
             Some(held) if held.peer_id != record.peer_id => return Accepted::Clash { held_by: held.peer_id.clone() },
-            Some(held) if (held.version, held.seal.is_some()) >= (record.version, record.seal.is_some()) => {
-                return Accepted::Old;
-            }
+            Some(held) if rank(held) >= rank(&record) => return Accepted::Old,
             Some(held) => (held.version.incarnation < record.version.incarnation, held.links != record.links),
             None if self.link_states.len() >= self.capacity => return Accepted::Full,
             None => (true, true),
