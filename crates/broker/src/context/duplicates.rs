@@ -1,10 +1,11 @@
 //! Deduplicates the events that arrive from leaves and uplinks.
 //!
 //! A leaf that changes its uplink can receive an event over both. An event can also loop while the paths in a tree of
-//! leaves are changing. The window keeps a bitmap of sequences for each incarnation of an origin. A sequence before the
+//! leaves are changing. The window keeps a bitmap of sequences for each run of an origin. A sequence before the
 //! last [`WINDOW_SEQUENCES`] counts as seen, because dropping an event is better than delivering it twice.
 
-use crate::{EventId, Time};
+use crate::envelope::BASE_SHIFT;
+use crate::{BrokerId, EventId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -18,10 +19,22 @@ const MAX_WORDS: usize = 131_072;
 /// The time for which a leaf that has left its site recognises the events that it has received there.
 pub(super) const SITE_RETENTION: Duration = Duration::from_secs(3_600);
 
-/// The id and incarnation of a publishing broker.
-type OriginKey = (u64, u64);
+/// A run of a publishing broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct OriginKey {
+    broker: BrokerId,
+    incarnation: u64,
+    /// The high bits of the sequence. A restored broker can repeat an incarnation with a lower base.
+    base: u64,
+}
 
-/// The sequences seen from one incarnation of an origin.
+impl OriginKey {
+    fn of(id: EventId) -> OriginKey {
+        OriginKey { broker: id.origin, incarnation: id.incarnation, base: id.sequence >> BASE_SHIFT }
+    }
+}
+
+/// The sequences seen from one run of an origin.
 #[derive(Debug, Default)]
 struct SeenSequences {
     /// The bitmap words, keyed by sequence / 64.
@@ -45,7 +58,7 @@ impl DuplicateWindow {
     /// Records an event id and returns whether it is new. Origins that have been idle for `retention` are dropped.
     pub(super) fn is_new(&mut self, id: EventId, now: Time, retention: Duration) -> bool {
         self.expire_idle(now, retention);
-        let key = (id.origin.0, id.incarnation);
+        let key = OriginKey::of(id);
         let origin = self.origins.entry(key).or_default();
         self.by_age.remove(&(origin.last, key));
         self.by_age.insert((now, key));
@@ -70,7 +83,7 @@ impl DuplicateWindow {
 
     /// Whether an id is still recorded.
     pub(super) fn contains(&self, id: EventId) -> bool {
-        let origin = self.origins.get(&(id.origin.0, id.incarnation));
+        let origin = self.origins.get(&OriginKey::of(id));
         origin.and_then(|it| it.words.get(&(id.sequence / 64))).is_some_and(|bits| bits >> (id.sequence % 64) & 1 == 1)
     }
 
@@ -99,7 +112,7 @@ impl DuplicateWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::BrokerId;
+    use crate::envelope::random_base;
 
     const RETENTION: Duration = Duration::from_secs(60);
 
@@ -126,7 +139,15 @@ mod tests {
         assert!(window.is_new(id(1, 9 * WINDOW_SEQUENCES + 64), Time(0), RETENTION));
         assert!(!window.is_new(id(1, 9 * WINDOW_SEQUENCES), Time(0), RETENTION));
         assert!(window.is_new(id(1, u64::MAX), Time(0), RETENTION));
-        assert!(!window.is_new(id(1, 10 * WINDOW_SEQUENCES + 1), Time(0), RETENTION));
+        assert!(!window.is_new(id(1, u64::MAX - WINDOW_SEQUENCES), Time(0), RETENTION));
+    }
+
+    #[test]
+    fn a_restored_run_with_the_same_incarnation_and_a_lower_base_is_new() {
+        let mut window = DuplicateWindow::default();
+        let ids = [random_base(7) + 1, random_base(6) + 1, 1].map(|sequence| id(1, sequence));
+        assert_eq!(ids.map(|id| window.is_new(id, Time(0), RETENTION)), [true; 3]);
+        assert_eq!(ids.map(|id| window.is_new(id, Time(0), RETENTION)), [false; 3]);
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub(crate) use test_marks::{
     and_tests, as_written, for_request, has_tests, is_mark, marked_tests, may_be_widened, may_have_marks, plain_part,
     widen, with_marks, without_implied, without_tests,
 };
-pub(crate) use trail::{LostRange, Trail, Verdict, Witness, is_same_run, random_base};
+pub(crate) use trail::{BASE_SHIFT, LostRange, Trail, Verdict, Witness, is_same_run, random_base};
 
 use crate::{EventFrame, MAX_PATH};
 use bytes::Bytes;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The most runs in a trail.
 const MAX_TRAIL_RUNS: usize = 16;
 /// The base of a run's sequence numbers is a multiple of two to this power.
-const BASE_SHIFT: u32 = 32;
+pub(crate) const BASE_SHIFT: u32 = 32;
 /// The numbers below this belong to a run without a base. They last for three years at 10,000 events a second.
 const PLAIN_RUN_SPAN: u64 = 1 << 40;
 /// Higher numbers belong to one run if they are closer than this. One pair of random bases in 30,000 is too.
