@@ -3,7 +3,7 @@
 //! A reader of an archive may lack an event that its source still has. The oracle accepts that only if the log of a hub
 //! really lost its copy, and the reader was notified of a gap that covers that copy or the event.
 
-use super::loss::{Log, covers};
+use super::loss::{Log, covers, ends_with};
 use super::reliable::ReliableEvent;
 use enroute_broker::{BrokerId, Gap};
 
@@ -40,7 +40,7 @@ impl Log<'_> {
 /// Whether some archive has lost its copy of an event.
 pub(super) fn is_lost_by_archive(event: &ReliableEvent, logs: &[Log<'_>]) -> bool {
     let mut lost = logs.iter().flat_map(|log| log.losses.entries());
-    lost.any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]) && entry.bytes.ends_with(event.event.as_bytes()))
+    lost.any(|entry| entry.bytes.starts_with(&[ARCHIVED_TAG]) && ends_with(&entry.bytes, &event.event))
 }
 
 /// Whether a gap covers a lost copy of an event, or a lost entry of the archive that may have reported its loss.

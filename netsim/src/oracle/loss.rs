@@ -31,10 +31,12 @@
 //! event that the log still has.
 
 use super::archive::ARCHIVED_TAG;
+use crate::oracle::history::number_of;
 use crate::oracle::reliable::{ReliableEvent, ReliableOracle};
 use crate::world::storage::segments::Segments;
+use bytes::Bytes;
 use enroute_broker::{BrokerId, Gap, LogEntry, Position};
-use enroute_filter::Event;
+use enroute_filter::{Event, Limits};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why a log has lost an entry.
@@ -123,13 +125,26 @@ pub(crate) struct Log<'a> {
     pub(crate) has_disk_fault: bool,
 }
 
-/// Whether a log entry stores an event. The payload makes each simulated event unique.
+/// Whether a log entry ends with an event. The number of its publication makes each simulated event unique.
+pub(super) fn ends_with(entry: &[u8], event: &Event) -> bool {
+    let bytes = &event.as_bytes()[..];
+    let Some(tail) = entry.len().checked_sub(bytes.len()).map(|start| &entry[start..]) else { return false };
+    // A leaf dates a retained message by its parent's clock, so the log can have it with another time.
+    let is_redated = || {
+        event.get("mqtt.retain").is_some()
+            && Event::from_bytes(Bytes::copy_from_slice(tail), &Limits::default())
+                .is_ok_and(|stored| number_of(&stored) == number_of(event))
+    };
+    tail == bytes || tail.last_chunk::<8>() == bytes.last_chunk() && is_redated()
+}
+
+/// Whether a log entry stores an event for subscribers.
 pub(crate) fn stores(entry: &[u8], event: &Event) -> bool {
     /// The first byte of an entry of the map of retained messages, from which no subscriber gets the event.
     const RETAINED_TAG: u8 = 22;
     /// The same for the copy that a filter set queues after the event itself.
     const SET_MESSAGE_TAG: u8 = 38;
-    entry.ends_with(event.as_bytes()) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG | SET_MESSAGE_TAG, ..])
+    ends_with(entry, event) && !matches!(entry, [RETAINED_TAG | ARCHIVED_TAG | SET_MESSAGE_TAG, ..])
 }
 
 /// The name of the subscription for which an entry was fetched by a backfill. No other subscription reads that entry.
