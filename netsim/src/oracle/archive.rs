@@ -30,6 +30,15 @@ impl Log<'_> {
         self.losses.entries().any(|entry| archived_run(&entry.bytes).is_some_and(|(of, _)| of == source))
     }
 
+    /// Whether damage has taken an entry between two that this log has archived of a source. The broker cannot tell
+    /// which source that entry concerned.
+    pub(super) fn has_damage_within_archive_of(&self, source: BrokerId) -> bool {
+        let mut own = self.segments.entries().filter(|it| archived_run(&it.bytes).is_some_and(|(of, _)| of == source));
+        own.next().zip(own.next_back()).is_some_and(|(first, last)| {
+            self.losses.after(first.at).any(|at| at < last.at && self.losses.is_damaged(at))
+        })
+    }
+
     /// The incarnation of a source with which this log's archive ends.
     pub(super) fn last_archived_run(&self, source: BrokerId) -> Option<u64> {
         let runs = self.segments.entries().filter_map(|entry| archived_run(&entry.bytes));

@@ -138,12 +138,6 @@ impl Replays {
         }
     }
 
-    /// Notes that a broker's log has gone back.
-    pub(crate) fn roll_back(&mut self, host: usize) {
-        self.recorded_sources.remove(&host);
-        self.known_sources.remove(&host);
-    }
-
     /// Notes that a core broker's log has the sources that it knows.
     pub(crate) fn record_sources(&mut self, host: usize) {
         self.recorded_sources.insert(host, self.known_sources(host));
@@ -313,8 +307,21 @@ impl World {
         self.complain(format!("a replay delivered publication {number} {fault} to client {client}"));
     }
 
-    /// Whether a gap reports that a leaf cannot reach the core: it names the leaf or a broker above it as unreachable.
-    fn reports_no_core(&self, leaf: usize, gap: &Gap) -> bool {
+    /// Notes that a broker's log has gone back. The replays of a leaf ask only the sources that its core broker knows.
+    pub(crate) fn forget_known_sources(&mut self, host: usize) {
+        let is_below = |leaf: &usize| !self.net.is_leaf(host) && self.upstream_of(*leaf)[1..].contains(&host);
+        let leaves: Vec<usize> = (0..self.hosts.len()).filter(is_below).collect();
+        let Replays { by_client, known_sources, recorded_sources, .. } = &mut self.oracle.replays;
+        recorded_sources.remove(&host);
+        known_sources.remove(&host);
+        let requested = by_client.values_mut().map(|it| (&it.host, &mut it.known_sources));
+        for (leaf, sources) in known_sources.iter_mut().chain(requested).filter(|(it, _)| leaves.contains(it)) {
+            sources.retain(|source| source == leaf);
+        }
+    }
+
+    /// A leaf, followed by all brokers that its path to the core can include.
+    fn upstream_of(&self, leaf: usize) -> Vec<usize> {
         let mut above = vec![leaf];
         let mut next = 0;
         while let Some(&host) = above.get(next) {
@@ -325,9 +332,14 @@ impl World {
             }
             next += 1;
         }
+        above
+    }
+
+    /// Whether a gap reports that a leaf cannot reach the core: it names the leaf or a broker above it as unreachable.
+    fn reports_no_core(&self, leaf: usize, gap: &Gap) -> bool {
         self.net.is_leaf(leaf)
             && gap.is_unreachable()
-            && above.iter().any(|&host| self.hosts[host].id == gap.after.origin)
+            && self.upstream_of(leaf).iter().any(|&host| self.hosts[host].id == gap.after.origin)
     }
 
     /// Whether a leaf has published an event in a run that follows a goodbye, and the reader's archive ends at that goodbye.

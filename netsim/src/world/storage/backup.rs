@@ -128,7 +128,7 @@ impl World {
     /// Tells the oracle that a broker has lost everything that it stored from a moment on.
     fn roll_back(&mut self, host: usize, moment: u64) {
         (self.hosts[host].is_rolled_back, self.hosts[host].disk.has_had_fault) = (true, true);
-        self.oracle.replays.roll_back(host);
+        self.forget_known_sources(host);
         self.roll_back_gateway(host, moment);
         let stored = self.hosts[host].disk.log.entries().map(|entry| entry.at).collect();
         self.oracle.history.undetectable += self.oracle.durable.roll_back(host, moment, &stored, &self.oracle.reliable);
