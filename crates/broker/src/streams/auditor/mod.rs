@@ -3,8 +3,7 @@
 //!
 //! 1. An unreachable source is asked when it returns, if this broker has read from it since the outage began.
 //!    If it will not serve those events again, or [`MAX_AWAITED_AGE`] has passed, they are a gap unless the leaf has them.
-//! 2. If the outage began before this broker's start, each source that it meets later is asked too. After any outage, so
-//!    is a new source that has a backlog and may be on the leaf's path.
+//! 2. If the outage began before this broker's start, each source that it meets later is asked too.
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
@@ -241,7 +240,8 @@ impl Auditor {
         let Finding::Suspect(source) = finding else { return self.count_down(leaf, Stream::Durable, base.pacer, net) };
         let origin = (source, Stream::Durable);
         self.suspected.insert(source);
-        let may_be_above = may_be_below(leaf, source, net);
+        // The first fetch from a source brings its events to all leaves, except those below that source.
+        let may_be_above = net.interest.leaves.link_to_source(source) == net.interest.leaves.link_to_source(leaf);
         // Any other source is asked when this broker has caught up with it.
         let may_have_passed = |it: &Cursor| may_be_above || it.is_active_since(audit.start()) || it.has_caught_up();
         if source != leaf
@@ -307,20 +307,18 @@ impl Auditor {
         if is_covered && !self.suspected.contains(&origin.0) {
             return;
         }
-        let has_backlog = !base.sources.has_whole_stream(origin);
-        let is_bypassed = |audit: &Audit, net: &Network| has_backlog && may_be_below(audit.leaf, origin.0, net);
         // A first fetch brings the recent events, unless an earlier run has stored a position.
         let may_lack = |audit: &Audit| {
-            let is_old = was_known || audit.age(&net.cx) >= net.cx.config.seen;
-            (audit.start() <= net.cx.started_at && is_old || is_bypassed(audit, net))
+            audit.start() <= net.cx.started_at
                 && !audit.asked_early.contains(&origin)
+                && (was_known || audit.age(&net.cx) >= net.cx.config.seen)
         };
         let is_spared = |it: &Progress| is_covered && it.suspects.as_ref().is_some_and(|it| !it.contains(&origin.0));
         let open = self.latest.iter().filter(|(_, it)| !is_spared(it)).map(|(key, progress)| (key, &progress.audit));
         let open = open.filter(|((leaf, stream), audit)| *stream == origin.1 && *leaf != origin.0 && may_lack(audit));
         for audit in open.map(|(_, audit)| audit.clone()).collect::<Vec<_>>() {
             let mut fetch = AuditFetch::new(&audit, origin, base.readers, &net.cx);
-            fetch.has_recent = !was_known && !is_bypassed(&audit, net);
+            fetch.has_recent = !was_known;
             let number = self.register_audit_fetch(fetch, base.readers);
             self.send_audit_fetch(number, base, net);
         }
@@ -371,11 +369,6 @@ impl Auditor {
             send_to_leaves(stream, missed, sources.run_scopes.of_gap(stream, gap).as_ref(), journal, net);
         }
     }
-}
-
-/// Whether a leaf may be below a source. The first fetch from a source brings its events only to the other leaves.
-fn may_be_below(leaf: BrokerId, source: BrokerId, net: &Network) -> bool {
-    net.interest.leaves.link_to_source(source) == net.interest.leaves.link_to_source(leaf)
 }
 
 /// Repeats the gap of a source that was given up, if rule 7 makes that a delay.

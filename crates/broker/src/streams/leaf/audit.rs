@@ -188,6 +188,8 @@ impl LeafStreams {
         let ready = self.audits.held.extract_if(.., |(_, stream), held| {
             net.interest.parent_has_acked(held.interest_version)
                 && sources.has_sent_up(*stream, held.last_event, &net.cx)
+                // The audit would omit a source that the core broker has not met, whose backlog never comes back down.
+                && !sources.is_offer_due(*stream, net)
         });
         for ((_, stream), HeldAudit { frame, mut request, arrived, .. }) in ready.collect::<Vec<_>>() {
             request.since = request.since.min(FOREVER) + net.cx.now.since(arrived);

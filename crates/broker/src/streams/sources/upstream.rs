@@ -188,6 +188,13 @@ impl Sources {
         at <= self.streams[cx.own_stream(stream)].sent_up
     }
 
+    /// Whether this leaf has a stream that it will offer on its path once it has a lease.
+    pub(crate) fn is_offer_due(&self, stream: Stream, net: &Network) -> bool {
+        self.serves(net.cx.own_stream(stream))
+            && !self.upstreams[stream as usize].is_offered()
+            && !net.interest.scope().is_nobody()
+    }
+
     pub(crate) fn send_streams_upstream(&mut self, outlets: &mut Outlets, net: &mut Network) {
         for stream in Stream::ALL {
             self.send_stream_upstream(stream, outlets, net);
