@@ -118,7 +118,7 @@ impl World {
             || causes.over_limit.contains(&source)
             || causes.refusing.contains(&host)
             || is_plain && was_offline()
-            || (0..self.hosts.len()).any(|hub| self.log(hub).has_damage_within_archive_of(gap.until.origin))
+            || self.upstream_of(host).iter().any(|&hub| self.log(hub).has_damage_within_archive_of(gap.until.origin))
     }
 }
 

@@ -320,8 +320,8 @@ impl World {
         }
     }
 
-    /// A leaf, followed by all brokers that its path to the core can include.
-    fn upstream_of(&self, leaf: usize) -> Vec<usize> {
+    /// A broker, followed by all brokers that its path to the core can include.
+    pub(super) fn upstream_of(&self, leaf: usize) -> Vec<usize> {
         let mut above = vec![leaf];
         let mut next = 0;
         while let Some(&host) = above.get(next) {
