@@ -24,7 +24,8 @@ pub(super) const SITE_RETENTION: Duration = Duration::from_secs(3_600);
 struct OriginKey {
     broker: BrokerId,
     incarnation: u64,
-    /// The high bits of the sequence. A restored broker can repeat an incarnation with a lower base.
+    /// The high bits of the sequence. A restored broker can repeat an incarnation with a lower base. A long
+    /// run continues under a new key, and its earlier one expires like that of an idle origin.
     base: u64,
 }
 

@@ -298,10 +298,10 @@ impl Topology {
         self.withheld.remove(&broker)
     }
 
-    /// Stores a link state if it is newer than the stored one, or is a signed copy of an unsigned one.
+    /// Stores a link state if it is newer than the stored one, or is a signed copy of an unsigned one. A restored
+    /// broker can repeat a version, and the higher nonce then prevails.
     pub(super) fn accept_link_state(&mut self, record: Arc<LinkState>) -> Accepted {
         let origin = record.origin;
-        // A restored broker can repeat a version. The nonce then makes all brokers keep the same record.
         let rank = |it: &LinkState| (it.version, it.seal.is_some(), it.start_nonce);
         let (is_new_incarnation, links_changed) = match self.link_state(origin) {
             // A signature proves ownership of the id.

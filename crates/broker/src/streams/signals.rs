@@ -1,6 +1,7 @@
 //! The margins of requests that begin at a time, and the signals that several owners send.
 
 use super::pacing::Pacer;
+use super::shared::FOREVER;
 use crate::envelope::{Origin, Signal, Stream, StreamMessage, Verdict};
 use crate::interest::Network;
 use crate::{BrokerId, Time};
@@ -8,6 +9,8 @@ use std::time::Duration;
 
 /// The least [`Margin`] of a request on a fast path.
 pub(super) const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
+/// The margin that the receiver adds to the first fetch of a cursor, and to a feed request without starts.
+pub(super) const IMPLIED_MARGIN: Duration = Duration::from_secs(60);
 
 /// The margin for the next request to a broker. `measured` follows from the last request that has exceeded its margin.
 pub(super) fn transit_margin(measured: Duration, to: BrokerId, net: &Network) -> Duration {
@@ -22,6 +25,12 @@ pub(super) struct Margin {
 }
 
 impl Margin {
+    /// The margin of a request that reaches back by `since`, of which `stated` is spare, and gets the [`IMPLIED_MARGIN`].
+    /// A request for the whole past needs none.
+    pub(super) fn with_implied(since: Duration, stated: Duration, now: Time) -> Option<Margin> {
+        (since < FOREVER).then_some(Margin { sent_at: now, length: stated + IMPLIED_MARGIN })
+    }
+
     /// The time that the first answer has taken, if the request may have arrived later than the margin allows.
     pub(super) fn exceeded_by(self, now: Time) -> Option<Duration> {
         Some(now.since(self.sent_at)).filter(|waited| *waited > self.length)

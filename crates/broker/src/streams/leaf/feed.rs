@@ -70,7 +70,7 @@ pub(super) struct Feed {
     /// See [`FeedFilters::widened`].
     widened: usize,
     requested_at: Time,
-    /// The margin of its starts, until its first message arrives.
+    /// The margin of its request, until its first message arrives.
     margin: Option<Margin>,
     /// Whether its request waits until the path is known to support starts and brief requests.
     awaits_statement: bool,
@@ -95,7 +95,7 @@ pub(crate) enum FeedOrder {
     Next,
     /// It belongs to an earlier feed.
     Stale,
-    /// An earlier message is missing or the starts are too late, so the leaf needs a new feed.
+    /// An earlier message is missing or the request was too slow, so the leaf needs a new feed.
     Broken,
 }
 
@@ -251,8 +251,8 @@ impl LeafStreams {
             for start in &mut request.starts {
                 start.age = start.age.saturating_add(net.cx.now.since(held_at));
             }
-            if id.origin == net.cx.identity.id && !request.starts.is_empty() {
-                self.prepare_starts(&mut request, net);
+            if id.origin == net.cx.identity.id {
+                self.set_margin(&mut request, net);
             }
             let event = StreamMessage::Feed(request).to_bytes(Stream::Durable, None);
             net.interest.forward_up(EventFrame { hop_limit, destinations: SmallVec::new(), id, event }, &mut net.cx);
@@ -263,13 +263,16 @@ impl LeafStreams {
         transit_margin(self.measured_margin, core_of(net), net)
     }
 
-    /// Adds the margin to the starts of this leaf's request, or removes them if the path does not support them.
-    fn prepare_starts(&mut self, request: &mut FeedRequest, net: &Network) {
+    /// Notes the margin of this leaf's request and adds it to the starts, or removes those if the path does not support them.
+    fn set_margin(&mut self, request: &mut FeedRequest, net: &Network) {
         if !net.supports(core_of(net), Capability::FeedStarts) {
-            return drop_starts(request);
+            drop_starts(request);
         }
         let margin = self.transit_margin(net);
-        self.feed.margin = Some(Margin { sent_at: net.cx.now, length: margin });
+        self.feed.margin = match request.starts.is_empty() {
+            true => Margin::with_implied(request.since, margin, net.cx.now),
+            false => Some(Margin { sent_at: net.cx.now, length: margin }),
+        };
         for start in &mut request.starts {
             start.age += margin;
         }

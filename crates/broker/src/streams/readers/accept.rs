@@ -226,6 +226,11 @@ impl Readers {
         if part.fetch_id < (Position { incarnation, number: cursor.first_valid_fetch }) || !may_store {
             return None;
         }
+        if let Some(waited) = cursor.margin.take().and_then(|margin| margin.exceeded_by(cx.now)) {
+            // The fetch may have arrived so late that the response omits the first events of a subscription.
+            cursor.measured_margin = 2 * waited;
+            return Some((None, FollowUp::Resync));
+        }
         if let Some(length) = part.downtime() {
             cursor.downtime = Downtime { fetch_id: part.fetch_id, length };
         }

@@ -8,6 +8,7 @@ use crate::common::Backoff;
 use crate::envelope::{PositionKind, Trail, is_same_run};
 use crate::interest::Network;
 use crate::streams::fetch::Fetch;
+use crate::streams::signals::Margin;
 use crate::{BrokerId, Gap, Position, Time};
 use std::time::Duration;
 
@@ -36,6 +37,10 @@ pub(crate) struct Cursor {
     pub(super) last_fetch: u64,
     /// Responses to fetches with a lower number are ignored.
     pub(super) first_valid_fetch: u64,
+    /// The margin of a fetch without a position, until its response begins.
+    pub(super) margin: Option<Margin>,
+    /// Twice the time that the response to the last late fetch has taken.
+    pub(super) measured_margin: Duration,
     /// The delay before the next retry of a fetch.
     pub(super) retry: Backoff,
     /// The bytes received since the last acknowledgement.

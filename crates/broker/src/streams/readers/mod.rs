@@ -23,9 +23,10 @@ pub(crate) use unreachable::{GivenUp, Supply};
 use super::fetch::{Fetch, Step};
 use super::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
 use super::pacing::{PACED_ACK_DELAY, Pacer};
+use super::signals::Margin;
 use super::sources::Sources;
 use crate::context::{Context, Timer};
-use crate::envelope::{Origin, Request, Signal, Stream, StreamMessage};
+use crate::envelope::{Origin, PositionKind, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::routing::ScopeView;
 use crate::{BrokerId, Position};
@@ -166,7 +167,6 @@ impl Readers {
         };
         let proxy =
             proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));
-        let since = journal.first_contact_span(stream, &net.cx);
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
@@ -181,6 +181,8 @@ impl Readers {
         cursor.last_fetch += 1;
         cursor.phase = Phase::Fetching(Fetch::of_cursor(cursor.last_fetch));
         let (prompt, fetch_id, after) = (cursor.prompt, net.cx.own_position(cursor.last_fetch), cursor.offset);
+        let since = journal.first_contact_span(stream, &net.cx) + cursor.measured_margin;
+        cursor.margin = Margin::with_implied(since, cursor.measured_margin, net.cx.now).filter(|_| after.is_unset());
         let stated = net.cx.stated_capabilities();
         pacer.send_message(proxy, origin, &StreamMessage::Fetch { prompt, fetch_id, after, since, stated }, net);
     }

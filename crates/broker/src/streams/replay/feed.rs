@@ -1,6 +1,5 @@
 //! The proxy's side of a leaf broker's feed, which it serves as a replay.
 
-use super::fetch::START_MARGIN;
 use super::{Key, Namespace, Replay, ReplayOptions, Replays, Selection, Starts, Target};
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Context;
@@ -12,6 +11,7 @@ use crate::streams::gaps::Cause;
 use crate::streams::journal::Journal;
 use crate::streams::pacing::{Outgoing, Pacer};
 use crate::streams::shared::{drop_starts, event_id};
+use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{BrokerId, EventId, LinkId, Position};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,8 +28,8 @@ impl Replays {
         drop_starts(&mut request);
         let FeedRequest { feed, mut since, after, filter, .. } = request;
         if !has_starts {
-            // Without starts, the leaf does not notice that its request was slow. It skips the events that this adds.
-            since = since.saturating_add(START_MARGIN);
+            // No immediate answer shows whether such a request was slow. The leaf skips the events that this adds.
+            since = since.saturating_add(IMPLIED_MARGIN);
         }
         let key = feed_key(leaf);
         self.end_replay(&key, base, net);

@@ -226,7 +226,7 @@ impl Retrieval {
             self.inbox.release(source, relay.position(source), &request.filter, clients, &mut net.cx);
         }
         for (source, since) in stalled {
-            // A further copy shows that the source is back, and its backlog may need time on a slow link.
+            // A further copy suggests that the source is back, and its backlog may need time on a slow link.
             let began = since.max(self.path.found_at);
             let waits_since = self.inbox.heard_at(source).clamp(began, began + RECOVERY_TIME);
             if now.since(waits_since) >= RECOVERY_TIME && now.since(active_at) >= STALL_TIME {

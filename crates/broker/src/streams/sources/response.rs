@@ -21,6 +21,7 @@ use crate::streams::fetch::{MAX_RESPONSE_SIZE, size_of_event};
 use crate::streams::journal::{Entry, LogRecord, READ_BYTES, ReadResult, old_retained_filter, retained_filter};
 use crate::streams::pacing::{Flow, Outgoing};
 use crate::streams::shared::FOREVER;
+use crate::streams::signals::IMPLIED_MARGIN;
 use crate::{After, BrokerId, Position, Time};
 use enroute_filter::{Event, Filter};
 use std::sync::Arc;
@@ -30,8 +31,6 @@ use std::time::Duration;
 const MAX_SCANNED_EVENTS: usize = 4_096;
 /// The size of a read that only has to find the next block of the log with a match.
 const SKIP_READ_BYTES: usize = 16 << 10;
-/// A first fetch reaches back this much further than requested, to cover the transit time of the request.
-const TRANSIT_MARGIN: Duration = Duration::from_secs(60);
 
 /// The state of a response while it is being sent.
 #[derive(Clone, Debug)]
@@ -173,7 +172,7 @@ impl Sources {
         reader.fall_behind();
         self.discard_flow((from, origin.1), response.flow(), outlets.pacer);
         self.reminders.set((from, origin), Some(net.cx.now + net.retry_delay(from, INITIAL_RETRY_DELAY)));
-        self.begin_response(response, since + TRANSIT_MARGIN, outlets, net);
+        self.begin_response(response, since + IMPLIED_MARGIN, outlets, net);
     }
 
     /// Sends one message of a response.
