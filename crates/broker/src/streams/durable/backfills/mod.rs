@@ -54,8 +54,16 @@ pub(super) struct Backfills {
     interrupted: Vec<Arc<str>>,
     /// The last event that any backfill has stored of each source.
     stored_upto: BTreeMap<BrokerId, Position>,
-    /// A position in the new run of each restored source that a backfill has found first. A leaf gets no prompts.
-    restored_runs: BTreeMap<BrokerId, Position>,
+    /// The run of each source that a backfill may have found before the cursor has noticed a restore.
+    restored_runs: BTreeMap<BrokerId, RestoredRun>,
+}
+
+/// A run that no prompt names. A leaf gets no prompts, and a restored source can change its incarnation before its first.
+#[derive(Clone, Copy, Debug)]
+struct RestoredRun {
+    at: Position,
+    /// The incarnation that has served it. Only core brokers know that of each other.
+    served_in: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -150,18 +158,26 @@ impl Backfills {
         }
     }
 
-    /// Notes the run of an event if a restored source has led a backfill back to it, and not yet the cursor.
-    fn note_restored_run(&mut self, name: &str, id: EventId, lower: &Lower) {
+    /// Notes the run of an event if a restored source may have led a backfill to it, and not yet the cursor.
+    fn note_restored_run(&mut self, name: &str, id: EventId, lower: &Lower, net: &Network) {
         let last = lower.journal.ledger().subscriptions.get(name).and_then(|it| it.details.backfilled.get(&id.origin));
         let cursor = || lower.readers.cursors().get(&(id.origin, Stream::Durable));
-        if last > Some(&id.into()) && cursor().is_some_and(|it| id.incarnation < it.offset().incarnation) {
-            self.restored_runs.insert(id.origin, id.into());
+        let served_in = net.router.topology().incarnation(id.origin);
+        if (served_in.is_some() || last > Some(&id.into()))
+            && cursor().is_some_and(|it| id.incarnation < it.offset().incarnation)
+        {
+            self.restored_runs.insert(id.origin, RestoredRun { at: id.into(), served_in });
         }
     }
 
     /// Takes the position in a restored source's new run, if a backfill has found that run first.
     pub(super) fn take_restored_run(&mut self, source: BrokerId) -> Option<Position> {
-        self.restored_runs.remove(&source)
+        self.restored_runs.remove(&source).map(|run| run.at)
+    }
+
+    /// A position in an earlier run that an incarnation of a source has served, and therefore has in its log.
+    fn run_served_in(&self, source: BrokerId, incarnation: u64) -> Option<Position> {
+        self.restored_runs.get(&source).filter(|run| run.served_in == Some(incarnation)).map(|run| run.at)
     }
 
     /// Excludes the subscriptions with a backfill from a received event, even if it does not match them. After a change
@@ -283,7 +299,7 @@ impl Backfills {
         }
         let has_results = !results.is_empty();
         for (number, received) in results {
-            self.on_result(number, received, consumers, stores, lower, &mut net.cx);
+            self.on_result(number, received, consumers, stores, lower, net);
         }
         let has_changes = self.advance_all(consumers, stores, lower, net);
         if has_results {
@@ -299,19 +315,25 @@ impl Backfills {
         consumers: &Consumers,
         stores: &mut Stores,
         lower: &mut Lower,
-        cx: &mut Context,
+        net: &mut Network,
     ) {
         let Some(backfill) = self.running.get_mut(&namespace_of(number)) else { return };
         let name = backfill.name.clone();
         match received {
             Received::Event { at, id, event, is_durable, age } => {
                 backfill.unacknowledged = Some(at);
-                let is_remote = is_durable && id.origin != cx.identity.id;
-                if is_remote && let Ok(event) = Event::from_bytes(event, &cx.config.limits) {
-                    self.note_restored_run(&name, id, lower);
+                let is_remote = is_durable && id.origin != net.cx.identity.id;
+                if is_remote && let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                    self.note_restored_run(&name, id, lower, net);
                     let record = LogRecord::Backfilled { name: name.clone(), id, age };
                     self.note_stored(id.origin, id.into());
-                    stores.append_for(vec![name], &record, Incoming { id, age, event: &event }, lower.journal, cx);
+                    stores.append_for(
+                        vec![name],
+                        &record,
+                        Incoming { id, age, event: &event },
+                        lower.journal,
+                        &mut net.cx,
+                    );
                 }
             }
             // Each new relay repeats the report.
@@ -325,9 +347,9 @@ impl Backfills {
                 // "The start" is the oldest event that was retained at the request. Nothing before it is missing.
                 let is_before_start = is_from_start && start_of_gap(gap).is_none() && is_old && !is_loss;
                 // The subscription reads this broker's own log directly, and finds its gaps there.
-                let is_own = gap.until.origin == cx.identity.id && !gap.is_unreachable();
+                let is_own = gap.until.origin == net.cx.identity.id && !gap.is_unreachable();
                 if !is_own && !is_before_start {
-                    consumers.record_gap(&name, gap, lower.journal, cx);
+                    consumers.record_gap(&name, gap, lower.journal, &mut net.cx);
                 }
             }
             Received::CaughtUp => backfill.stage = Stage::CaughtUp,
@@ -348,9 +370,10 @@ impl Backfills {
 }
 
 /// Records that a source's cursor has crossed a gap. If that led back, the last events of earlier backfills must
-/// no longer hide the events below them, unless they are in the run of the source's `prompt`. An open backfill also
-/// keeps its place in a lost run that the archive has, or it would get those events again.
+/// no longer hide the events below them, unless they are in the run of the source's `prompt` or in one that it has
+/// served. An open backfill also keeps its place in a lost run that the archive has, or it would get those events again.
 pub(super) fn note_rewind(
+    backfills: &Backfills,
     source: BrokerId,
     [from, to]: [Position; 2],
     prompt: Position,
@@ -363,8 +386,12 @@ pub(super) fn note_rewind(
             |last: Position| !head.has_diverged && last <= head.at && head.at.incarnation <= prompt.incarnation;
         // The start of an incarnation does not show the base of its numbers.
         let is_start = !prompt.is_entry() && prompt.incarnation < from.incarnation;
-        let is_current =
-            |last: Position| is_same_run(last, prompt) || is_start && last.incarnation == prompt.incarnation;
+        let served = backfills.run_served_in(source, prompt.incarnation);
+        let is_current = |last: Position| {
+            is_same_run(last, prompt)
+                || served.is_some_and(|run| is_same_run(last, run))
+                || is_start && last.incarnation == prompt.incarnation
+        };
         let current = journal.ledger().subscriptions.iter().filter_map(|(name, it)| {
             let stays = |last: &&Position| is_current(**last) || it.details.backfill.is_some() && is_archived(**last);
             let last = it.details.backfilled.get(&source).filter(stays)?;

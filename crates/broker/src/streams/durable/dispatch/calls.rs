@@ -112,7 +112,7 @@ impl Durables {
         cx: &mut Context,
     ) {
         if self.has_durable_subscriptions() {
-            note_rewind(source, between, prompt, journal, cx);
+            note_rewind(&self.backfills, source, between, prompt, journal, cx);
         }
     }
 }
