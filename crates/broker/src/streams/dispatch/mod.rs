@@ -181,9 +181,11 @@ impl Streams {
                 net.cx.statements.set(from, stated);
             }
         } else if let StreamMessage::Prompt { stated, .. } = message
-            && self.readers.knows_stream_of(from, &self.journal, &net.cx)
+            && (self.readers.knows_stream_of(from, &self.journal, &net.cx)
+                || self.readers.cursors().contains_key(&(from, stream))
+                || net.router.topology().link_state(from).is_some())
         {
-            // A prompt can overtake its route, and decides whether this broker presents its trail.
+            // A prompt can overtake its route, and decides whether this broker presents its trail or skips unread runs.
             net.cx.statements.set(from, stated);
         }
         let theirs = (named.unwrap_or(from), stream);
