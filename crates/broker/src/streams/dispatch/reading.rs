@@ -141,7 +141,6 @@ impl Streams {
         for origin in self.readers.streams_served_by(proxy) {
             self.readers.resync(origin, &mut self.pacer, &self.journal, net);
             self.readers.watch_source(origin, net);
-            self.replays.excuse_if_unreachable(origin.0, base!(self), net);
         }
         self.replays.check_replays_soon(&mut net.cx);
         self.leaf_streams.on_unconfirmed(proxy, net);

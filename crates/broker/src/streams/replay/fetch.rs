@@ -51,14 +51,6 @@ impl Replays {
         }
     }
 
-    /// Stops counting a leaf as overdue if the loss of the route explains its silence. It would otherwise delay its
-    /// readers for minutes after that route has returned.
-    pub(crate) fn excuse_if_unreachable(&mut self, source: BrokerId, base: &Base, net: &Network) {
-        if !base.readers.is_reachable(source, base.sources, net) {
-            self.overdue.remove(&source);
-        }
-    }
-
     pub(super) fn is_overdue(&self, source: BrokerId, cx: &Context) -> bool {
         self.overdue.get(&source).is_some_and(|since| cx.now.since(*since) < OVERDUE_TIME)
     }
@@ -194,7 +186,6 @@ impl Replays {
                 base.readers.confirm_proxy(origin, base.pacer, base.journal, net);
             }
             self.expire_barrier(&key, source, base.journal, net);
-            self.excuse_if_unreachable(source, base, net);
             self.fetch_for_replay(&key, source, base, net);
             self.check_caught_up(&key, base, net);
         }
