@@ -10,6 +10,7 @@ use std::time::Duration;
 /// The least [`Margin`] of a request on a fast path.
 pub(super) const MIN_TRANSIT_MARGIN: Duration = Duration::from_secs(2);
 /// The margin that the receiver adds to the first fetch of a cursor, and to a feed request without starts.
+/// Senders rely on it, so it must never shrink.
 pub(super) const IMPLIED_MARGIN: Duration = Duration::from_secs(60);
 
 /// The margin for the next request to a broker. `measured` follows from the last request that has exceeded its margin.
@@ -25,10 +26,10 @@ pub(super) struct Margin {
 }
 
 impl Margin {
-    /// The margin of a request that reaches back by `since`, of which `stated` is spare, and gets the [`IMPLIED_MARGIN`].
-    /// A request for the whole past needs none.
-    pub(super) fn with_implied(since: Duration, stated: Duration, now: Time) -> Option<Margin> {
-        (since < FOREVER).then_some(Margin { sent_at: now, length: stated + IMPLIED_MARGIN })
+    /// The sum of the [`IMPLIED_MARGIN`] and the margin that the sender has `included` in `since`. A request for the whole
+    /// past needs none.
+    pub(super) fn with_implied(since: Duration, included: Duration, now: Time) -> Option<Margin> {
+        (since < FOREVER).then_some(Margin { sent_at: now, length: included + IMPLIED_MARGIN })
     }
 
     /// The time that the first answer has taken, if the request may have arrived later than the margin allows.

@@ -9,7 +9,8 @@
 //! acknowledged the interest.
 //!
 //! A new subscription has a [start](super::wanted). The request gives it as an age, plus a margin for its own transit.
-//! The proxy answers at once, and a leaf that gets this answer later than the margin repeats the request.
+//! The proxy answers at once, and a leaf that gets this answer later than the margin repeats the request. A request
+//! without starts has a longer margin, and the first message of its feed counts as the answer.
 //!
 //! A request would grow with the fleet if it named every position. The proxy therefore marks a position as
 //! **dispensable** if a request without it has the same result. A **brief** request omits those. The leaf keeps them, and

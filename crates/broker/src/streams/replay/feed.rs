@@ -28,7 +28,7 @@ impl Replays {
         drop_starts(&mut request);
         let FeedRequest { feed, mut since, after, filter, .. } = request;
         if !has_starts {
-            // No immediate answer shows whether such a request was slow. The leaf skips the events that this adds.
+            // Such a request gets no immediate answer, so it needs a wider margin. The leaf skips the older events.
             since = since.saturating_add(IMPLIED_MARGIN);
         }
         let key = feed_key(leaf);

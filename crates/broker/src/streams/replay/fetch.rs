@@ -1,7 +1,7 @@
 //! A replay's fetches from its sources, and the handling of their responses.
 
 use super::standby::answer_timeout;
-use super::{Barrier, Fetching, Key, Progress, Replays, Target};
+use super::{AsksLeaves, Barrier, Fetching, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
@@ -38,7 +38,7 @@ impl Replays {
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, journal: &Journal, net: &mut Network) {
         let is_overdue = self.is_overdue(source, &net.cx);
-        // A replay that has caught up has reported the source already, and sends no further barrier.
+        // A replay that has caught up has reported the source already, and does not repeat its barrier.
         let replay = self.replays.get_mut(key).filter(|it| it.target != Target::RollCall && !it.is_caught_up);
         if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source))
             && progress.barrier.has_expired(source, is_overdue, net)
@@ -48,6 +48,19 @@ impl Replays {
                 self.overdue.insert(source, net.cx.now);
             }
             self.report_unreachable(key, source, Cause::Absence, journal, net);
+        }
+    }
+
+    /// Asks an overdue leaf again when the fetch after its barrier has failed too. The route to its proxy may have lost
+    /// both, and only an answer ends the delay before [`OVERDUE_TIME`] has passed.
+    fn renew_barrier(&mut self, key: &Key, source: BrokerId, cx: &Context) {
+        let is_overdue = self.is_overdue(source, cx);
+        let replay = self.replays.get_mut(key).filter(|it| is_overdue && it.options.asks_leaves != AsksLeaves::Never);
+        if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source))
+            && progress.barrier == Barrier::Done
+            && progress.is_reported
+        {
+            progress.barrier = Barrier::Again;
         }
     }
 
@@ -126,6 +139,7 @@ impl Replays {
         let margin = transit_margin(progress.margin.length, source, net);
         progress.margin = Margin { sent_at: net.cx.now, length: margin };
         progress.barrier = match progress.barrier {
+            Barrier::Again if proxy != source => Barrier::Sent(net.cx.now),
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
             unchanged => unchanged,
@@ -180,6 +194,7 @@ impl Replays {
             let origin = (source, Stream::Durable);
             if is_open {
                 base.readers.cancel_fetch(origin, fetch_id, base.sources, base.pacer, net);
+                self.renew_barrier(&key, source, &net.cx);
             }
             if base.readers.proxy_or_source(origin) != source {
                 // A former proxy reports its end only to a reader of the stream.

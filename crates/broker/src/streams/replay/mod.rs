@@ -290,6 +290,8 @@ enum Barrier {
     /// The first attempt was made, or the proxy last reported progress, at this time.
     Sent(Time),
     Done,
+    /// Another one is due, even if the replay has caught up.
+    Again,
 }
 
 /// Reports the events that a replay has dropped. A subsystem needs no report, because those were only early deliveries.

@@ -58,7 +58,8 @@ pub(super) struct Backfills {
     restored_runs: BTreeMap<BrokerId, RestoredRun>,
 }
 
-/// A run that no prompt names. A leaf gets no prompts, and a restored source can change its incarnation before its first.
+/// A run below the cursor's, which a restore may have begun. No prompt names it: a leaf gets none, and a restored
+/// source can change its incarnation before its first.
 #[derive(Clone, Copy, Debug)]
 struct RestoredRun {
     at: Position,
