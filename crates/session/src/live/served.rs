@@ -33,6 +33,10 @@ pub struct ServedTable {
     task: AbortHandle,
 }
 
+// Released as unwind safe. The handle only reads values that the task replaces as a whole.
+impl std::panic::UnwindSafe for ServedTable {}
+impl std::panic::RefUnwindSafe for ServedTable {}
+
 impl Client {
     /// Keeps the latest event of each key, and answers the [live queries](crate::live) that name this table, from
     /// anywhere in the network. A name must have only one table.
