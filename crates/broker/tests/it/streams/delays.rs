@@ -190,6 +190,31 @@ fn a_replay_learns_that_a_source_is_complete_even_on_another_connection() {
 }
 
 #[test]
+fn a_returning_route_does_not_complete_a_leaf_behind_a_dead_uplink() {
+    let mut sides = Sides { world: World::new(), source: "site", reader: "near" };
+    for name in ["far", "near", "site"] {
+        sides.start(name);
+    }
+    sides.join();
+    sides.publish(Mode::Durable, 1);
+    sides.world.mute(id("site"), id("far"));
+    sides.publish(Mode::Durable, 2);
+    sides.world.command(id("near"), REPLAYER, replay_command(HOUR, Vec::new()));
+    sides.world.advance(2 * SETTLE_TIME);
+    assert_eq!(sides.world.gaps(id("near"), REPLAYER).len(), 1);
+
+    sides.split();
+    sides.world.advance(SETTLE_TIME);
+    sides.join();
+    assert!(sides.completions(REPLAYER).is_empty());
+
+    sides.world.cut(id("site"), id("far"));
+    sides.world.attach(id("site"), id("far"));
+    sides.world.advance(SETTLE_TIME);
+    assert_eq!(sides.completions(REPLAYER), [2]);
+}
+
+#[test]
 fn every_gap_of_a_replay_at_an_offline_leaf_ends() {
     in_each_layout(|sides| {
         sides.reader = "edge";
