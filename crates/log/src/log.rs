@@ -2,8 +2,7 @@
 
 use crate::disk::{Disk, RealDisk, is_full};
 use crate::format::{MAX_ENTRY_BYTES, Stamp, VERSION};
-use crate::lock::Lock;
-use crate::platform::Directory;
+use crate::platform::{Directory, FileLock};
 use crate::reader::{After, ReadResult, Reader};
 use crate::recovery::{self, Recovered};
 use crate::segment::{self, IndexEntry, SPARE_FILE, add_to_index};
@@ -76,7 +75,7 @@ pub struct Log {
     /// The error after which the log rejects writes.
     pub(crate) failed: Option<String>,
     pub(crate) reader: Reader,
-    pub(crate) _lock: Lock,
+    pub(crate) _lock: FileLock,
 }
 
 impl Log {

@@ -1,6 +1,6 @@
 //! The file operations that differ between operating systems. The node and the replicas use them too.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
@@ -19,6 +19,25 @@ pub fn create_directory(dir: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(dir)
+}
+
+/// An exclusive lock on a file. Dropping it releases the lock and closes the file.
+#[derive(Debug)]
+pub struct FileLock(File);
+
+impl FileLock {
+    /// Locks a file without waiting.
+    pub fn take(file: File) -> Result<FileLock, TryLockError> {
+        file.try_lock().map(|()| FileLock(file))
+    }
+}
+
+impl Drop for FileLock {
+    /// Closing the file is not enough, because a child process that is just being spawned may hold a copy of its
+    /// descriptor.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
 }
 
 /// An open directory. Opening it before a change means that a lack of file descriptors cannot leave the change unsynced.
@@ -110,6 +129,18 @@ mod tests {
     fn an_unsupported_directory_sync_is_named() {
         let error = sync_directory(Path::new("/proc")).unwrap_err().to_string();
         assert!(error.contains("does not support syncing a directory") && error.contains("os error 22"), "{error}");
+    }
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_the_lock() {
+        let dir = enroute_testkit::TempDir::new("lock");
+        let take =
+            || FileLock::take(File::options().read(true).append(true).create(true).open(dir.join("lock")).unwrap());
+        let lock = take().unwrap();
+        let _copy = lock.0.try_clone().unwrap();
+        assert!(matches!(take(), Err(TryLockError::WouldBlock)));
+        drop(lock);
+        assert!(take().is_ok());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::disk::{Disk, is_full};
 use crate::format::{FIRST_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader, Stamp};
-use crate::lock::Lock;
+use crate::lock::lock_log;
 use crate::log::{Log, Settings};
 use crate::platform::{create_directory, sync_directory};
 use crate::reader::{After, Entries, Reader, SegmentTable};
@@ -48,7 +48,7 @@ pub(crate) fn open_verified(
     mut disk: Box<dyn Disk>,
 ) -> Result<(Log, Recovered, Opening), Error> {
     create_directory(dir).map_err(Error::io("create", dir))?;
-    let lock = Lock::take(dir)?;
+    let lock = lock_log(dir)?;
     // A crash may have left an incomplete segment.
     let _ = fs::remove_file(dir.join(NEW_FILE));
     let state = files.map(LogFiles::read_state).transpose()?.flatten();

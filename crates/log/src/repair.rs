@@ -5,7 +5,7 @@
 use crate::check::{Report, Salvage, Survey, head_at, intact_entries};
 use crate::disk::RealDisk;
 use crate::format::{SegmentHeader, Stamp, VERSION, WRITE_HEADER_BYTES, WriteHeader};
-use crate::lock::Lock;
+use crate::lock::lock_log;
 use crate::platform::{create_directory, sync_directory};
 use crate::segment::{self, NEW_FILE};
 use crate::state::{State, StateFile};
@@ -26,7 +26,7 @@ impl LogFiles {
     /// As [`LogFiles::check`], and [`Error::InUse`].
     pub fn repair(&self, originals: &Path) -> Result<Report, Error> {
         create_directory(&self.dir).map_err(Error::io("create", &self.dir))?;
-        let _lock = Lock::take(&self.dir)?;
+        let _lock = lock_log(&self.dir)?;
         let mut survey = Survey::of(self)?;
         if !survey.report.damage.is_empty() {
             if survey.segments.is_empty() {

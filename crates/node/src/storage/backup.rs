@@ -6,7 +6,7 @@ use crate::NodeError;
 use crate::platform::{copy_owner, is_replaceable, make_private};
 use crate::storage::data_dir::{LOCK, create, failed, require_data_dir};
 use enroute_broker::Position;
-use enroute_log::platform::sync_directory;
+use enroute_log::platform::{FileLock, sync_directory};
 use serde::Serialize;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -96,7 +96,7 @@ impl Target {
         Ok(Target { source, work: path.with_added_extension("partial"), path })
     }
 
-    fn finish(&self, marker: File) -> io::Result<()> {
+    fn finish(&self, marker: FileLock) -> io::Result<()> {
         let finished = remove_marker(&self.work, marker).and_then(|()| sync_directory(&self.work)).and_then(|()| {
             if self.work == self.path {
                 return Ok(());
@@ -106,26 +106,26 @@ impl Target {
         });
         if finished.is_err() {
             let marker = File::create(self.work.join(INCOMPLETE));
-            let _ = marker.and_then(|marker| self.discard(marker));
+            let _ = marker.and_then(|marker| self.discard(FileLock::take(marker)?));
         }
         finished
     }
 
     /// Removes the marker last, so that an interruption leaves nothing that looks complete.
-    fn discard(&self, marker: File) -> io::Result<()> {
+    fn discard(&self, marker: FileLock) -> io::Result<()> {
         self.clear()?;
         remove_marker(&self.work, marker)?;
         if self.work == self.path { Ok(()) } else { fs::remove_dir(&self.work) }
     }
 
     /// Creates the directory with its marker, or empties one that an interrupted backup has left. Returns the locked marker.
-    fn begin(&self) -> io::Result<File> {
+    fn begin(&self) -> io::Result<FileLock> {
         let work = &self.work;
         let path = work.join(INCOMPLETE);
-        let lock = |file: File| match file.try_lock() {
+        let lock = |file: File| match FileLock::take(file) {
             // A backup that has just finished has removed its marker.
-            Ok(()) if path.exists() => Ok(file),
-            Ok(()) | Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another backup is writing to it")),
+            Ok(marker) if path.exists() => Ok(marker),
+            Ok(_) | Err(fs::TryLockError::WouldBlock) => Err(io::Error::other("another backup is writing to it")),
             Err(fs::TryLockError::Error(error)) => Err(error),
         };
         if let Ok(marker) = File::open(&path) {
@@ -170,7 +170,7 @@ fn contents(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
 }
 
 /// Closes the marker too, because Windows may keep a removed file in its directory while it is open.
-fn remove_marker(work: &Path, _marker: File) -> io::Result<()> {
+fn remove_marker(work: &Path, _marker: FileLock) -> io::Result<()> {
     fs::remove_file(work.join(INCOMPLETE))
 }
 

@@ -14,7 +14,7 @@
 use crate::NodeError;
 use crate::clock::{latest_incarnation, unix_milliseconds};
 use crate::platform::{is_accessible_to_others, make_private};
-use enroute_log::platform::{create_directory, private_file, sync_directory};
+use enroute_log::platform::{FileLock, create_directory, private_file, sync_directory};
 use libp2p::identity::Keypair;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
@@ -44,7 +44,7 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub struct DataDir {
     path: PathBuf,
     /// `None` on a read-only file system without a lock file.
-    _lock: Option<File>,
+    _lock: Option<FileLock>,
 }
 
 impl DataDir {
@@ -58,9 +58,9 @@ impl DataDir {
         create(&path).map_err(|source| failed("create", &path, source))?;
         let file = path.join(LOCK);
         let lock = open_lock(&file).map_err(|source| failed("open", &file, source))?;
-        match lock.as_ref().map_or(Ok(()), File::try_lock) {
+        match lock.map(FileLock::take).transpose() {
             // A conversion may have ended since the first check.
-            Ok(()) => refuse_replica(&path).map(|()| DataDir { path, _lock: lock }),
+            Ok(lock) => refuse_replica(&path).map(|()| DataDir { path, _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(NodeError::DataDirInUse { path }),
             Err(TryLockError::Error(source)) => Err(failed("lock", &file, source)),
         }

@@ -4,9 +4,10 @@ use super::disk::private_file;
 use super::{Contents, Disk, RaftLog, StateFiles, Store, encoding};
 use crate::Error;
 use crate::types::ReplicaId;
+use enroute_log::platform::FileLock;
 use enroute_node::{Keypair, NodeError};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, TryLockError};
 use std::path::{Path, PathBuf};
 
 pub(super) const ROOT: &str = "replica";
@@ -78,7 +79,7 @@ pub(crate) struct Directory {
     pub(super) disk: Disk,
     pub(super) path: PathBuf,
     pub(super) root: PathBuf,
-    lock: File,
+    _lock: FileLock,
 }
 
 impl Directory {
@@ -87,8 +88,8 @@ impl Directory {
         disk.create_dir(path)?;
         let file = path.join("lock");
         let lock = private_file().open(&file).map_err(Error::io("open", &file))?;
-        match lock.try_lock() {
-            Ok(()) => Ok(Directory { disk, path: path.to_owned(), root: path.join(ROOT), lock }),
+        match FileLock::take(lock) {
+            Ok(lock) => Ok(Directory { disk, path: path.to_owned(), root: path.join(ROOT), _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(NodeError::DataDirInUse { path: path.to_owned() }.into()),
             Err(TryLockError::Error(source)) => Err(Error::io("lock", &file)(source)),
         }
@@ -185,13 +186,6 @@ impl Directory {
         let target = path(numbers.last().map_or(1, |last| last.saturating_add(1)));
         self.disk.rename(&self.root, &target)?;
         Ok(target)
-    }
-}
-
-impl Drop for Directory {
-    /// Closing the file is not enough, because a child process that is just being spawned may hold its descriptor.
-    fn drop(&mut self) {
-        let _ = self.lock.unlock();
     }
 }
 
