@@ -21,7 +21,8 @@ const LISTEN_BACKLOG: i32 = 4_096;
 pub fn check_port_is_free(address: &Multiaddr) -> io::Result<()> {
     let (Some(ip), Some(Protocol::Tcp(port @ 1..))) = (ip_of(address), address.iter().nth(1)) else { return Ok(()) };
     // The listener will be limited to one family too. Otherwise `[::]` would include `0.0.0.0`.
-    bind_exclusively(SocketAddr::new(ip, port), true)?.listen(1)
+    // This socket must not listen, because a copy in a child process that is just being spawned would block the port.
+    bind_exclusively(SocketAddr::new(ip, port), true).map(drop)
 }
 
 /// Binds a TCP port exclusively. With `only_v6`, an IPv6 address leaves IPv4 to another listener.

@@ -1,6 +1,7 @@
 //! Runs the examples.
 
 mod application;
+mod child_processes;
 mod consumers;
 mod promised;
 
