@@ -352,9 +352,20 @@ impl Socket {
     }
 }
 
+/// A listening socket that frees its port when it is dropped.
+pub(crate) struct BoundPort(TcpListener);
+
+impl Drop for BoundPort {
+    /// Closing the socket is not enough, because a child process that is just being spawned may hold a copy of its
+    /// descriptor. Systems other than Linux may refuse to shut a listener down.
+    fn drop(&mut self) {
+        let _ = socket2::SockRef::from(&self.0).shutdown(std::net::Shutdown::Both);
+    }
+}
+
 /// Binds an address, and returns it with its port. With `is_one_family`, an IPv6 address leaves IPv4 to another
 /// listener.
-pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> Result<(SocketAddr, TcpListener), GatewayError> {
+pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> Result<(SocketAddr, BoundPort), GatewayError> {
     let bind = || {
         let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
         if address.is_ipv6() && is_one_family {
@@ -363,16 +374,16 @@ pub(crate) fn listen(address: SocketAddr, is_one_family: bool) -> Result<(Socket
         socket.set_reuseaddr(cfg!(unix))?;
         socket.bind(address)?;
         let listener = socket.listen(LISTEN_BACKLOG)?;
-        Ok((listener.local_addr()?, listener))
+        Ok((listener.local_addr()?, BoundPort(listener)))
     };
     bind().map_err(|reason| GatewayError::Listen { address, reason })
 }
 
 /// Returns the connections that a listener accepts, as far as the process has file descriptors for their kind.
-pub(crate) fn connections(listener: TcpListener, kind: Kind) -> Incoming {
+pub(crate) fn connections(listener: BoundPort, kind: Kind) -> Incoming {
     Box::pin(futures::stream::unfold(listener, move |listener| async move {
         loop {
-            match listener.accept().await {
+            match listener.0.accept().await {
                 Ok((stream, peer)) => {
                     // Events are small and should not wait for Nagle's algorithm.
                     let _ = stream.set_nodelay(true);
@@ -435,5 +446,20 @@ pub(crate) async fn serve_http(
     };
     if let Err(error) = result {
         tracing::debug!(%error, "an HTTP connection failed");
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_copy_of_the_descriptor_does_not_keep_the_port() {
+        let address = SocketAddr::from(([127, 0, 0, 1], enroute_testkit::reserve_port().unwrap()));
+        let (_, listener) = listen(address, false).unwrap();
+        let _copy = socket2::SockRef::from(&listener.0).try_clone().unwrap();
+        assert!(listen(address, false).is_err());
+        drop(listener);
+        assert!(listen(address, false).is_ok());
     }
 }

@@ -8,8 +8,9 @@ use crate::event_loop::{self, EventLoop};
 use crate::handles::Handles;
 use crate::invitation::SignedInvitation;
 use crate::links::acceptors::Acceptors;
+use crate::links::listen::listen;
 use crate::links::swarm::SwarmTask;
-use crate::links::transport::{self, Behaviour};
+use crate::links::transport;
 use crate::local::LocalBroker;
 use crate::membership::file::Membership;
 use crate::membership::{expiry, roster};
@@ -28,14 +29,11 @@ use crate::storage::{self};
 use crate::tasks::Tasks;
 use crate::{AccessRules, Node, NodeConfig, NodeError, Settings, revocation_client};
 use enroute_broker::{Broker, Config, Identity, RunConfig, Time};
-use enroute_transport::{Handover, check_port_is_free, describe_listen_error, lacks_interface};
+use enroute_transport::Handover;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt};
-use libp2p::core::transport::ListenerId;
 use libp2p::identity::Keypair;
-use libp2p::multiaddr::Protocol;
-use libp2p::swarm::SwarmEvent;
-use libp2p::{Multiaddr, PeerId, Swarm};
+use libp2p::{Multiaddr, PeerId};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -457,53 +455,6 @@ fn identity_of(local: &LocalBroker, incarnation: u64, mac_secret: &[u8; 32]) -> 
         invitation: local.invitation.bytes(),
         letter_key: Some(public_key(mac_secret)),
     }
-}
-
-/// Listens on every configured address, and returns when all are bound. The result has the listeners that can be
-/// closed without their connections, which excludes those of QUIC and of a replica.
-async fn listen(
-    swarm: &mut Swarm<Behaviour>,
-    local: &LocalBroker,
-    is_proxied: bool,
-) -> Result<Vec<ListenerId>, NodeError> {
-    let failed = |address: &Multiaddr, reason: String| NodeError::Listen { address: address.clone(), reason };
-    let mut pending: Vec<(ListenerId, Multiaddr)> = Vec::new();
-    let mut closable = Vec::new();
-    for address in &local.config.listen {
-        if !is_proxied {
-            check_port_is_free(address).map_err(|error| failed(address, error.to_string()))?;
-        }
-        let listener = swarm.listen_on(address.clone());
-        let listener = listener.map_err(|error| failed(address, describe_listen_error(address, &error)))?;
-        if !is_proxied && address.iter().any(|part| matches!(part, Protocol::Tcp(_))) {
-            closable.push(listener);
-        }
-        if lacks_interface(address) {
-            tracing::warn!(%address, "no network interface has an address of this family yet");
-        } else {
-            pending.push((listener, address.clone()));
-        }
-    }
-    while !pending.is_empty() {
-        let (listener_id, reason) = match swarm.select_next_some().await {
-            SwarmEvent::NewListenAddr { listener_id, address } => {
-                tracing::info!(%address, "listening");
-                local.add_address(address);
-                pending.retain(|(listener, _)| *listener != listener_id);
-                continue;
-            }
-            SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
-                (listener_id, reason.err().map_or("closed".to_owned(), |error| error.to_string()))
-            }
-            SwarmEvent::ListenerError { listener_id, error } => (listener_id, error.to_string()),
-            // Nothing has been dialled yet. A peer that is already connecting is noticed later, when it opens a stream.
-            _ => continue,
-        };
-        if let Some((_, address)) = pending.iter().find(|(listener, _)| *listener == listener_id) {
-            return Err(failed(address, reason));
-        }
-    }
-    Ok(closable)
 }
 
 /// Waits for the stop signal, and then for all tasks to end. The swarm task ends last.

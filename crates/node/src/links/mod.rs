@@ -7,6 +7,7 @@ pub(crate) mod acceptors;
 pub(crate) mod connection_limit;
 mod event_writer;
 pub(crate) mod handshake;
+pub(crate) mod listen;
 mod renewal;
 pub(crate) mod swarm;
 pub(crate) mod transport;
