@@ -499,7 +499,9 @@ async fn supervise(
 mod tests {
     use crate::{MemoryLimit, Node, NodeError, Settings, cgroup};
     use enroute_testkit::TempDir;
+    use futures::FutureExt;
     use std::fs;
+    use std::net::TcpListener;
 
     /// Makes the nodes on this thread find a control group with this `memory.max`.
     fn enter_group(directory: &TempDir, max: &str) {
@@ -539,5 +541,25 @@ mod tests {
             let warning = problems.iter().find(|problem| problem.kind == "memory_low");
             assert_eq!(warning.is_some_and(|it| it.cause.contains("its container's 1 MiB")), is_near, "{problems:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_node_waits_only_for_a_port_that_its_process_has_used() {
+        let port = enroute_testkit::reserve_port().unwrap();
+        let start = || Box::pin(Node::builder().listen(format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap()).start());
+        let occupy = || TcpListener::bind(("127.0.0.1", port)).unwrap();
+
+        let other_program = occupy();
+        assert!(matches!(start().now_or_never(), Some(Err(NodeError::Listen { .. }))));
+        drop(other_program);
+        start().await.unwrap().shutdown().await;
+
+        let copy_in_child = occupy();
+        tokio::time::pause();
+        assert!(matches!(start().await, Err(NodeError::Listen { .. })));
+        let mut waiting = start();
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(copy_in_child);
+        waiting.await.unwrap();
     }
 }

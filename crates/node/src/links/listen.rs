@@ -9,13 +9,18 @@ use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, Swarm};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a node waits for a TCP port that is in use.
+/// How long a node waits for one of the [`OWN_PORTS`].
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(10);
+
+/// The TCP ports on which a node of this process has listened.
+static OWN_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// Listens on every configured address, and returns when all are bound. The result has the listeners that can be
 /// closed without their connections, which excludes those of QUIC and of a replica.
@@ -33,7 +38,7 @@ pub(crate) async fn listen(
         }
         let listener = swarm.listen_on(address.clone());
         let listener = listener.map_err(|error| failed(address, describe_listen_error(address, &error)))?;
-        if !is_proxied && address.iter().any(|part| matches!(part, Protocol::Tcp(_))) {
+        if !is_proxied && tcp_port(address).is_some() {
             closable.push(listener);
         }
         if lacks_interface(address) {
@@ -46,6 +51,7 @@ pub(crate) async fn listen(
         let (listener_id, reason) = match swarm.select_next_some().await {
             SwarmEvent::NewListenAddr { listener_id, address } => {
                 tracing::info!(%address, "listening");
+                OWN_PORTS.lock().extend(tcp_port(&address));
                 local.add_address(address);
                 pending.retain(|(listener, _)| *listener != listener_id);
                 continue;
@@ -64,36 +70,23 @@ pub(crate) async fn listen(
     Ok(closable)
 }
 
-/// Waits briefly until a TCP port is free. A child process that is just being spawned may hold a copy of the previous
-/// node's listener, and libp2p offers no way to shut that socket down.
+fn tcp_port(address: &Multiaddr) -> Option<u16> {
+    address.iter().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None })
+}
+
+/// Checks that a TCP port is free, and waits briefly if this process has used it. A child process that is just being
+/// spawned may hold a copy of the previous node's listener, and libp2p offers no way to shut that socket down.
+///
+/// Any other port in use is refused at once, because two brokers that waited for it could pass the check together.
 async fn wait_for_port(address: &Multiaddr) -> io::Result<()> {
+    let is_own = tcp_port(address).is_some_and(|port| OWN_PORTS.lock().contains(&port));
     let deadline = Instant::now() + PORT_TIMEOUT;
     loop {
         match check_port_is_free(address) {
-            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
+            Err(error) if is_own && error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
                 tokio::time::sleep(PORT_RETRY_DELAY).await; // sleep: no event signals a free port
             }
             result => return result,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use futures::FutureExt;
-    use std::net::TcpListener;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_port_is_refused_only_if_it_stays_in_use() {
-        let port = enroute_testkit::reserve_port().unwrap();
-        let address = format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap();
-        let previous = TcpListener::bind(("127.0.0.1", port)).unwrap();
-        assert_eq!(wait_for_port(&address).await.unwrap_err().kind(), ErrorKind::AddrInUse);
-
-        let mut waiting = Box::pin(wait_for_port(&address));
-        assert!(waiting.as_mut().now_or_never().is_none());
-        drop(previous);
-        waiting.await.unwrap();
     }
 }
