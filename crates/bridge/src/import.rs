@@ -131,7 +131,9 @@ async fn forward<S: Source>(
                 let mut unstored = store(batch, route).await?;
                 // Only another message's success tells a forbidden message from a mistake in the bridge's right.
                 if count == 0 || unstored.len() < count {
-                    unstored.iter().for_each(|it| route.log(format_args!("error: {}; skipped it", it.failure)));
+                    for it in &unstored {
+                        route.log(format_args!("error: {}; skipped it", it.failure));
+                    }
                     source.acknowledge().await
                 } else if count <= MAX_BATCH.into() {
                     route.warn(&unstored[0].failure);

@@ -4,6 +4,8 @@
 //! `import` publishes what a `Source` receives. Both acknowledge a message only after the other side has confirmed it,
 //! so the program keeps no state, and it recovers from any failure by connecting again.
 
+#![forbid(unsafe_code)]
+
 mod advertisement;
 mod config;
 mod connection;
@@ -74,6 +76,7 @@ fn main() -> ExitCode {
 }
 
 fn start(config: Config) -> Result<(), Failure> {
+    tls::install_provider();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let result = runtime.block_on(run(config));
     runtime.shutdown_timeout(THREADS_TIMEOUT);

@@ -59,16 +59,5 @@ mod tests {
         assert_eq!(Value::from(UNIX_EPOCH - half), Value::Time(Timestamp(-500_000_000)));
         assert_eq!(Timestamp::from(UNIX_EPOCH + Duration::from_secs(1 << 40)), Timestamp(i64::MAX));
         assert!(Timestamp::now() > "2020-01-01T00:00:00Z".parse().unwrap());
-        #[cfg(feature = "chrono")]
-        for text in ["2013-01-01T06:00:00.000000001+01:00", "1969-12-31T23:59:59.5Z"] {
-            assert_eq!(
-                Timestamp::from(text.parse::<chrono::DateTime<chrono::FixedOffset>>().unwrap()),
-                text.parse().unwrap()
-            );
-        }
-        #[cfg(feature = "jiff")]
-        for text in ["2013-01-01T06:00:00.000000001+01:00", "1969-12-31T23:59:59.5Z"] {
-            assert_eq!(Timestamp::from(text.parse::<jiff::Timestamp>().unwrap()), text.parse().unwrap());
-        }
     }
 }

@@ -18,7 +18,7 @@ from .runner import ROOT, Failure, extract, output_of
 PEERS = ROOT / "crates/tools/bench/peers"
 PYTHON_MODULES = {"hyperscan", "re2", "confluent_kafka"}
 WORKSPACE_PROGRAMS = {"enroute", "enroute-bench", "netsim", "netsim-real", "examples/devices"}
-# The variable that names each program outside the workspace, and the arguments with which cargo builds it.
+# The variable that names each program that is built separately, and the arguments with which cargo builds it.
 OTHER_PROGRAMS = {
     "enroute-bench-peers": ("ENROUTE_BENCH_PEERS", [f"--manifest-path={PEERS}/Cargo.toml"]),
     "enroute-bridge": (
