@@ -2,6 +2,7 @@
 
 use crate::{REPLY_TIMEOUT, assert_good, filter, network, numbered, settle};
 use enroute_broker::Reply;
+use enroute_testkit::size;
 
 use enroute_netsim::{LinkSettings, Shape};
 use std::time::Duration;
@@ -80,14 +81,14 @@ fn the_first_event_of_a_new_publisher_is_not_missed() {
     }
 }
 
-/// A hundred thousand subscriptions come and go, fifty at a time, and leave no state behind.
+/// Thousands of subscriptions come and go, fifty at a time, and leave no state behind.
 #[test]
 fn subscriptions_that_come_and_go_leave_nothing_behind() {
     let mut world = network(Shape::Line, 3, 3, LinkSettings { delay_us: [100, 200], ..LinkSettings::default() });
     for client in 1..3 {
         world.publish(client, &numbered(-1));
     }
-    for number in 0..100_000 {
+    for number in 0..size(5_000, 100_000) {
         let client = number % 3;
         world.subscribe(client, &format!("s{number}"), filter(&format!("n = {number}")));
         if let Some(old) = number.checked_sub(50) {

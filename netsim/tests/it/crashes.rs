@@ -2,8 +2,7 @@
 //! are lost.
 
 use enroute_netsim::{Run, Scenario};
-
-const SEEDS: u64 = 10;
+use enroute_testkit::size;
 
 /// Durable and reliable events, with a durable subscription in the core and one at a leaf.
 const STREAMS: &str = r#"
@@ -75,7 +74,7 @@ const GROUP: &str = r#"
 /// different delays and leaves a different part of the pending write.
 fn crash_at_each(text: &str) {
     let scenario = Scenario::parse(text).expect("a scenario");
-    for seed in 1..=SEEDS {
+    for seed in 1..=size(1, 10) {
         let crashes = (1..).take_while(|&number| {
             let mut run = Run::new(scenario.clone(), seed).expect("a good scenario");
             run.world_mut().crash_after_output(number);

@@ -2,6 +2,7 @@
 
 use crate::run_text;
 use enroute_netsim::Report;
+use enroute_testkit::size;
 
 const NETWORK: &str = "
 topology = { shape = 'line', brokers = 2 }
@@ -159,7 +160,7 @@ fn assert_all_good(cause: Cause, caches: &[[bool; 2]], seeds: u64) {
 
 #[test]
 fn a_site_that_sleeps_past_an_eviction_revives_nothing() {
-    assert_all_good(Cause::Eviction, &[[false, false], [false, true], [true, false], [true, true]], 3);
+    assert_all_good(Cause::Eviction, &[[false, false], [false, true], [true, false], [true, true]], size(1, 3));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::run_clean;
 use enroute_netsim::read_event;
 use enroute_testkit::documents::widened;
+use enroute_testkit::size;
 
 fn with_large_documents(scenario: &str) -> String {
     let widen = |line: &str| match line.strip_prefix("event = '").and_then(|rest| rest.strip_suffix('\'')) {
@@ -21,7 +22,7 @@ fn large_documents_take_the_paths_of_small_ones() {
     for scenario in [include_str!("../../scenarios/expressions.toml"), include_str!("../../scenarios/durable.toml")] {
         let large = with_large_documents(scenario);
         assert!(large.len() > 2 * scenario.len());
-        for seed in 1..=2 {
+        for seed in 1..=size(1, 2) {
             run_clean(&large, seed);
         }
     }

@@ -2,6 +2,7 @@
 
 use crate::run_clean;
 use enroute_netsim::{Explore, Report, Run, Scenario, schedule};
+use enroute_testkit::size;
 
 fn explore(seeds: u64, first_seed: u64, brokers: usize) -> enroute_netsim::Explored {
     let explore = Explore { seeds, first_seed, brokers, failures: 1, shrink_runs: 0 };
@@ -10,18 +11,19 @@ fn explore(seeds: u64, first_seed: u64, brokers: usize) -> enroute_netsim::Explo
 
 #[test]
 fn random_schedules_break_nothing() {
-    for (brokers, first_seed) in [(1, 1), (3, 10), (10, 20)] {
-        let explored = explore(6, first_seed, brokers);
-        assert!(explored.is_good() && explored.seeds == 6, "{explored}");
+    for (brokers, first_seed, seeds) in [(1, 1, size(2, 6)), (3, 10, size(2, 6)), (10, 20, size(1, 6))] {
+        let explored = explore(seeds, first_seed, brokers);
+        assert!(explored.is_good() && explored.seeds == seeds, "{explored}");
     }
-    let explored = explore(2, 30, 30);
+    let explored = explore(size(1, 2), 30, size(12, 30));
     assert!(explored.is_good() && explored.total.received > 0, "{explored}");
 }
 
 #[test]
 fn the_same_seeds_give_the_same_result() {
     let json = |explored| serde_json::to_string(&explored).expect("plain data");
-    assert_eq!(json(explore(4, 7, 8)), json(explore(4, 7, 8)));
+    let (seeds, brokers) = size((2, 4), (4, 8));
+    assert_eq!(json(explore(seeds, 7, brokers)), json(explore(seeds, 7, brokers)));
 }
 
 #[test]

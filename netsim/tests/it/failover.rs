@@ -2,6 +2,7 @@
 
 use crate::run_clean;
 use enroute_netsim::{Report, Run, Scenario, schedule};
+use enroute_testkit::size;
 
 /// Runs steps in a triangle with a leaf, after `shop` has produced 5 events. It produces 5 more at the end.
 fn run(links: &str, steps: &str, seed: u64) -> Report {
@@ -87,10 +88,11 @@ fn the_network_accepts_the_successor_of_a_leader_whose_clock_was_a_year_ahead() 
 
 #[test]
 fn random_schedules_with_failovers_break_nothing() {
+    let count = size(2, 4);
     let has_failover = |scenario: &Scenario| scenario.steps.iter().any(|step| step.name() == "fail-over");
     let scenarios = (0..100).map(|seed| schedule(seed, 4).expect("a good size"));
-    let scenarios: Vec<Scenario> = scenarios.filter(has_failover).take(4).collect();
-    assert_eq!(scenarios.len(), 4);
+    let scenarios: Vec<Scenario> = scenarios.filter(has_failover).take(count).collect();
+    assert_eq!(scenarios.len(), count);
     for scenario in scenarios {
         let seed = scenario.seed;
         let report = Run::new(scenario, seed).and_then(Run::run).expect("a good scenario");

@@ -4,6 +4,7 @@ use crate::{
     REPLY_TIMEOUT, check_with_faults, check_without_faults, filter, network_with_leaves, numbered, run_clean, settle,
 };
 use enroute_broker::Reply;
+use enroute_testkit::size;
 
 use enroute_netsim::{Chaos, Leaves, LinkSettings, Shape, World, seeded};
 use rand::RngExt;
@@ -23,7 +24,7 @@ fn world(seed: u64) -> World {
 
 #[test]
 fn without_faults_events_arrive_once_and_waste_no_bytes() {
-    for seed in 0..12 {
+    for seed in 0..size(6, 12) {
         check_without_faults(world(seed), seed);
     }
 }
@@ -31,7 +32,7 @@ fn without_faults_events_arrive_once_and_waste_no_bytes() {
 #[test]
 fn faults_cause_no_duplicates_and_only_explained_losses() {
     let chaos = Chaos { actions: 500, gap_us: 60_000, cut: 8, heal: 10, ..Chaos::default() };
-    for seed in 100..112 {
+    for seed in 100..size(106, 112) {
         check_with_faults(world(seed), seed, &chaos);
     }
 }
@@ -135,7 +136,7 @@ fn a_proxy_stops_fetching_the_stream_of_an_earlier_incarnation() {
 fn a_confined_leaf_keeps_its_other_events_local_under_faults() {
     let brokers = ["b00", "b01", "site", "other"];
     let clients = brokers.map(|it| format!("{{ name = 'at-{it}', broker = '{it}', subscribe = {{ all = 'a > 0' }} }}"));
-    for seed in 0..12 {
+    for seed in 0..size(6, 12) {
         let (mut random, mut steps) = (seeded(seed, "confined"), String::new());
         for _ in 0..60 {
             let (broker, hub) = (brokers[random.random_range(0..4)], brokers[random.random_range(0..2)]);

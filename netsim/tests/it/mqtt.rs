@@ -2,6 +2,7 @@
 
 use crate::{read_scenario, run_text};
 use enroute_netsim::{Explore, Run, Scenario};
+use enroute_testkit::size;
 use serde_json::{Value, json};
 
 const NETWORK: &str = "topology = { shape = 'line', brokers = 2 }\nclient = [{ name = 'app', broker = 'b00' }]";
@@ -77,7 +78,7 @@ fn an_invalid_step_is_refused_with_its_line() {
 
 #[test]
 fn random_schedules_exercise_every_operation() {
-    let explore = Explore { seeds: 12, first_seed: 1, brokers: 4, failures: 1, shrink_runs: 0 };
+    let explore = Explore { seeds: size(4, 12), first_seed: 1, brokers: 4, failures: 1, shrink_runs: 0 };
     let explored = explore.run_extended(|_, _| {}).expect("a good size");
     assert!(explored.report.is_good(), "{explored}");
     for name in [

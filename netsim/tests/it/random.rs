@@ -2,6 +2,7 @@
 
 use crate::{check_with_faults, check_without_faults, double_dialled, network, settle};
 use enroute_netsim::{Chaos, LinkSettings, Shape, World};
+use enroute_testkit::size;
 
 const SHAPES: [Shape; 6] = [Shape::Line, Shape::Ring, Shape::Star, Shape::Tree, Shape::Clique, Shape::Random];
 
@@ -24,7 +25,7 @@ fn world(seed: u64) -> World {
 
 #[test]
 fn without_faults_events_arrive_once_over_the_shortest_paths() {
-    for seed in 0..12 {
+    for seed in 0..size(6, 12) {
         check_without_faults(world(seed), seed);
     }
 }
@@ -32,7 +33,7 @@ fn without_faults_events_arrive_once_over_the_shortest_paths() {
 #[test]
 fn faults_cause_no_duplicates_and_only_explained_losses() {
     let chaos = Chaos { actions: 500, gap_us: 60_000, ..Chaos::default() };
-    for seed in 100..112 {
+    for seed in 100..size(106, 112) {
         check_with_faults(world(seed), seed, &chaos);
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::{read_scenario, run_file};
 use enroute_netsim::{Run, Scenario, Step};
+use enroute_testkit::size;
 
 /// Each seed has other delays, so the faults hit other phases of the seeks.
 #[test]
@@ -19,7 +20,7 @@ fn seeks_survive_a_crash_at_other_moments() {
     let mut scenario = read_scenario("scenarios", "seek.toml");
     // A crash loses publications and delays others past a seek, so only the oracle can judge these runs.
     scenario.steps.retain(|step| !matches!(step, Step::Expect { .. }));
-    for output in (1..1_500).step_by(13) {
+    for output in (1..1_500).step_by(size(65, 13)) {
         let mut run = Run::new(scenario.clone(), output).expect("a valid scenario");
         run.world_mut().crash_after_output(output);
         let report = run.run().expect("a valid scenario");

@@ -2,6 +2,7 @@
 
 use crate::run_traced;
 use enroute_netsim::{Run, schedule};
+use enroute_testkit::size;
 
 /// The trace of a random schedule with subscriptions, cuts, crashes, restarts and partitions.
 fn trace(seed: u64, share: bool) -> Vec<u8> {
@@ -18,7 +19,7 @@ fn trace(seed: u64, share: bool) -> Vec<u8> {
 
 #[test]
 fn a_shared_store_does_not_change_the_trace() {
-    for seed in 40..46 {
+    for seed in 40..size(41, 46) {
         let (alone, shared) = (trace(seed, false), trace(seed, true));
         assert!(alone.len() > 100_000 && alone == shared, "seed {seed}: {} and {} bytes", alone.len(), shared.len());
     }

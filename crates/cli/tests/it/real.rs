@@ -6,6 +6,7 @@ use enroute_client::{Builder, Client, Delivery};
 use enroute_filter::{Event, Filter, ValueRef};
 use enroute_netsim::{ClientLine, Dial, Report, Run, Scenario, Step};
 use enroute_real::{Network, Plans, Settings, Trial, Wire, run};
+use enroute_testkit::size;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -158,7 +159,7 @@ fn integer(delivery: &Delivery, name: &str) -> i64 {
 /// Kills every single broker and every pair of brokers in each chain.
 #[tokio::test(flavor = "multi_thread")]
 async fn chains_deliver_in_all_directions_soon_after_brokers_were_killed() {
-    let chains = (3..=6).map(|length| async move {
+    let chains = (3..=size(4, 6)).map(|length| async move {
         let mut chain = Chain::start(length).await;
         for first in 0..length {
             for second in first..length {
@@ -172,12 +173,12 @@ async fn chains_deliver_in_all_directions_soon_after_brokers_were_killed() {
     futures::future::join_all(chains).await;
 }
 
-/// Resets 200 connections while one broker announces 10,000 filters to each of ten others.
+/// Resets connections while one broker announces 10,000 filters to each of ten others.
 #[tokio::test(flavor = "multi_thread")]
 async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     const FILTERS: u64 = 10_000;
-    const RESETS: usize = 200;
     const PUBLISHERS: usize = 10;
+    let resets = size(50, 200);
     let scratch = TempDir::new("real-resets");
     let mut network = start_network(&scratch, (1..=PUBLISHERS).map(|index| [0, index]).collect(), Dial::Both).await;
     let connect = |network: &Network, index: usize| Builder::new(network.address(index).expect("it runs")).connect();
@@ -197,7 +198,7 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     }
     // Reset slowly enough that links come up in between, so that there is a sync to interrupt.
     let (mut ticks, deadline) = (interval(Duration::from_millis(100)), Instant::now() + DEADLINE);
-    while network.struck() < RESETS {
+    while network.struck() < resets {
         ticks.tick().await;
         for link in 0..PUBLISHERS {
             network.reset(link);
@@ -208,7 +209,7 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
         assert!(Instant::now() < deadline, "only {} connections to reset", network.struck());
     }
     let open = asked.len();
-    println!("{RESETS} connections reset, {open} of {FILTERS} subscriptions not answered yet");
+    println!("{resets} connections reset, {open} of {FILTERS} subscriptions not answered yet");
     while let Some(answer) = timeout(DEADLINE, asked.join_next()).await.expect("answered in time") {
         answer.expect("no panic").expect("not refused");
     }
@@ -224,12 +225,14 @@ async fn resets_in_the_middle_of_a_sync_lose_no_filter() {
     }
 }
 
+/// The phases wait for real timeouts, so the short size divides them among three fleets of six sites, which run at once.
 #[tokio::test(flavor = "multi_thread")]
 #[cfg(feature = "gateway")]
 async fn a_fleet_of_fifty_delivers_everything_with_the_simulated_traffic() {
     use enroute_netsim::fleet::{Phase, Plan};
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../netsim/scenarios/fleet/sites.toml");
-    let mut plan = Plan::read(Path::new(path), Some(50), None).expect("a scenario").expect("a fleet");
+    let (sites, fleets) = size((6, 3), (50, 1));
+    let mut plan = Plan::read(Path::new(path), Some(sites), None).expect("a scenario").expect("a fleet");
     for phase in &mut plan.phases {
         match phase {
             Phase::Idle { seconds } => *seconds = 0,
@@ -237,13 +240,21 @@ async fn a_fleet_of_fifty_delivers_everything_with_the_simulated_traffic() {
             _ => {}
         }
     }
-    let scratch = TempDir::new("real-fleet");
-    let report =
-        enroute_real::fleet::run(&plan, &program(), Path::new(&scratch.path("brokers"))).await.expect("it runs");
-    let real = report.real.as_ref().expect("a real run");
-    assert!(report.is_good() && real.phases.len() == 10 && real.deliveries >= 1_000, "{report}");
-    let ratio = real.uplink_bytes() as f64 / report.simulated.uplink_bytes() as f64;
-    assert!((0.7..=1.4).contains(&ratio), "{report}");
+    let run_fleet = async |fleet| {
+        let mut plan = plan.clone();
+        plan.phases = plan.phases.into_iter().skip(fleet).step_by(fleets).collect();
+        let scratch = TempDir::new(&format!("real-fleet-{fleet}"));
+        let report =
+            enroute_real::fleet::run(&plan, &program(), Path::new(&scratch.path("brokers"))).await.expect("it runs");
+        let real = report.real.as_ref().expect("a real run");
+        // Each fleet begins with a phase in which the sites join.
+        assert!(report.is_good() && real.phases.len() == 1 + 9 / fleets, "{report}");
+        let ratio = real.uplink_bytes() as f64 / report.simulated.uplink_bytes() as f64;
+        assert!((0.7..=1.4).contains(&ratio), "{report}");
+        real.deliveries
+    };
+    let deliveries = futures::future::join_all((0..fleets).map(run_fleet)).await;
+    assert!(deliveries.iter().sum::<u64>() >= 20 * sites as u64, "{deliveries:?}");
 }
 
 /// This seed has archives and a nested leaf.

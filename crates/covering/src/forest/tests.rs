@@ -2,6 +2,7 @@ use super::*;
 use crate::domain::{Step, mixed_tests, number_tests, parsed, pattern_tests, single, workload};
 use crate::{PredicateShape, PredicateSummary};
 use enroute_filter::{Comparison, Constraint, Test};
+use enroute_testkit::size;
 use proptest::prelude::*;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,7 +145,7 @@ fn run_without_settling(pool: &[Conjunction], steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(100, 400), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn roots_are_the_maxima_of_numbers((pool, steps) in workload(number_tests(), 3, 3)) {

@@ -4,6 +4,7 @@ use crate::domain::{
 };
 use crate::filter_covers;
 use enroute_filter::{Comparison, Event, Filter, Limits, Test};
+use enroute_testkit::size;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -144,7 +145,7 @@ fn run_imperfectly(pool: &[Conjunction], steps: Vec<Step>, events: &[Event], con
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: size(40, 200), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn perfect_merging_of_numbers_changes_nothing_of_what_matches((pool, steps) in workload(number_tests(), 2, 1)) {

@@ -2,12 +2,12 @@
 
 use enroute_covering::{Forest, covers};
 use enroute_filter::Filter;
-use enroute_testkit::{Random, clustered, seed};
+use enroute_testkit::{Random, clustered, seed, size};
 
 /// Adds and removes filters, of which at most `most` are present at a time, and calls `check` periodically.
 fn churn(most: usize, mut check: impl FnMut(&Forest, &[(u64, Filter)], &mut Random)) {
     let (mut random, mut forest, mut live) = (Random(seed(1)), Forest::new(), Vec::new());
-    for owner in 0..3_000 {
+    for owner in 0..size(1_500, 3_000) {
         let filter = clustered::filter(&mut random);
         for conjunction in filter.conjunctions() {
             forest.insert(owner, conjunction);

@@ -1,6 +1,7 @@
 use super::*;
 use crate::Comparison;
 use crate::samples;
+use enroute_testkit::size;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
@@ -28,7 +29,7 @@ fn check_reading(bytes: &[u8]) -> Result<(), TestCaseError> {
 }
 
 proptest! {
-    #![proptest_config(samples::cases(10_000))]
+    #![proptest_config(samples::cases(size(2_000, 10_000)))]
 
     #[test]
     fn encoding_round_trips(filter in filter(), conjunction in conjunction()) {

@@ -1,6 +1,7 @@
 use super::*;
 use crate::samples::{self, Spelling, candidates};
 use crate::{Comparison, Constraint, Value};
+use enroute_testkit::size;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -88,7 +89,7 @@ fn outcomes(conjunction: &Conjunction) -> Vec<bool> {
 }
 
 proptest! {
-    #![proptest_config(samples::cases(4_000))]
+    #![proptest_config(samples::cases(size(800, 4_000)))]
 
     #[test]
     fn filters_agree_with_their_syntax_tree(formula in formula(), events in proptest::collection::vec(event(), 12)) {
@@ -124,7 +125,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(samples::cases(3_000))]
+    #![proptest_config(samples::cases(size(600, 3_000)))]
 
     #[test]
     fn conjunctions_without_patterns_are_compared_exactly(f in conjunction(), g in conjunction()) {

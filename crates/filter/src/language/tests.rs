@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     ArrayCache, Conjunction, Constants, Event, FormulaTest, Number, OutlineScratch, Timestamp, Value, ValueRef,
 };
+use enroute_testkit::size;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -154,7 +155,7 @@ const ARRAYS: [&str; 14] = [
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(10_000))]
+    #![proptest_config(ProptestConfig::with_cases(size(2_000, 10_000)))]
 
     #[test]
     fn formulas_agree_with_the_reference(text in filter(), events in proptest::collection::vec(event(), 30)) {

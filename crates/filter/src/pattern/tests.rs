@@ -1,5 +1,6 @@
 use super::*;
 use crate::Operator;
+use enroute_testkit::size;
 use proptest::prelude::*;
 use std::cell::Cell;
 
@@ -127,7 +128,7 @@ fn text() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(5_000))]
+    #![proptest_config(ProptestConfig::with_cases(size(1_000, 5_000)))]
 
     #[test]
     fn matching_agrees_with_the_reference(text in text(), string in "[abé]{0,6}") {

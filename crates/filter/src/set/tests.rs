@@ -1,6 +1,7 @@
 use super::*;
 use crate::samples::{self, candidates, test};
 use crate::{Test, Value};
+use enroute_testkit::size;
 use proptest::prelude::*;
 
 /// Returns every state of an attribute in these tests: each candidate value, and absent.
@@ -129,7 +130,7 @@ fn complements_stay_in_their_class() {
 }
 
 proptest! {
-    #![proptest_config(samples::cases(20_000))]
+    #![proptest_config(samples::cases(size(4_000, 20_000)))]
 
     #[test]
     fn algebra_agrees_with_direct_reading((spelling, test) in test(true)) {
@@ -154,7 +155,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(samples::cases(8_000))]
+    #![proptest_config(samples::cases(size(1_600, 8_000)))]
 
     #[test]
     fn with_patterns_every_answer_is_sound((_, a) in test(true), (_, b) in test(true)) {

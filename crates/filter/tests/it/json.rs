@@ -3,6 +3,7 @@
 use enroute_filter::{
     Event, JsonError, JsonEvents, JsonReader, JsonWarning, Limit, LimitExceeded, Limits, Timestamp, Value, ValueRef,
 };
+use enroute_testkit::size;
 use proptest::prelude::*;
 
 fn read(text: &str) -> Result<(Event, usize), JsonError> {
@@ -239,7 +240,7 @@ fn value() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3_000))]
+    #![proptest_config(ProptestConfig::with_cases(size(600, 3_000)))]
 
     #[test]
     fn json_round_trips(values in proptest::collection::btree_map("\\PC{1,9}|[a-c]\\.[a-c]", value(), 0..6)) {

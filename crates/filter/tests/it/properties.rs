@@ -3,6 +3,7 @@
 use enroute_filter::{
     Comparison, Conjunction, Constraint, Event, Expression, Filter, Operator, Test, Timestamp, Value,
 };
+use enroute_testkit::size;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -125,7 +126,7 @@ fn expression() -> impl Strategy<Value = Expression> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(10_000))]
+    #![proptest_config(ProptestConfig::with_cases(size(2_000, 10_000)))]
 
     /// 500,000 pairs of a filter and an event.
     #[test]
@@ -220,7 +221,7 @@ fn respelled(expression: &Expression) -> Expression {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(20_000))]
+    #![proptest_config(ProptestConfig::with_cases(size(4_000, 20_000)))]
 
     #[test]
     fn equivalent_texts_have_the_same_form(expression in one_attribute()) {

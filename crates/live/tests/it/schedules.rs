@@ -7,11 +7,10 @@
 use enroute_filter::{Event, Filter, Value};
 use enroute_live::{Change, Entry, LeaveReason, Page, Query, Reader, ReaderId, Reply, Request, Table, TableOptions};
 use enroute_protocol::{BrokerId, EventId};
-use enroute_testkit::{Random, seed};
+use enroute_testkit::{Random, seed, size};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SCHEDULES: u64 = 5_000;
 const MAX_KEYS: usize = 8;
 const CALM_FROM: u64 = 120;
 const END: u64 = 220;
@@ -19,7 +18,7 @@ const END: u64 = 220;
 #[test]
 fn readers_agree_with_the_recomputed_query() {
     let first = seed(0);
-    for seed in first..first + SCHEDULES {
+    for seed in first..first + size(1_500, 5_000) {
         if let Err(violation) = Schedule::new(seed).run() {
             panic!("seed {seed}: {violation}");
         }

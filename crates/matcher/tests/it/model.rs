@@ -6,10 +6,9 @@
 
 use enroute_filter::{Comparison, Conjunction, Constraint, Event, Filter, Limits, Test, Timestamp, Value};
 use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
-use enroute_testkit::{Random, seed};
+use enroute_testkit::{Random, seed, size};
 use std::collections::{BTreeMap, BTreeSet};
 
-const STREAMS: u64 = 40;
 const OPERATIONS: usize = 25_000;
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
@@ -278,10 +277,11 @@ fn stream(seed: u64) -> f64 {
     compared.matches as f64 / compared.tested as f64
 }
 
+/// The short size has a tenth of the operations.
 #[test]
 fn a_million_operations() {
     let first = seed(1);
-    let shares: Vec<f64> = (first..first + STREAMS).map(stream).collect();
+    let shares: Vec<f64> = (first..first + size(4, 40)).map(stream).collect();
     let mean = shares.iter().sum::<f64>() / shares.len() as f64;
     assert!((0.1..0.6).contains(&mean), "some are to match, and some not: {mean}");
 }

@@ -4,6 +4,7 @@ use crate::checked::CheckedIndex;
 use crate::inputs;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::{Enindex, NaiveScan};
+use enroute_testkit::size;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use std::cell::Cell;
@@ -17,7 +18,6 @@ enum Operation {
 }
 
 const OPERATIONS: usize = 400;
-const CASES: u32 = 300;
 
 fn operation() -> impl Strategy<Value = Operation> {
     let id = || 0..60_u64;
@@ -32,7 +32,8 @@ fn operation() -> impl Strategy<Value = Operation> {
 fn all_engines_agree_with_the_naive_scan() {
     let (events, matches) = (Cell::new(0), Cell::new(0));
     let operations = proptest::collection::vec(operation(), OPERATIONS);
-    let config = Config { cases: CASES, failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() };
+    let config =
+        Config { cases: size(75, 300), failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() };
     let result = TestRunner::new(config).run(&operations, |operations| {
         let (mut checked, mut present) = (CheckedIndex::default(), BTreeSet::new());
         for operation in &operations {

@@ -6,8 +6,7 @@ use crate::support::{
 };
 use enroute_client::Subscribed;
 use enroute_node::{Multiaddr, Node};
-
-const ROUNDS: i64 = 1_000;
+use enroute_testkit::size;
 
 /// Six nodes in a line, all of which know both ends.
 async fn line_of_six() -> Vec<Node> {
@@ -26,7 +25,7 @@ async fn line_of_six() -> Vec<Node> {
 async fn an_event_right_after_the_acknowledgement_is_delivered() {
     let line = line_of_six().await;
     let (publisher, subscriber) = (client(&line[0]).await, client(&line[5]).await);
-    for n in 0..ROUNDS {
+    for n in 0..size(200, 1_000) {
         let name = n.to_string();
         let answer = within("subscribe", subscriber.subscribe(&name, filter(&format!("n = {n}")))).await.unwrap();
         assert!(matches!(answer, Subscribed::InForce { .. }), "{n}: {answer:?}");
@@ -43,7 +42,7 @@ async fn no_event_is_missed_while_a_covering_subscription_propagates() {
     let (subscriber, other) = (client(&line[5]).await, client(&line[5]).await);
     // The first publication announces the first broker's scope.
     within("publish", publisher.publish(event(-1))).await.unwrap();
-    for round in 0..ROUNDS {
+    for round in 0..size(200, 1_000) {
         let n = 10 * round;
         let cover = filter(&format!("n BETWEEN {} AND {}", n - 5, n + 4));
         let covering = other.subscribe("cover", cover);

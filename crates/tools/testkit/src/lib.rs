@@ -10,6 +10,7 @@ mod ports;
 mod process;
 mod programs;
 mod random;
+mod size;
 mod temp_dir;
 #[cfg(unix)]
 pub mod transcript;
@@ -20,4 +21,5 @@ pub use ports::reserve_port;
 pub use process::{ProcessGuard, spawn_line_reader};
 pub use programs::find_program;
 pub use random::{Random, seed};
+pub use size::size;
 pub use temp_dir::TempDir;

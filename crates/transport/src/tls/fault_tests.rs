@@ -3,6 +3,7 @@
 use super::*;
 use crate::coalescing::BUFFER_SIZE;
 use crate::test_socket::{Socket, WakeCounter};
+use enroute_testkit::size;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::crypto::cipher::{MessageEncrypter, OutboundPlainMessage};
@@ -221,7 +222,7 @@ fn opened(socket: &Socket, is_client: bool, mut between: impl FnMut(usize)) -> i
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(size(75, 300)))]
 
     #[test]
     fn short_reads_and_writes_lose_no_data_or_wake_up(

@@ -9,6 +9,7 @@ use enroute_broker::{
     Version,
 };
 use enroute_testkit::allocation::peak_bytes;
+use enroute_testkit::size;
 use enroute_wire::{
     ClientFrame, ControlFrame, DataFrame, Frame, FrameReader, Goodbye, Kind, MAX_CONTROL, MAX_DELIVERY_NAMES,
     MAX_DESTINATIONS, MAX_EVENT, MAX_TEXT, ServerFrame, Traffic, WireError, encode_delivery, encode_event_frame,
@@ -47,7 +48,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(20_000))]
+    #![proptest_config(ProptestConfig::with_cases(size(4_000, 20_000)))]
 
     #[test]
     fn random_content_is_harmless(kind in any_kind(), content in vec(prop_oneof![any::<u8>(), 0..4u8], 0..200)) {

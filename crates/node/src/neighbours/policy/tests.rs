@@ -1,6 +1,7 @@
 //! Simulates many brokers that apply the rules in rounds, with random networks and random failures.
 
 use super::*;
+use enroute_testkit::size;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -179,7 +180,7 @@ impl Network {
 
 #[test]
 fn random_networks_connect_within_the_link_limits() {
-    for seed in 0..80 {
+    for seed in 0..size(40, 80) {
         let brokers = 1 + seed % 40;
         let mut network = Network::new(seed, brokers);
         let what = format!("{brokers} brokers, seed {seed}");
@@ -190,7 +191,7 @@ fn random_networks_connect_within_the_link_limits() {
 
 #[test]
 fn a_star_becomes_a_mesh() {
-    for seed in 0..30 {
+    for seed in 0..size(8, 30) {
         let mut network = Network::new(seed, 1);
         for number in 2..=30 {
             network.join(BrokerId(number), Some(BrokerId(1)));
@@ -216,7 +217,7 @@ fn a_seed_closes_its_surplus_links_together_and_keeps_one_to_each_island() {
 
 #[test]
 fn the_mesh_recovers_from_failures() {
-    for seed in 0..30 {
+    for seed in 0..size(8, 30) {
         let mut network = Network::new(seed, 30);
         network.settle("before");
         for victim in 1..=30 {
@@ -237,7 +238,7 @@ fn the_mesh_recovers_from_failures() {
 
 #[test]
 fn partitions_heal() {
-    for seed in 0..30 {
+    for seed in 0..size(8, 30) {
         let mut network = Network::new(seed, 24);
         network.settle("before");
         network.is_partitioned = true;

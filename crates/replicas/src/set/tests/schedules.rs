@@ -4,6 +4,7 @@
 use super::cluster::{ADDRESSES, Cluster, EPOCH, pass, seeds};
 use crate::set::report::Stage;
 use enroute_session::ReplicaRole;
+use enroute_testkit::size;
 use std::time::Duration;
 
 /// 7564.
@@ -48,7 +49,7 @@ async fn one_loses_power_while_the_others_pause_in_turn() {
 /// 7549 and 7556.
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_a_flipped_bit_or_a_truncated_file_is_replaced() {
-    for seed in seeds(3) {
+    for seed in seeds(size(1, 3)) {
         let mut cluster = Cluster::formed(seed).await;
         for _ in 0..4 {
             cluster.publish(30).await;
@@ -68,7 +69,7 @@ async fn a_replica_with_a_flipped_bit_or_a_truncated_file_is_replaced() {
 /// 7545.
 #[tokio::test(start_paused = true)]
 async fn a_replica_is_replaced_under_partitions_and_kills() {
-    for seed in seeds(4) {
+    for seed in seeds(size(2, 4)) {
         let mut cluster = Cluster::formed(seed).await;
         cluster.publish(50).await;
         for _ in 0..2 {
@@ -96,7 +97,7 @@ async fn a_replica_is_replaced_under_partitions_and_kills() {
 /// 6888.
 #[tokio::test(start_paused = true)]
 async fn the_set_returns_after_repeated_kills_during_formation_and_snapshots() {
-    for seed in seeds(6) {
+    for seed in seeds(size(2, 6)) {
         let mut cluster = Cluster::new(seed);
         cluster.start_all();
         for round in 0..16 {

@@ -5,6 +5,7 @@ use crate::inputs;
 use enroute_baselines::all;
 use enroute_filter::{Event, Filter};
 use enroute_matcher::SubscriptionId;
+use enroute_testkit::size;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use std::cell::Cell;
@@ -18,7 +19,6 @@ enum Operation {
 }
 
 const OPERATIONS: usize = 400;
-const CASES: u32 = 150;
 
 fn operation() -> impl Strategy<Value = Operation> {
     let id = || (0..60_u64).prop_map(SubscriptionId);
@@ -32,7 +32,8 @@ fn operation() -> impl Strategy<Value = Operation> {
 #[test]
 fn all_systems_agree_with_the_naive_scan() {
     let (pairs, matches) = (Cell::new(0), Cell::new(0));
-    let config = Config { cases: CASES, failure_persistence: None, max_shrink_iters: 5_000, ..Config::default() };
+    let config =
+        Config { cases: size(30, 150), failure_persistence: None, max_shrink_iters: 5_000, ..Config::default() };
     let operations = proptest::collection::vec(operation(), OPERATIONS);
     let result = TestRunner::new(config).run(&operations, |operations| {
         let mut engines = all();

@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn all_workloads_are_right_when_small() {
         for workload in [Workload::W1b, Workload::W2, Workload::W3, Workload::W4, Workload::Flights] {
-            let plan = Plan { subscriptions: 400, checked: 100, seed: 1 };
+            let plan = Plan { subscriptions: enroute_testkit::size(150, 400), checked: 100, seed: 1 };
             let report = measure(&workload.open(1), &plan);
             assert_eq!(report.differences, [""; 0], "{}", workload.name());
             assert!(report.roots > 0);
