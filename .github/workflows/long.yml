@@ -1,0 +1,25 @@
+# Runs the tests with the long size of each search, every night and on request.
+name: long
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions: {}
+
+jobs:
+  # The tests install packages of Debian 12, and create namespaces.
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: .github/prepare
+      - run: .ci/run long
