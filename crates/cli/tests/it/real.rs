@@ -159,7 +159,7 @@ fn integer(delivery: &Delivery, name: &str) -> i64 {
 /// Kills every single broker and every pair of brokers in each chain.
 #[tokio::test(flavor = "multi_thread")]
 async fn chains_deliver_in_all_directions_soon_after_brokers_were_killed() {
-    let chains = (3..=size(4, 6)).map(|length| async move {
+    let chains = (3..=size(5, 6)).map(|length| async move {
         let mut chain = Chain::start(length).await;
         for first in 0..length {
             for second in first..length {

@@ -128,7 +128,7 @@ fn expression() -> impl Strategy<Value = Expression> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(size(2_000, 10_000)))]
 
-    /// 500,000 pairs of a filter and an event.
+    /// Each case has 50 pairs of a filter and an event.
     #[test]
     fn the_canonical_form_is_true_where_the_tree_is(
         expression in expression(),

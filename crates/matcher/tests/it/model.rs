@@ -1,4 +1,4 @@
-//! Runs a million insertions, removals and matches against a model that tests each filter separately.
+//! Runs up to a million insertions, removals and matches against a model that tests each filter separately.
 //!
 //! Two indexes receive the same operations, the second with different attribute names, ids and owners. A quarter of the
 //! predicates repeat earlier ones, so that entries are shared. Values drift, so that generations change while entries
@@ -9,7 +9,6 @@ use enroute_matcher::{Enindex, Owner, Scratch, SubscriptionId};
 use enroute_testkit::{Random, seed, size};
 use std::collections::{BTreeMap, BTreeSet};
 
-const OPERATIONS: usize = 25_000;
 const COMPARISONS: [Comparison; 6] =
     [Comparison::Eq, Comparison::Ne, Comparison::Lt, Comparison::Le, Comparison::Gt, Comparison::Ge];
 /// The number of earlier predicates per attribute that can be repeated.
@@ -249,7 +248,7 @@ fn stream(seed: u64) -> f64 {
     let mut compared = Compared::default();
     let most = *inputs.random.pick(&[12, 60, 200, 500]);
     let mut is_rising = true;
-    for operation in 0..OPERATIONS {
+    for operation in 0..size(5_000, 25_000) {
         progress.operation = operation;
         if operation % 700 == 699 {
             inputs.drift();
@@ -281,7 +280,7 @@ fn stream(seed: u64) -> f64 {
 #[test]
 fn a_million_operations() {
     let first = seed(1);
-    let shares: Vec<f64> = (first..first + size(4, 40)).map(stream).collect();
+    let shares: Vec<f64> = (first..first + size(20, 40)).map(stream).collect();
     let mean = shares.iter().sum::<f64>() / shares.len() as f64;
     assert!((0.1..0.6).contains(&mean), "some are to match, and some not: {mean}");
 }

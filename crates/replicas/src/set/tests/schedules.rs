@@ -49,7 +49,7 @@ async fn one_loses_power_while_the_others_pause_in_turn() {
 /// 7549 and 7556.
 #[tokio::test(start_paused = true)]
 async fn a_replica_with_a_flipped_bit_or_a_truncated_file_is_replaced() {
-    for seed in seeds(size(1, 3)) {
+    for seed in seeds(3) {
         let mut cluster = Cluster::formed(seed).await;
         for _ in 0..4 {
             cluster.publish(30).await;
