@@ -1,4 +1,4 @@
-# Runs the tests with the long size of each search, every night and on request.
+# Runs the tests with more seeds and cases, every night and on request.
 name: long
 
 on:
