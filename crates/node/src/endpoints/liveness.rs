@@ -70,6 +70,8 @@ struct State {
     round_trip: Duration,
     /// The sent bytes that are known to have arrived.
     confirmed: u64,
+    /// The number of best-effort events among them.
+    confirmed_best_effort: u64,
     /// The number of events sent until the last check, and the time of the last check at which it had grown.
     events_sent: (u64, Instant),
     /// The time since which every check has found events in the queue.
@@ -99,6 +101,7 @@ impl Liveness {
             silence: Duration::ZERO,
             round_trip,
             confirmed: bytes[0],
+            confirmed_best_effort: 0,
             events_sent: (0, now),
             queued_since: None,
             sample: (now, bytes, 0),
@@ -138,15 +141,27 @@ impl Link {
 
     /// Records that the neighbour needs nothing more of what has been sent.
     pub(crate) fn confirm_all(&self) {
-        self.liveness.state.lock().confirmed = self.bytes()[0];
+        self.confirm(self.bytes()[0], self.events.best_effort_written());
+    }
+
+    fn confirm(&self, bytes: u64, best_effort: u64) {
+        let mut state = self.liveness.state.lock();
+        state.confirmed = state.confirmed.max(bytes);
+        state.confirmed_best_effort = state.confirmed_best_effort.max(best_effort);
     }
 
     /// Whether more than a few events have been sent that may not have arrived yet.
-    pub(crate) fn has_events_in_transit(&self) -> bool {
+    fn has_events_in_transit(&self) -> bool {
         let (sent, state) = (self.counts.events_sent.load(Ordering::Relaxed), self.liveness.state.lock());
         let unconfirmed = self.bytes()[0].saturating_sub(state.confirmed);
         let is_recent = sent > state.events_sent.0 || state.events_sent.1.elapsed() < TRANSIT_TIME;
         sent > 0 && unconfirmed >= if is_recent { MIN_BACKLOG_BYTES } else { PING_AFTER_BYTES }
+    }
+
+    /// Whether some of the events in transit are best-effort events.
+    pub(crate) fn may_lose_events(&self) -> bool {
+        let written = self.events.best_effort_written();
+        self.has_events_in_transit() && written > self.liveness.state.lock().confirmed_best_effort
     }
 
     /// Whether events are queued or in transit.
@@ -237,7 +252,7 @@ impl Link {
     /// Measures one round trip, and returns the byte counts from before it. While the ping waits behind a backlog, its
     /// age is reported too, so that the core's timeouts grow before they expire.
     async fn ping<F: Future>(&self, pinger: &mut Pinger, report: impl Fn(Duration) -> F) -> [u64; 2] {
-        let (bytes, sent_at) = (self.bytes(), Instant::now());
+        let (best_effort, bytes, sent_at) = (self.events.best_effort_written(), self.bytes(), Instant::now());
         let mut ping = std::pin::pin!(pinger.ping());
         let mut wait = self.liveness.round_trip().max(CHECK_INTERVAL) * 2;
         loop {
@@ -251,10 +266,8 @@ impl Link {
             wait = sent_at.elapsed();
         }
         let took = sent_at.elapsed();
-        {
-            let mut state = self.liveness.state.lock();
-            (state.round_trip, state.confirmed) = (took, state.confirmed.max(bytes[0]));
-        }
+        self.liveness.state.lock().round_trip = took;
+        self.confirm(bytes[0], best_effort);
         report(took).await;
         bytes
     }

@@ -201,7 +201,7 @@ async fn shutdown_deadline(context: &Arc<LinkContext>) {
 /// Reports the events that a link which has ended may have lost. Queued ones are rerouted, except at a shutdown.
 fn report_backlog(context: &Arc<LinkContext>, link: &Link, reason: &str) {
     if !context.tasks.stopping.is_cancelled() {
-        if link.has_events_in_transit() {
+        if link.may_lose_events() {
             context.health.record_lost_link(link, reason);
         }
     } else if link.has_backlog() {

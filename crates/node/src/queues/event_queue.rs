@@ -36,10 +36,42 @@ struct State {
     writing: Bytes,
     /// The offset in `writing` of the first event of which no byte has been written.
     sent_offset: usize,
-    /// Whether a queued frame may be housekeeping. Otherwise no frame has to be decoded to count the events.
-    has_housekeeping: bool,
+    /// The class of all queued frames. Only if they differ must each be decoded to count it.
+    classes: Classes,
+    /// The number of best-effort events that have been written.
+    best_effort_written: u64,
     /// The events that came after the queue was finished. They are not written, but are taken back.
     late: Backlog,
+}
+
+/// What a frame counts as when it is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Class {
+    /// It is no event.
+    Housekeeping,
+    /// Its source repeats it if it is lost.
+    Recoverable,
+    BestEffort,
+}
+
+impl Class {
+    fn of(frame: &EventFrame) -> Class {
+        if is_housekeeping(&frame.event) {
+            Class::Housekeeping
+        } else if is_recoverable(frame) {
+            Class::Recoverable
+        } else {
+            Class::BestEffort
+        }
+    }
+}
+
+/// The classes of the frames that have been queued since the queue was last empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Classes {
+    None,
+    One(Class),
+    Several,
 }
 
 /// Whether a queue has events, and whether more can come.
@@ -119,7 +151,8 @@ impl EventQueue {
             lanes: Lanes::default(),
             writing: Bytes::new(),
             sent_offset: 0,
-            has_housekeeping: false,
+            classes: Classes::None,
+            best_effort_written: 0,
             late: Backlog::new(SlowSubscriber::DropNewest, max_events, max_bytes),
         });
         EventQueue { state, filled: Notify::new(), version }
@@ -131,7 +164,8 @@ impl EventQueue {
         if !can_encode(self.version, &frame.event) {
             return state.waiting.drop_new();
         }
-        state.has_housekeeping |= is_housekeeping(&frame.event);
+        let only = Classes::One(Class::of(frame));
+        state.classes = if [Classes::None, only].contains(&state.classes) { only } else { Classes::Several };
         let State { waiting, late, .. } = &mut *state;
         let counted = waiting.dropped;
         let backlog = if waiting.finished { &mut *late } else { &mut *waiting };
@@ -168,7 +202,9 @@ impl EventQueue {
     pub(crate) fn fill(&self) -> Fill {
         let mut state = self.state.lock();
         state.writing = Bytes::new();
-        state.has_housekeeping &= state.waiting.queued().0 > 0;
+        if state.waiting.queued().0 == 0 {
+            state.classes = Classes::None;
+        }
         match (state.waiting.queued().0 > 0, state.waiting.finished) {
             (false, false) => Fill::Empty,
             (true, false) => Fill::Waiting,
@@ -205,10 +241,19 @@ impl EventQueue {
         while state.sent_offset < bytes.min(state.writing.len()) {
             let start = state.sent_offset;
             state.sent_offset += first_frame_size(&state.writing[start..]);
-            let frame = state.has_housekeeping.then(|| decode(&state.writing.slice(start..state.sent_offset)));
-            events += u64::from(!frame.flatten().is_some_and(|it| is_housekeeping(&it.event)));
+            let class = match state.classes {
+                Classes::One(class) => Some(class),
+                _ => decode(&state.writing.slice(start..state.sent_offset)).as_ref().map(Class::of),
+            };
+            events += u64::from(class != Some(Class::Housekeeping));
+            state.best_effort_written += u64::from(class == Some(Class::BestEffort));
         }
         events
+    }
+
+    /// The number of written events that nobody repeats if the link loses them.
+    pub(crate) fn best_effort_written(&self) -> u64 {
+        self.state.lock().best_effort_written
     }
 
     /// Finishes the queue, and returns all events of which no byte has been written, in order within each lane.
@@ -358,6 +403,23 @@ mod tests {
             assert_eq!((0..4).flat_map(|_| take_two(&queue, is_slow)).collect::<Vec<_>>(), expected);
             assert_eq!(queue.fill(), Fill::Empty);
         }
+    }
+
+    #[test]
+    fn only_written_events_that_nobody_repeats_count_as_best_effort() {
+        let queue = queue(100, usize::MAX);
+        let write = || {
+            queue.written(queue.take(usize::MAX, false).unwrap().len());
+            assert_eq!(queue.fill(), Fill::Empty);
+            queue.best_effort_written()
+        };
+        push_durable(&queue, 1);
+        assert_eq!(write(), 0);
+        assert!(push(&queue, 2, 100) && push(&queue, 3, 100));
+        assert_eq!((queue.best_effort_written(), write()), (0, 2));
+        push_durable(&queue, 4);
+        assert!(push(&queue, 5, 100));
+        assert_eq!(write(), 3);
     }
 
     #[test]
