@@ -144,7 +144,8 @@ impl BrokerOption {
 
     /// Whether the command line names brokers other than those of `ENROUTE_BROKER` or the default.
     pub(crate) fn is_given(&self) -> bool {
-        let implied = std::env::var("ENROUTE_BROKER").unwrap_or_else(|_| DEFAULT_LISTEN.to_owned());
+        let variable = std::env::var("ENROUTE_BROKER").ok().filter(|value| !value.is_empty());
+        let implied = variable.as_deref().unwrap_or(DEFAULT_LISTEN);
         !implied.split(',').map(values::address).eq(self.broker.iter().cloned().map(Ok))
     }
 

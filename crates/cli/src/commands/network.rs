@@ -30,6 +30,7 @@ pub(crate) enum NetworkCommand {
         key: NetworkKey,
     },
     /// Revoke the invitations of a broker or client. Prints an event to pipe to `enroute pub`
+    #[command(mut_args = ignore_empty_variable)]
     Revoke {
         /// The name of a site. Unless the network key's directory records it, the hub of --broker is asked
         #[arg(value_name = "NAME", value_parser = values::name, required_unless_present = "peer", conflicts_with = "peer")]
@@ -52,6 +53,12 @@ pub(crate) enum NetworkCommand {
         #[command(flatten)]
         broker: BrokerOption,
     },
+}
+
+/// `revoke --peer` connects to no broker, so an empty `ENROUTE_BROKER` or the like must not fail it.
+fn ignore_empty_variable(argument: clap::Arg) -> clap::Arg {
+    let is_empty = argument.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty());
+    if is_empty { argument.env(None) } else { argument }
 }
 
 /// The location of the network key.

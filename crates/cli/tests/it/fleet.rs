@@ -84,7 +84,9 @@ fn a_recorded_name_is_revoked_without_a_broker_unless_it_is_ambiguous() {
         .unwrap();
     let peer_id = |line: &str| enroute_node::read_invitation(line).unwrap().0.peer.to_string();
     with_key(&["network", "revoke", "van 7"]).fails("several peers");
-    with_key(&["network", "revoke", "--peer", &peer_id(&old)]).succeeds();
+    let mut by_id = crate::support::enroute(&["network", "revoke", "--peer", &peer_id(&old)]);
+    by_id.args(key).env("ENROUTE_BROKER", "").env("ENROUTE_KEEP_ALIVE", "");
+    crate::support::Running::of(by_id).read_all().end().succeeds();
     let event = with_key(&["network", "revoke", "van 7"]).succeeds().json();
     let revocation = enroute_node::read_revocation(event[enroute_node::REVOCATION].as_str().unwrap()).unwrap();
     assert_eq!(revocation.peer, peer_id(&new));

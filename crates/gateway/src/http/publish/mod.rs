@@ -195,8 +195,10 @@ pub(super) async fn read_single(
     let (mut reader, mut records) =
         (Reader::of(parameters, known, headers)?, Records::of(headers, body, None, app.stopping())?);
     let read = async {
-        let first = records.next().await?.map(|record| reader.read(record)).transpose()?;
-        let is_single = records.next().await?.map(|record| record.json).transpose()?.is_none();
+        let at = |line: u64| move |problem: Problem| problem.with("line", line);
+        let first = records.next().await?.map(|record @ Record { line, .. }| reader.read(record).map_err(at(line)));
+        let first = first.transpose()?;
+        let is_single = records.next().await?.map(|record| record.json.map_err(at(record.line))).transpose()?.is_none();
         first.filter(|_| is_single).ok_or_else(|| {
             Problem::bad("event_syntax", "the body must be exactly one JSON object").hint("send one event per request")
         })

@@ -37,6 +37,9 @@ async fn every_outcome_of_a_request_has_its_status() {
     let api = Api::new(&site);
     assert_eq!(api.error("POST /v1/requests?timeout=60s", json!({ "n": 1 })).await, "404 no_responders");
     assert_eq!(api.error("POST /v1/requests", json!([{}, {}])).await, "400 event_syntax");
+    for (body, line) in [("\n7", 2), ("\n\n{\"n\":", 3), ("{}\n7", 2)] {
+        assert_eq!(site.call("POST /v1/requests", "", body.to_owned()).await.json()["line"], line, "{body}");
+    }
     assert_eq!(api.error("POST /v1/requests?timeout=2m", json!({})).await, "400 out_of_range");
 
     let options = json!({ "filter": "n > 0" });
