@@ -31,13 +31,22 @@ groups:
           summary: "{{ $labels.instance }} cannot reach another broker: {{ $labels.kind }}."
 
       # A loss remains a problem for an hour. Unlike increase() of a counter, that includes one before the first scrape.
+      # A broker whose only gaps are outages of sources has lost nothing.
       - alert: EnrouteEventsLost
         expr: >-
-          enroute_problem{kind=~"events_lost|events_evicted|gap|log_gap|session_messages_dropped|slow_client|slow_link"}
-          == 1
+          enroute_problem{kind=~"events_lost|events_evicted|log_gap|session_messages_dropped|slow_client|slow_link"}
+          == 1 or
+          (enroute_problem{kind="gap"} == 1 unless ignoring (kind) enroute_gaps_total == enroute_source_outages_total)
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has lost events within the last hour: {{ $labels.kind }}."
+
+      - alert: EnrouteEventsDelayed
+        expr: enroute_delayed_sources > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Subscribers of {{ $labels.instance }} wait for the events of {{ $value }} unreachable brokers."
 
       - alert: EnrouteStorageFailing
         expr: >-

@@ -67,6 +67,33 @@ tests:
           - exp_labels: {severity: critical, instance: a, kind: events_evicted}
             exp_annotations: {summary: "a has lost events within the last hour: events_evicted."}
 
+  - name: A gap is critical only if it is a loss
+    interval: 1m
+    input_series:
+      - {series: 'enroute_problem{instance="a", kind="gap"}', values: 1 1}
+      - {series: 'enroute_gaps_total{instance="a"}', values: 1 2}
+      - {series: 'enroute_source_outages_total{instance="a"}', values: 1 1}
+    alert_rule_test:
+      - {alertname: EnrouteEventsLost, eval_time: 0m}
+      - alertname: EnrouteEventsLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, kind: gap}
+            exp_annotations: {summary: "a has lost events within the last hour: gap."}
+
+  - name: EnrouteEventsDelayed
+    interval: 1m
+    input_series:
+      - {series: 'enroute_delayed_sources{instance="a"}', values: 2x5}
+      - {series: 'enroute_delayed_sources{instance="b"}', values: 1 1 0x3}
+    alert_rule_test:
+      - {alertname: EnrouteEventsDelayed, eval_time: 4m}
+      - alertname: EnrouteEventsDelayed
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations: {summary: "Subscribers of a wait for the events of 2 unreachable brokers."}
+
   - name: EnrouteStorageFailing
     interval: 1m
     input_series:

@@ -178,6 +178,7 @@ impl Broker {
             | Timer::EndReliableStream(..)
             | Timer::SendBookmarks
             | Timer::StoreOffsets
+            | Timer::PostponeKeys
             | Timer::LookupDeadline
             | Timer::Redelivery => streams.on_timer(timer, local, net),
             Timer::AnnounceRetainedSoon

@@ -16,7 +16,8 @@ pub struct ConfigExt {
     pub retention: RetentionPolicy,
     /// The size limit of the log, if it has one. It limits the filter sets, which every checkpoint holds.
     pub retention_size: Option<u64>,
-    /// The age limit of the log, if it has one. Only this project's driver sets it, and it may change.
+    /// The age limit of the log, if it has one. An absent source is expected for that long, and for at least seven days.
+    /// Only this project's drivers set it, and it may change.
     #[doc(hidden)]
     pub retention_age: Option<Duration>,
     /// The map of retained messages.

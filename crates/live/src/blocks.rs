@@ -155,7 +155,10 @@ impl Blocks {
     /// Notes new losses, and returns the number to report. Readers learn of this run's evictions separately.
     pub(crate) fn count_losses(&mut self, gaps: u64, counters: Counters, now: u64) -> u64 {
         let lost = self.losses.earlier + gaps;
-        let losses = Losses { total: lost + counters.lost_to_limits(), is_partial: counters.is_partial, ..self.losses };
+        let total = lost + counters.lost_to_limits();
+        // The broker withdraws a gap if its source returns. Its acceptance must not cover the next one.
+        let accepted = self.losses.accepted.saturating_sub(self.losses.total.saturating_sub(total));
+        let losses = Losses { total, accepted, is_partial: counters.is_partial, ..self.losses };
         if losses != self.losses {
             (self.losses, self.has_header) = (Losses { noticed_at: now, ..losses }, false);
         }

@@ -197,8 +197,9 @@ pub struct Gap {
 }
 
 impl Gap {
-    /// The incarnation of `until` in the gap of a broker that was restored with a clock that was behind. The lost events
-    /// may then have any higher id, and so do the events that follow the gap. No broker starts with this incarnation.
+    /// The incarnation of `until` in a loss whose last event is unknown, because its broker was restored with a clock
+    /// that was behind or because a delay has become a loss. The lost events may then have any higher id, and so do the
+    /// events that follow the gap. No broker starts with this incarnation.
     pub const OPEN_INCARNATION: u64 = 1 << 48;
 
     /// A gap without a known end, because the broker that has the events after `after` is unreachable.
@@ -210,6 +211,18 @@ impl Gap {
     pub fn is_unreachable(&self) -> bool {
         self.until.incarnation == u64::MAX
     }
+
+    /// The loss of all events after `after`, which are no longer expected. Only this project's crates use it.
+    #[doc(hidden)]
+    pub fn dismissed(after: EventId) -> Gap {
+        Gap { after, until: EventId { origin: after.origin, incarnation: Gap::OPEN_INCARNATION, sequence: 1 } }
+    }
+
+    /// Whether it is such a loss. The open gap of a restore ends with the sequence number 0 instead.
+    #[doc(hidden)]
+    pub fn is_dismissed(&self) -> bool {
+        *self == Gap::dismissed(self.after)
+    }
 }
 
 impl fmt::Display for Gap {
@@ -218,6 +231,10 @@ impl fmt::Display for Gap {
         match (self.after.incarnation, self.is_unreachable()) {
             (0, true) => write!(f, "all events of broker {}, which is unreachable", self.after.origin),
             (_, true) => write!(f, "events after {}, whose broker is unreachable", self.after),
+            (0, false) if self.is_dismissed() => {
+                write!(f, "all events of broker {}, which are no longer expected", self.after.origin)
+            }
+            (_, false) if self.is_dismissed() => write!(f, "events after {}, which are no longer expected", self.after),
             (0, false) if is_open => write!(f, "the events of broker {} from before its restore", self.after.origin),
             (_, false) if is_open => write!(f, "events after {}, up to the restore of their broker", self.after),
             (0, false) => write!(f, "all events up to {}", self.until),

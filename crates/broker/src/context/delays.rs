@@ -1,8 +1,8 @@
 //! The readers that have been notified of an unreachable source, and have not caught up with it yet.
 
 use super::{Context, Timer};
-use crate::envelope::Origin;
-use crate::{BrokerId, ClientId, Position, Problem, Time};
+use crate::envelope::{Inquiry, Origin, Stream};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Problem, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +16,15 @@ const ALERT_TIME: Duration = Duration::from_secs(3_600);
 /// A reader that can wait for a source. Each may depend on the earlier ones, so they are checked in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Waiter {
+    /// The subscriptions that are created at a core broker during an outage. They get a gap only if it ends in a loss.
+    Later,
     /// All durable subscriptions and stored sessions.
     Stored,
+    /// The durable subscriptions that a source's bound has selected, or that have had its loss. The log records when its
+    /// events have arrived.
+    Selected,
     /// One durable subscription.
     Subscription(Arc<str>),
-    /// The durable subscriptions that a source's bound has selected. The log records the end of their delay.
-    Selected,
     Client(ClientId),
     /// The superseded sessions, which wait for the whole network.
     Transfers,
@@ -39,22 +42,12 @@ pub(crate) struct Delay {
     pub(crate) last_entry: Option<Position>,
 }
 
-/// The absence of a source that has been counted as a gap.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Outage {
-    pub(crate) counted_at: Time,
-    /// Whether it has become a loss, because the source is no longer expected.
-    pub(crate) is_final: bool,
-}
-
 /// See the [module documentation](self).
 #[derive(Debug, Default)]
 pub(crate) struct Delays {
     pub(crate) open: BTreeMap<Waiter, BTreeMap<Origin, Delay>>,
-    pub(crate) outages: BTreeMap<Origin, Outage>,
-    /// The sources for which each client has had a loss without an end. It cannot distinguish that gap from a delay, so
-    /// it never hears that they are complete.
-    pub(crate) lost: BTreeMap<ClientId, BTreeSet<BrokerId>>,
+    /// The absences that have been counted as gaps, each with the time of that.
+    pub(crate) outages: BTreeMap<Origin, Time>,
     /// The streams with a new delay since the last check.
     pub(crate) renewed: BTreeSet<Origin>,
     next_check: Time,
@@ -66,8 +59,19 @@ impl Delays {
     }
 
     pub(crate) fn has(&self, waiter: &Waiter, source: BrokerId) -> bool {
-        let streams = crate::envelope::Stream::ALL;
-        self.open.get(waiter).is_some_and(|open| streams.iter().any(|stream| open.contains_key(&(source, *stream))))
+        Stream::ALL.into_iter().any(|stream| self.is_open(waiter, (source, stream)))
+    }
+
+    pub(crate) fn is_open(&self, waiter: &Waiter, origin: Origin) -> bool {
+        self.open.get(waiter).is_some_and(|open| open.contains_key(&origin))
+    }
+
+    /// The durable subscriptions that have a delay of their own in a stream.
+    pub(crate) fn subscriptions_awaiting(&self, origin: Origin) -> impl Iterator<Item = Arc<str>> {
+        self.open.iter().filter(move |(_, open)| open.contains_key(&origin)).filter_map(|(waiter, _)| match waiter {
+            Waiter::Subscription(name) => Some(name.clone()),
+            _ => None,
+        })
     }
 
     /// Whether a backfill, or the feed or relay of a leaf, waits for a source. This broker's cursor does not show that.
@@ -85,12 +89,31 @@ impl Delays {
 
     pub(crate) fn forget_client(&mut self, client: ClientId) {
         self.open.remove(&Waiter::Client(client));
-        self.lost.remove(&client);
     }
 
-    /// The streams for which some reader waits.
-    pub(crate) fn awaited(&self) -> BTreeSet<Origin> {
-        self.open.values().flat_map(BTreeMap::keys).copied().collect()
+    /// Ends a client's delays of a source that is no longer expected, and returns a loss that includes their events.
+    pub(crate) fn end_in_loss(&mut self, client: ClientId, mut after: EventId) -> Gap {
+        let waiter = Waiter::Client(client);
+        for origin in Stream::ALL.map(|stream| (after.origin, stream)) {
+            if let Some(delay) = self.open.get(&waiter).and_then(|open| open.get(&origin)) {
+                after =
+                    after.min(EventId { incarnation: delay.after.incarnation, sequence: delay.after.number, ..after });
+                self.remove(&waiter, origin);
+            }
+        }
+        Gap::dismissed(after)
+    }
+
+    /// The streams for which some reader waits that has been told so.
+    fn awaited(&self) -> BTreeSet<Origin> {
+        let told = self.open.iter().filter(|(waiter, _)| !matches!(waiter, Waiter::Later | Waiter::Selected));
+        told.flat_map(|(_, open)| open.keys()).copied().collect()
+    }
+
+    /// The number of their sources.
+    pub(crate) fn count_sources(&self) -> usize {
+        let sources = self.awaited().into_iter().filter(|origin| !Inquiry::is_about_network(*origin));
+        sources.map(|(source, _)| source).collect::<BTreeSet<_>>().len()
     }
 
     /// Starts a check, and returns the delays to examine.
@@ -102,29 +125,23 @@ impl Delays {
     }
 
     /// Forgets the outages that are over, so that the next one is counted again.
-    pub(crate) fn end_outages(&mut self, is_given_up: impl Fn(&Origin) -> bool, now: Time) {
+    pub(crate) fn end_outages(&mut self, is_given_up: impl Fn(&Origin) -> bool) {
         let awaited = self.awaited();
-        self.outages.retain(|origin, outage| match outage.is_final {
-            true => now.since(outage.counted_at) < ALERT_TIME,
-            false => awaited.contains(origin) || is_given_up(origin),
-        });
+        self.outages.retain(|origin, _| awaited.contains(origin) || is_given_up(origin));
     }
 
     /// Describes the recent outages whose events some reader still lacks.
     pub(crate) fn problem(&self, now: Time) -> Option<Problem> {
         let awaited = self.awaited();
-        let recent = self.outages.iter().filter(|(_, outage)| now.since(outage.counted_at) < ALERT_TIME);
-        let lacking = recent.filter(|(origin, outage)| outage.is_final || awaited.contains(origin));
+        let recent = self.outages.iter().filter(|(_, counted_at)| now.since(**counted_at) < ALERT_TIME);
+        let lacking = recent.filter(|(origin, _)| awaited.contains(origin));
         let sources: BTreeSet<BrokerId> = lacking.map(|((source, _), _)| *source).collect();
         let first = sources.first()?;
         let more = if sources.len() > 1 { format!(" (and {} more)", sources.len() - 1) } else { String::new() };
         Some(Problem::new(
             "gap",
-            format!(
-                "subscribers may lack reliable or durable events of broker {first}{more}, which is unreachable or retired"
-            ),
-            "reconnect that broker, and this clears when its events have arrived; if it was retired, publish the missing \
-             events again if you have them",
+            format!("subscribers may lack reliable or durable events of broker {first}{more}, which is unreachable"),
+            "reconnect that broker, and this clears when its events have arrived; if it is gone for good, retire it",
         ))
     }
 }

@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(crate) use delays::{Delay, Delays, Outage, Waiter};
+pub(crate) use delays::{Delay, Delays, Waiter};
 pub(crate) use receivers::{Crossing, Queues, Received, Receiver, Subsystem};
 pub(crate) use round_trips::{MAX_ROUND_TRIP, RoundTrips, stretch};
 pub(crate) use timers::{Timer, Timers};
@@ -45,6 +45,8 @@ pub(crate) struct Context {
     pub(crate) wall_clock: WallClock,
     /// The last period in which the broker could not run, apart from moments too short to notice a dead link.
     pub(crate) last_suspend: Option<Range<Time>>,
+    /// The total length of this run's suspends.
+    pub(crate) suspended: Duration,
     /// The driver's limit on memory, while it has none for new stored state.
     pub(crate) reached_memory_limit: Option<u64>,
     pub(crate) timers: Timers,
@@ -87,6 +89,7 @@ impl Context {
             earlier_uptime: Duration::ZERO,
             wall_clock: WallClock::default(),
             last_suspend: None,
+            suspended: Duration::ZERO,
             reached_memory_limit: None,
             timers: Timers::default(),
             round_trips: RoundTrips::default(),
@@ -269,6 +272,13 @@ impl Context {
         let detection_time = LINK_DETECTION_TIME + 3 * self.config_ext.keep_alive;
         let continued = self.last_suspend.take().filter(|last| start <= last.end + detection_time);
         self.last_suspend = Some(continued.map_or(start, |last| last.start.min(start))..self.now);
+        self.suspended += length;
+        self.timers.set(Timer::PostponeKeys, Some(self.now));
+    }
+
+    /// The time for which this run has been awake. The windows that only limit memory do not count a suspend.
+    pub(crate) fn time_awake(&self) -> Duration {
+        self.now.since(self.started_at).saturating_sub(self.suspended)
     }
 
     /// The total running time of all incarnations that the log knows.

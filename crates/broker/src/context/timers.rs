@@ -103,6 +103,8 @@ pub(crate) enum Timer {
     SendBookmarks,
     /// The offsets in other brokers' durable streams are stored.
     StoreOffsets,
+    /// The idempotency keys get back the time of a suspend.
+    PostponeKeys,
     /// A nacked event is due for redelivery, or a consumer's ack timeout expires.
     Redelivery,
     /// The first of the timers of stored sessions expires.

@@ -106,7 +106,8 @@ impl PublishBound {
     /// repeated if the bound grows.
     pub(crate) fn covers(&self, gap: Gap) -> bool {
         let confirmed = Position::start_of(self.first_run)..=self.confirmed.max(Position::start_of(self.last_run));
-        self.includes_run(gap.after.incarnation) && (gap.is_unreachable() || confirmed.contains(&gap.until.into()))
+        self.includes_run(gap.after.incarnation)
+            && (gap.is_unreachable() || gap.is_dismissed() || confirmed.contains(&gap.until.into()))
     }
 
     /// The same statement for a leaf that may also publish the events of a filter.

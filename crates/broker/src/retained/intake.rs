@@ -186,7 +186,8 @@ fn may_be_deleted(event: &Bytes, age: Duration, upto: u64, streams: &Streams, cx
 
 /// An unreachable source still has its events, and history from before the first contact was never promised.
 fn warn_of_gap(gap: Gap, cx: &mut Context) {
-    if !gap.is_unreachable() && gap.after.incarnation != 0 && gap.until.origin != cx.identity.id {
+    if !gap.is_unreachable() && !gap.is_dismissed() && gap.after.incarnation != 0 && gap.until.origin != cx.identity.id
+    {
         cx.out.push(Output::Warning(format!(
             "broker {} deleted events before this broker could read them; retained messages among them are lost unless \
              another MQTT gateway has them",

@@ -346,7 +346,7 @@ impl Sessions {
         let journal = &mut lower.streams.journal;
         let Some(backlog) = journal.session(name).map(Session::backlog) else { return };
         let cause = "its client has started another session while this one was unreachable";
-        lower.streams.durables.sessions.note_session_loss(name, backlog, cause, &mut lower.net.cx);
+        lower.streams.durables.sessions.losses.note_drop(name, backlog, cause, &mut lower.net.cx);
         self.apply(name, Step::Delete, Change::default(), None, lower);
         self.vacate(name, lower);
     }
@@ -422,9 +422,11 @@ impl Sessions {
             Then::Release => self.detach(&name, circuit, edit.sent, lower),
             Then::Delete => {
                 if may_expire {
-                    lower.streams.durables.sessions.note_session_expiry(
+                    let (streams, is_cut_short) = (&mut *lower.streams, edit.change.alarm.is_some());
+                    streams.durables.sessions.note_session_expiry(
                         &name,
-                        &lower.streams.journal,
+                        is_cut_short,
+                        &streams.journal,
                         &mut lower.net.cx,
                     );
                 }

@@ -2,13 +2,14 @@
 //!
 //! 1. A **loss** is a fact, and stays. A **delay** is a state: its reader waits for an unreachable source, and the
 //!    dispatcher ends it when that reader has caught up. Both reach a client as a gap, but that of a delay has no end.
+//!    A delay that becomes a loss is followed by a second gap.
 //! 2. A gap counts only if it has an audience. The broker's own subsystems get their gaps, but are no audience.
 //! 3. The outage of a source counts once, however many readers it delays.
 //! 4. The [bound](super::roster) of a source keeps its gaps from the readers whose filters cannot match its events.
 
 use super::journal::{DelayChange, GapFilter, Journal, LogRecord, OnCommit, PartialOutage, is_table};
-use crate::context::{Context, Crossing, Outage, Received, Receiver, Waiter};
-use crate::envelope::Stream;
+use crate::context::{Context, Crossing, Received, Receiver, Waiter};
+use crate::envelope::{Origin, Stream};
 use crate::output::Output;
 use crate::{ClientId, Gap};
 use enroute_covering::{filter_covers, filter_overlaps};
@@ -24,7 +25,7 @@ pub(crate) enum Cause {
     Loss,
     /// The source of this stream has been unreachable for so long that the operator should know.
     Outage(Stream),
-    /// A replay cannot read the source at the moment.
+    /// A replay cannot read the source at the moment, or a client has been disconnected.
     Absence,
     /// The log has this gap, which was counted when it was stored.
     Stored,
@@ -89,7 +90,7 @@ impl Audience<'_> {
     }
 }
 
-/// Selects the readers that get a gap without an end, which may be reported more than once.
+/// Selects the readers that get the delay or the loss of an absent source, which may be reported more than once.
 pub(crate) struct OutageSelection {
     gap: Gap,
     events: GapFilter,
@@ -106,26 +107,42 @@ impl OutageSelection {
         self.events.concerns(reader) && !self.reported.as_ref().is_some_and(|it| filter_overlaps(it, reader))
     }
 
+    /// Whether all readers that the gap concerns have it already.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reported.as_ref().is_some_and(|reported| match &self.events.0 {
+            Some(events) => filter_covers(reported, events),
+            None => **reported == Filter::always(),
+        })
+    }
+
+    fn outage(&self, is_lost: bool) -> PartialOutage {
+        let filter = self.events.0.clone().unwrap_or_else(|| Arc::new(Filter::always()));
+        PartialOutage { after: self.gap.after.into(), filter, is_lost }
+    }
+
     /// Records that only the selected durable subscriptions have the gap, so that a restart continues their delay
     /// instead of repeating the gap.
     pub(crate) fn record(self, stream: Stream, journal: &mut Journal, cx: &mut Context) {
-        let filter = match (self.events.0, self.reported) {
-            (None, None) => return,
-            (None, Some(reported)) if *reported == Filter::always() => return,
-            (Some(filter), Some(reported)) if filter_covers(&reported, &filter) => return,
-            (None, Some(_)) => Arc::new(Filter::always()),
-            (Some(filter), _) => filter,
-        };
-        if !journal.ledger().subscriptions.is_empty() {
-            let (origin, after) = ((self.gap.after.origin, stream), self.gap.after.into());
-            journal.set_partial_outage(origin, Some(PartialOutage { after, filter, is_lost: false }), cx);
-            cx.begin_delay(Waiter::Selected, origin, after);
+        let is_partial = self.events.0.is_some() || self.reported.is_some();
+        if is_partial && !self.is_empty() && !journal.ledger().subscriptions.is_empty() {
+            let origin = (self.gap.after.origin, stream);
+            journal.set_partial_outage(origin, Some(self.outage(false)), cx);
+            cx.begin_delay(Waiter::Selected, origin, self.gap.after.into());
+        }
+    }
+
+    /// Records that the selected readers have had the loss.
+    pub(crate) fn record_loss(self, stream: Stream, journal: &mut Journal, cx: &mut Context) {
+        if !self.is_empty() {
+            journal.set_partial_outage((self.gap.after.origin, stream), Some(self.outage(true)), cx);
         }
     }
 }
 
 /// Stores a gap, counts it, and notifies its audience. The gap names the source and the range.
 pub(crate) fn report(gap: Gap, cause: Cause, audience: Audience, cx: &mut Context) {
+    // A client would take a loss without an end for a delay.
+    let gap = if cause == Cause::Loss && gap.is_unreachable() { Gap::dismissed(gap.after) } else { gap };
     let (source, waiters) = (gap.until.origin, audience.waiters());
     let delayed = match cause {
         Cause::Loss => None,
@@ -137,25 +154,24 @@ pub(crate) fn report(gap: Gap, cause: Cause, audience: Audience, cx: &mut Contex
         Cause::Loss => cx.counters.gaps += 1,
         Cause::Outage(stream) => {
             if let Entry::Vacant(entry) = cx.delays.outages.entry((source, stream)) {
-                entry.insert(Outage { counted_at: cx.now, is_final: false });
+                entry.insert(cx.now);
                 cx.counters.gaps += 1;
                 cx.counters_ext.source_outages += 1;
             }
         }
         Cause::Absence | Cause::Stored => {}
     }
-    for waiter in waiters {
-        match (delayed, waiter) {
-            (Some(stream), waiter) => cx.begin_delay(waiter, (source, stream), gap.after.into()),
-            (None, Waiter::Client(client)) if gap.is_unreachable() => {
-                cx.delays.lost.entry(client).or_default().insert(source);
-            }
-            (None, _) => {}
+    if let Some(stream) = delayed {
+        for waiter in waiters {
+            cx.begin_delay(waiter, (source, stream), gap.after.into());
         }
     }
     for receiver in audience.receivers {
         match receiver {
-            Receiver::Client(client) => cx.out.push(Output::Gap { client, gap }),
+            Receiver::Client(client) => {
+                let gap = if gap.is_dismissed() { cx.delays.end_in_loss(client, gap.after) } else { gap };
+                cx.out.push(Output::Gap { client, gap })
+            }
             Receiver::Internal(subsystem) => cx.queues.push(subsystem, Received::Gap(gap, audience.crossing)),
         }
     }
@@ -169,11 +185,6 @@ fn store(gap: Gap, delayed: Option<Stream>, subscriptions: Subscriptions, journa
         Subscriptions::All => {
             if let Some(stream) = delayed {
                 journal.record_delay((gap.until.origin, stream), DelayChange::Begun, cx);
-            } else if gap.is_unreachable() {
-                // The ledger would take this loss for a part of an open delay.
-                for stream in Stream::ALL {
-                    journal.record_delay((gap.until.origin, stream), DelayChange::Lost, cx);
-                }
             }
             journal.append(&LogRecord::GapForAll(gap), None, OnCommit::Gap(gap), cx);
         }
@@ -183,5 +194,14 @@ fn store(gap: Gap, delayed: Option<Stream>, subscriptions: Subscriptions, journa
                 journal.append(&LogRecord::GapForOne { name, gap }, None, OnCommit::Nothing, cx);
             }
         }
+    }
+}
+
+/// Handles a sign that a source has returned. If its events were reported as lost, a check notices when they have arrived.
+pub(crate) fn review_loss(origin: Origin, journal: &Journal, cx: &mut Context) {
+    if let Some(lost) = journal.partial_outage(origin).filter(|it| it.is_lost)
+        && !cx.delays.is_open(&Waiter::Selected, origin)
+    {
+        cx.begin_delay(Waiter::Selected, origin, lost.after);
     }
 }

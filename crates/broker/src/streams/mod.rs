@@ -25,7 +25,7 @@
 //!    lost. The reader continues where the source says, even at a lower position.
 //!    The log's lineage makes that position exact, and makes the loss a gap for all other readers too.
 //! 8. A source that stays unreachable is reported as a gap without an end, unless the [roster] explains its absence.
-//!    The reader keeps its position, so this is only a [delay](gaps).
+//!    The reader keeps its position, so this is only a [delay](gaps), until a second gap reports the loss.
 //! 9. No wall clock decides what a durable subscription gets. After a restart, a reader fetches everything from a
 //!    source that it has never read, and a source's downtime counts only towards an event's age.
 //! 10. A source that restarts reports its unconfirmed reliable events, even to readers that never heard of them.

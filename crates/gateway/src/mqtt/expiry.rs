@@ -5,7 +5,7 @@
 //! client. The gateway therefore needs no timers, and a will never follows a reconnect.
 
 use super::incoming::refusal;
-use super::lifecycle::limit_expiry;
+use super::lifecycle::{expiry_change, limit_expiry};
 use super::service::Service;
 use super::session::Session;
 use super::shared;
@@ -88,8 +88,9 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     let Entries { client, will, shares, .. } = Entries::read(&session.state().entries);
     // Any client can store such entries under a name of its own. Only the session's name proves the user.
     let client = client.filter(|client| client.session_name() == name);
-    let Some(mut client) = client else { return shared::expire(&session).await };
-    client.expiry = limit_expiry(client.expiry, &service.policy.get().limits);
+    let policy = service.policy.get();
+    let Some(mut client) = client else { return shared::expire(&session, &policy.limits).await };
+    client.expiry = limit_expiry(client.expiry, &policy.limits);
     let (idle, expiry) = (session.state().idle, seconds(client.expiry));
     let mut change = SessionChange::default();
     change.put.push(client.entry());
@@ -109,7 +110,7 @@ async fn maintain(service: &Service, name: &str) -> Result<(), ClientError> {
     for (_, queue) in shares {
         shared::leave(service, queue, name);
     }
-    session.delete(SessionChange::default()).await
+    session.delete(expiry_change(client.expiry, &policy.limits)).await
 }
 
 /// Publishes a will under the current rights of its client. Fails only if a later attempt may succeed.

@@ -165,6 +165,13 @@ pub(super) fn limit_expiry(requested: u32, limits: &MqttLimits) -> u32 {
     requested.min(u32::try_from(limits.max_session_expiry.as_secs()).unwrap_or(u32::MAX))
 }
 
+/// The change that deletes a session after its expiry. It names the limit if that has cut the session short.
+pub(super) fn expiry_change(expiry: u32, limits: &MqttLimits) -> SessionChange {
+    let (limit, mut change) = (limit_expiry(u32::MAX, limits), SessionChange::default());
+    change.alarm = (expiry >= limit).then_some(Some(seconds(limit)));
+    change
+}
+
 /// Claims the client id in the network, which ends any other connection that has it.
 async fn claim(service: &Service, applicant: &Applicant) -> Result<Claim, Refused> {
     let (reason, detail) = match timeout(OPEN_TIMEOUT, open(service, applicant)).await {
@@ -218,8 +225,8 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     };
     let mut state = session.take_state();
     // After a restart, the home may not have got to deleting an expired session yet.
-    if state.is_present && has_expired(&state, limits) {
-        session.delete(SessionChange::default()).await?;
+    if let Some(expiry) = elapsed_expiry(&state, limits) {
+        session.delete(expiry_change(expiry, limits)).await?;
         session = service.sessions.open(opener, owner, options).await?;
         (state.is_present, state.backlog) = (false, 0);
     }
@@ -230,8 +237,10 @@ async fn open(service: &Service, applicant: &Applicant) -> Result<Claim, ClientE
     Ok(Claim { session, state, publisher, client })
 }
 
-fn has_expired(state: &SessionState, limits: &MqttLimits) -> bool {
-    stored::client(&state.entries).is_some_and(|client| state.idle >= seconds(limit_expiry(client.expiry, limits)))
+/// The expiry interval of a session that has been idle for that long.
+fn elapsed_expiry(state: &SessionState, limits: &MqttLimits) -> Option<u32> {
+    let expiry = limit_expiry(stored::client(&state.entries)?.expiry, limits);
+    (state.is_present && state.idle >= seconds(expiry)).then_some(expiry)
 }
 
 /// Restores the session's state and sends CONNACK.

@@ -7,12 +7,14 @@
 //! The queue has an entry for each member with a persistent session. Its home deletes it when no member is connected
 //! and none of those sessions is left.
 
+use super::lifecycle::expiry_change;
 use super::service::Service;
 use super::session::Session;
 use super::stored::{self, seconds};
 use super::subscription::Selection;
 use crate::access::Caller;
 use crate::app::{App, DELIVERY_WINDOW};
+use crate::config::MqttLimits;
 use crate::task::spawn;
 use enroute_filter::{Event, Filter, Limits};
 use enroute_protocol::RejectionKind;
@@ -138,7 +140,7 @@ pub(super) fn leave(service: &Service, queue: String, session: &str) {
 }
 
 /// Deletes a queue without connected members, unless the session of a member may still exist.
-pub(super) async fn expire(queue: &Session) -> Result<(), ClientError> {
+pub(super) async fn expire(queue: &Session, limits: &MqttLimits) -> Result<(), ClientError> {
     let state = queue.state();
     let has_kind = |key: &str, kind| key.split('/').next() == Some(kind);
     // Applications can have stored sessions too. An empty queue results from leaving one that no longer exists.
@@ -147,11 +149,12 @@ pub(super) async fn expire(queue: &Session) -> Result<(), ClientError> {
     }
     let members = state.entries.iter().filter(|(key, _)| has_kind(key, MEMBER));
     let longest = members.filter_map(|(_, expiry)| std::str::from_utf8(expiry).ok()?.parse().ok()).max();
-    let (expiry, mut change) = (seconds(longest.unwrap_or_default()), SessionChange::default());
-    if state.idle >= expiry {
-        return queue.delete(change).await;
+    let expiry = longest.unwrap_or_default();
+    if state.idle >= seconds(expiry) {
+        return queue.delete(expiry_change(expiry, limits)).await;
     }
-    change.alarm = Some(Some(expiry));
+    let mut change = SessionChange::default();
+    change.alarm = Some(Some(seconds(expiry)));
     queue.release(change).await
 }
 

@@ -10,9 +10,9 @@ use std::fmt;
 pub enum Presence {
     /// It is connected.
     Online,
-    /// It has stopped cleanly, less than seven days ago.
+    /// It has stopped cleanly, and is still expected: for seven days, or for a longer `retention_age`.
     Asleep,
-    /// It has vanished without a goodbye, or has slept for seven days.
+    /// It has vanished without a goodbye, or has slept for longer than it is expected.
     Overdue,
     /// An operator has declared that it will not return.
     Retired,

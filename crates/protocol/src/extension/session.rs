@@ -109,7 +109,8 @@ pub struct SessionChange {
     /// Whether the session can be resumed. A new session cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_persistent: Option<bool>,
-    /// Sets or clears the time without a holder after which the session is reported as due.
+    /// Sets or clears the time without a holder after which the session is reported as due. The deletion of an expired
+    /// session sets it only if an operator's limit has chosen that time, and not the client.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     pub alarm: Option<Option<Duration>>,
     /// The most events in the queue. Further ones are dropped and counted.

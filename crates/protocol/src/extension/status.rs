@@ -16,6 +16,8 @@ pub struct StatusExt {
     pub durable_waiting: u64,
     /// The durable subscriptions in name order. Of more than 1,000, those with the largest backlogs.
     pub durable: Vec<DurableInfo>,
+    /// The number of unreachable or congested brokers whose events some subscriber here still waits for.
+    pub delayed_sources: u64,
     /// The number of stored sessions whose home is this broker.
     pub sessions: u64,
     /// The sum of their backlogs.
@@ -64,6 +66,8 @@ pub struct CountersExt {
     pub unrouted_messages: u64,
     /// Events that counted as matching another broker's filter, because its tests exceeded the work for one event.
     pub forwarded_untested: u64,
+    /// Events that were waiting in stored sessions when those expired. An event counts once per session.
+    pub session_expired: u64,
 }
 
 /// A subscription with tests that the index cannot decide.

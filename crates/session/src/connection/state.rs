@@ -33,6 +33,8 @@ pub(crate) struct SourceDelay {
     pub(crate) sessions: usize,
     /// The number of gaps before its last one.
     pub(crate) earlier_gaps: u64,
+    /// Whether a later gap has reported the delayed events as lost, so that no notice follows.
+    pub(crate) is_lost: bool,
 }
 
 /// Whether a session has a connection.

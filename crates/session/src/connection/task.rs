@@ -98,6 +98,10 @@ impl SessionState {
         }
         self.inbox.report(Loss::Gap(gap));
         self.gaps.report(gap);
+        // In this order, a table never takes the source for complete.
+        if gap.is_dismissed() {
+            self.gaps.end_in_loss(gap.after.origin);
+        }
     }
 
     /// Handles a subscription that the access rules have narrowed or ended. `again` means that it already existed;

@@ -1,6 +1,7 @@
 //! Gaps on their way from the broker to the application.
 
 use crate::connection::request::Request;
+use crate::connection::state::SourceDelay;
 use crate::mailbox::Mailbox;
 use crate::{Client, ConnectionStatus};
 use enroute_protocol::{BrokerId, CommandExt, EventId, Gap};
@@ -65,7 +66,19 @@ impl Gaps {
         let is_new = self.lock().state.awaited.insert(after.origin, after).is_none();
         self.change_statuses(&|status| {
             let delay = status.delays.entry(after.origin).or_default();
-            (delay.sessions, delay.earlier_gaps) = (delay.sessions + usize::from(is_new), status.gaps);
+            let sessions = delay.sessions + usize::from(is_new);
+            *delay = SourceDelay { sessions, earlier_gaps: status.gaps, is_lost: false };
+        });
+    }
+
+    /// Handles the gap that turns a delay into a loss. The source stays incomplete.
+    pub(crate) fn end_in_loss(&self, source: BrokerId) {
+        let was_awaited = self.lock().state.awaited.remove(&source).is_some();
+        self.change_statuses(&|status| {
+            if let Some(delay) = status.delays.get_mut(&source) {
+                delay.sessions = delay.sessions.saturating_sub(usize::from(was_awaited));
+                delay.is_lost = delay.sessions == 0;
+            }
         });
     }
 
@@ -119,16 +132,21 @@ impl Gaps {
 }
 
 impl Client {
-    /// Waits until one of these sources is complete, and returns it, or `None` if the session ends first. This method is
-    /// cancel safe.
+    /// Waits until one of these sources is complete, and returns it. Returns `None` if the session ends first, or if the
+    /// delayed events of all of them have been reported as lost. This method is cancel safe.
     ///
     /// A source is incomplete from a gap that reports it as [unreachable](Gap::is_unreachable) until the broker has sent
-    /// this client all of its events, apart from those in other gaps. Some of them may still be buffered. It stays
-    /// incomplete if it is retired, or if the broker is older than release 0.1.4.
+    /// this client all of its events, apart from those in other gaps. Some of them may still be buffered.
+    ///
+    /// A second gap reports the loss if the source is retired, or if a client with a plain subscription reconnects during
+    /// the delay. The source then stays incomplete. A broker before release 0.1.4 never reports a source as complete.
     pub async fn source_complete(&self, sources: &[BrokerId]) -> Option<BrokerId> {
         let find = |status: &ConnectionStatus| sources.iter().copied().find(|it| !status.delays.contains_key(it));
+        let are_lost = |status: &ConnectionStatus| {
+            !sources.is_empty() && sources.iter().all(|it| status.delays.get(it).is_some_and(|delay| delay.is_lost))
+        };
         let mut connection = self.connection();
-        find(&*connection.wait_for(|status| find(status).is_some()).await.ok()?)
+        find(&*connection.wait_for(|status| find(status).is_some() || are_lost(status)).await.ok()?)
     }
 
     /// Continues the delays of another session. Only the gateway needs this, for a browser that reconnects.
@@ -152,6 +170,21 @@ mod tests {
     fn gap(origin: u64, after: u64, until: u64) -> Gap {
         let id = |sequence| EventId { origin: BrokerId(origin), incarnation: 1, sequence };
         Gap { after: id(after), until: id(until) }
+    }
+
+    #[test]
+    fn a_lost_source_stays_incomplete_and_is_not_awaited_again() {
+        let status = Arc::new(watch::Sender::new(ConnectionStatus::new()));
+        let (gaps, after) = (Gaps::new(&status), gap(1, 1, 2).after);
+        let is_lost = || status.borrow().delays.get(&after.origin).map(|delay| delay.is_lost);
+        gaps.begin_delay(after);
+        assert_eq!((is_lost(), gaps.restore_request().is_some()), (Some(false), true));
+        gaps.end_in_loss(after.origin);
+        gaps.end_delay(after.origin);
+        assert_eq!((is_lost(), gaps.restore_request().is_some()), (Some(true), false));
+        gaps.begin_delay(after);
+        gaps.end_delay(after.origin);
+        assert_eq!(is_lost(), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::intake::{Arrival, EVENTS_PER_TURN};
 use super::unique_name;
 use crate::connection::request_queue::session_ended;
+use crate::connection::state::SourceDelay;
 use crate::consume::handle::covers;
 use crate::consumer::{Consumer, ConsumerBuilder, Message};
 use crate::{Client, ClientError, ConnectionStatus, ResumeToken, WhenFull};
@@ -158,8 +159,8 @@ impl SubscriptionFeed {
     ) -> Option<Filter> {
         let (lost, interruptions) = losses(connection);
         let (lost, interruptions) = (lost.saturating_sub(self.earlier.0), interruptions.saturating_sub(self.earlier.1));
-        let delays =
-            connection.borrow().delays.values().filter(|it| it.earlier_gaps >= self.earlier_gaps).count() as u64;
+        let is_open = |delay: &&SourceDelay| !delay.is_lost && delay.earlier_gaps >= self.earlier_gaps;
+        let delays = connection.borrow().delays.values().filter(is_open).count() as u64;
         // The end of a delay can overtake its events.
         self.delays = if self.consumer.buffered_len() == 0 { delays } else { delays.max(self.delays) };
         table.set_lost(lost + self.delays + if self.has_volatile_events { interruptions } else { 0 });

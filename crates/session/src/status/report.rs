@@ -141,8 +141,8 @@ impl StatusReport {
     }
 
     /// Returns the broker-wide metrics by name: those of [`NodeStatus::metrics`], the extension's counters,
-    /// `dropped_for_clients`, `dropped_for_links`, `durable_subscriptions`, `scanned_filters`, `widened_filters`,
-    /// and `healthy`, which is 1 or 0.
+    /// `dropped_for_clients`, `dropped_for_links`, `durable_subscriptions`, `delayed_sources`, `scanned_filters`,
+    /// `widened_filters`, and `healthy`, which is 1 or 0.
     pub fn metrics(&self) -> BTreeMap<String, u64> {
         let mut metrics = self.status.metrics();
         metrics.insert("healthy".into(), self.health.is_healthy().into());
@@ -151,6 +151,7 @@ impl StatusReport {
         if let Some(extension) = &self.extension {
             metrics.extend(counters_by_name(&extension.counters));
             metrics.insert("durable_subscriptions".into(), extension.durable_subscriptions);
+            metrics.insert("delayed_sources".into(), extension.delayed_sources);
             metrics.insert("scanned_filters".into(), extension.scanned_filters);
             metrics.insert("widened_filters".into(), extension.widened_filters);
             // `NodeStatus` lists at most 1,000 subscriptions, so its sum can be too small.

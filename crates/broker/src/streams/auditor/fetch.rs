@@ -4,12 +4,12 @@ use super::narrow::Narrow;
 use super::{Audit, Auditor, MAX_AWAITED_AGE, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
-use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream};
+use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::RESPONSE_SILENCE;
 use crate::streams::pacing::Pacer;
-use crate::streams::readers::{Cursor, DETECTION_MARGIN, Readers};
+use crate::streams::readers::{Cursor, DETECTION_MARGIN, Readers, Start};
 use crate::streams::roster::state_bound;
 use crate::streams::shared::{before, gap_of};
 use crate::streams::signals::transit_margin;
@@ -35,6 +35,9 @@ pub(super) struct AuditFetch {
     /// How long before the outage a missed event can have been published. `None` if the leaf has named its position,
     /// which is more exact.
     lead: Option<Duration>,
+    /// The position at which this broker has resumed the stream, if the leaf may have missed its first fetch. Every later
+    /// event is searched, however old it is.
+    resumed_at: Option<Position>,
     /// The position that the response has reached without a match.
     scanned: Position,
     /// The end of the range that the source has reported as lost.
@@ -52,7 +55,7 @@ pub(super) struct AuditFetch {
 impl AuditFetch {
     /// The same fetch, continued after an event that the leaf has.
     pub(super) fn continued(self, after: Position, received: Vec<Position>, narrow: Option<Narrow>) -> AuditFetch {
-        AuditFetch { after, scanned: after, lead: None, received, narrow, ..self }
+        AuditFetch { after, scanned: after, lead: None, resumed_at: None, received, narrow, ..self }
     }
 
     fn filter(&self) -> &PeerFilter {
@@ -60,7 +63,8 @@ impl AuditFetch {
     }
 
     pub(super) fn new(audit: &Arc<Audit>, origin: Origin, readers: &Readers, cx: &Context) -> AuditFetch {
-        let interruption = readers.cursors().get(&origin).and_then(|it| it.interruption_at(audit.start()));
+        let cursor = readers.cursors().get(&origin);
+        let interruption = cursor.and_then(|it| it.interruption_at(audit.start()));
         let (after, lead) = match (audit.positions.get(&origin.0), interruption) {
             (Some(at), _) => (*at, None),
             (None, Some(it)) if cx.started_at < audit.start() => {
@@ -69,8 +73,14 @@ impl AuditFetch {
             }
             _ => (Position::default(), Some(Duration::ZERO)),
         };
+        let start = cursor.and_then(|it| it.start_unless_before(audit.start())).filter(|_| lead.is_some());
+        let Start { offset, unread_past, .. } = start.unwrap_or_default();
+        let reach = if unread_past.is_zero() { unread_past } else { cx.now.since(cx.started_at) + unread_past };
+        // No later check could spare a younger subscription the gap for reliable events.
+        let may_be_wanted = origin.1 == Stream::Durable || audit.start() <= cx.started_at;
         AuditFetch {
-            lead,
+            lead: lead.map(|lead| if may_be_wanted { lead.max(reach.saturating_sub(audit.age(cx))) } else { lead }),
+            resumed_at: (may_be_wanted && offset.is_entry()).then_some(offset),
             audit: audit.clone(),
             origin,
             narrow: None,
@@ -166,6 +176,11 @@ impl Auditor {
         if part.downtime().is_some() || self.findings.contains_key(&(fetch.origin, number)) {
             return;
         } else if part.previous > fetch.scanned {
+            return self.repeat_audit_fetch(number, base, net);
+        } else if let Some(at) = fetch.resumed_at.take_if(|at| *at < part.at)
+            && (fetch.origin.1 == Stream::Durable || is_same_run(at, part.at))
+        {
+            (fetch.after, fetch.scanned, fetch.lead) = (at, at, None);
             return self.repeat_audit_fetch(number, base, net);
         }
         (fetch.scanned, fetch.deadline) = (part.at, net.cx.now + AUDIT_TIMEOUT);

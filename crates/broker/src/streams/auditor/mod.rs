@@ -7,7 +7,7 @@
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
 //! 5. If this broker was cut off from a source when the outage began, that source's audit starts at the interruption.
-//!    That includes an interruption which it noticed only later.
+//!    That includes an interruption which it noticed only later, and the time until its first catch-up after a restart.
 //! 6. A finding waits while this broker catches up with its source, because the leaf may still get that event.
 //! 7. A source of durable events that was given up during the outage is a delay for the leaf, and rule 1 applies to it.
 //!    It is a gap if the leaf cannot learn of the end of a delay.

@@ -181,7 +181,7 @@ impl Streams {
                 Ok(())
             }
             CommandExt::RetireBroker { broker } => self.retire_broker(caller, &broker, local, net),
-            CommandExt::AwaitSources(starts) => super::recovery::await_sources(caller, starts, net),
+            CommandExt::AwaitSources(starts) => super::recovery::await_sources(caller, starts, local, net),
             CommandExt::FollowRetained => {
                 local.clients.follow_retained(caller.0);
                 net.cx.reply(caller.0, caller.1, Reply::Stored);

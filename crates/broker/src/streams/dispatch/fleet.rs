@@ -6,7 +6,7 @@ use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::journal::OnCommit;
-use crate::streams::readers::GivenUp;
+use crate::streams::readers::{GivenUp, Supply};
 use crate::streams::roster::{Listing, release_sessions};
 use crate::{BrokerId, ClientId, LinkId, Membership, Position, Refusal, RejectionKind, ReplyExt, RequestId, StatusExt};
 use enroute_filter::Filter;
@@ -24,6 +24,7 @@ impl Streams {
 
     pub(crate) fn add_fleet_status(&self, status: &mut StatusExt, net: &Network) {
         status.fleet = self.listing(net).status();
+        status.delayed_sources = net.cx.delays.count_sources() as u64;
         status.problems.extend(net.cx.delays.problem(net.cx.now));
         status.problems.extend(self.replays.archive.problem(self.replays.count_feed_positions(), net));
         status.problems.extend(self.roster.duplicate_key_problem(&self.journal, net));
@@ -44,6 +45,7 @@ impl Streams {
     pub(crate) fn on_stopping(&mut self, net: &mut Network) {
         self.sources.on_stopping(outlets!(self), net);
         self.readers.acknowledge_reliable(&mut self.pacer, net);
+        self.readers.store_final_cursors(&mut self.journal, &mut net.cx);
         self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
         let goodbye = Goodbye {
             incarnation: net.cx.identity.incarnation,
@@ -59,6 +61,9 @@ impl Streams {
     }
 
     pub(crate) fn on_leaf_attached(&mut self, link: LinkId, net: &mut Network) {
+        if !net.cx.config.leaf {
+            self.readers.note_leaf();
+        }
         if let Some(leaf) = net.interest.leaves.incarnation_on(link) {
             self.roster.on_leaf_path(leaf, net.interest.leaves.link_to_source(leaf.0), &mut self.journal, net);
         }
@@ -151,6 +156,7 @@ impl Streams {
                 RosterState::Stopped if self.durables.has_durable_subscriptions() => {
                     self.readers.store_cursors_of(broker, &mut self.journal, &mut net.cx);
                 }
+                RosterState::Stopped => self.store_for_leaves(Stream::ALL.map(|stream| (broker, stream)), &mut net.cx),
                 RosterState::Retired if before != Some(state) => self.on_retired(broker, before.is_some(), local, net),
                 _ => {}
             }
@@ -191,7 +197,13 @@ impl Streams {
         net.cx.check_delays_soon();
         let origins = Stream::ALL.map(|stream| (broker, stream));
         for origin in origins {
+            let given_up = self.readers.cursors().get(&origin).filter(|it| it.is_given_up()).map(|it| it.offset());
             self.on_give_up_due(origin, local, net);
+            if let Some(after) = given_up
+                && self.readers.supply(origin, &self.sources, &self.journal, net) == Supply::Lost
+            {
+                self.report_dismissal(origin, after, None, local, net);
+            }
         }
         let is_reported = origins.iter().filter_map(|it| self.readers.cursors().get(it)).any(|it| it.is_given_up());
         let is_drained = self.readers.has_drained(broker, &self.journal, &net.cx);
@@ -202,6 +214,7 @@ impl Streams {
             self.replays.retire_given_up_source(broker, absence, &self.journal, net);
         } else if was_listed {
             // It may have begun a stream of which this broker has never heard.
+            self.replays.add_replay_source(broker, base!(self), net);
             let unknown = GivenUp { offset: Position::default(), is_from_log: false };
             self.report_given_up((broker, Stream::Durable), unknown, local, net);
         }

@@ -192,7 +192,13 @@ impl Streams {
         };
         let (cause, lost, cx) = (Cause::of(gap, stream), self.journal.gap_filter(gap), &mut net.cx);
         match stream {
-            Stream::Reliable => self.report_reliable_gap(gap, cause, latest, local, cx),
+            Stream::Reliable => {
+                self.report_reliable_gap(gap, cause, latest, local, cx);
+                if gap.is_dismissed() {
+                    self.end_delays_of_subscriptions((missed.source, stream), cx);
+                    self.end_shared_delays((missed.source, stream), cx);
+                }
+            }
             Stream::Durable => {
                 report(gap, cause, Audience::of(local.clients.subscribed_by(latest, |it| lost.concerns(it))), cx)
             }

@@ -25,7 +25,7 @@ impl Streams {
         net.cx.earlier_uptime = ran;
         (self.journal, self.durables) = (journal, Durables::default());
         self.durables.recover(entries, downtime, &mut self.journal, net);
-        self.readers.restore_cursors(&self.journal);
+        self.readers.restore_cursors(&self.journal, downtime, &net.cx);
         self.replays.archive = Archive::open(&self.journal, &net.cx);
         self.leaf_streams.restore(&self.journal);
         self.restore_delays(net);
@@ -65,7 +65,7 @@ impl Streams {
         self.replays.archive.wake_followers(&mut self.pacer, &mut self.journal, net);
         self.journal.record_sources(&mut net.cx);
         self.journal.record_roster(&mut net.cx);
-        self.journal.expire_keys(&net.cx);
+        self.journal.expire_keys(&mut net.cx);
         if is_full {
             self.durables.update_remote_homes(&self.sources, &mut self.journal, net);
             self.journal.write_checkpoint(self.readers.offsets().collect(), &mut net.cx);

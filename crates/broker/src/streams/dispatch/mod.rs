@@ -5,6 +5,7 @@ mod calls;
 mod fleet;
 mod leaves;
 mod log;
+mod losses;
 mod publish;
 mod reading;
 mod recovery;
@@ -158,7 +159,8 @@ impl Streams {
                 self.forget_departed(local, net);
                 self.durables.record_contacts(lower!(self), net)
             }
-            Timer::StoreOffsets => self.durables.on_store_cursors_due(&self.readers, &mut self.journal, &mut net.cx),
+            Timer::StoreOffsets => self.on_store_cursors_due(&mut net.cx),
+            Timer::PostponeKeys => self.journal.expire_keys(&mut net.cx),
             Timer::LookupDeadline => self.durables.lookups.on_lookup_due(&mut self.journal, net),
             Timer::Redelivery => self.durables.on_tasks_due(lower!(self), net),
             _ => {}
@@ -241,6 +243,7 @@ impl Streams {
             }
             StreamMessage::ProxyEnded { prompt } => {
                 if self.readers.on_proxy_ended(theirs, prompt.unwrap_or_default(), net) {
+                    self.store_for_leaves([theirs], &mut net.cx);
                     self.replays.archive_last_position(theirs.0, &base!(owned self));
                     self.roster.on_proxy_changed((theirs.0, from), None, &mut self.journal, net);
                     self.replays.check_replays_soon(&mut net.cx);

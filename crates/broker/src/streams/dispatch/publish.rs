@@ -108,11 +108,13 @@ impl Streams {
         local.clients.deliver_copy(id, event, |client, _| !waiting.contains(&client), &mut net.cx);
     }
 
-    /// Records a copy for the audits and the retrieval.
-    fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, net: &Network) {
+    /// Records a copy for the audits and the retrieval. Returns whether its position has passed before.
+    fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, net: &Network) -> bool {
+        let has_passed = self.leaf_streams.has_passed(id, stream, net);
         if self.leaf_streams.note_arrival(id, stream, passage, net) && stream == Stream::Durable {
             self.retrieval.on_hole(id, &net.cx);
         }
+        has_passed
     }
 
     /// Handles an event that a lower leaf pushes to the core, and that follows the position `previous`.
@@ -147,8 +149,8 @@ impl Streams {
     ) {
         let event = Event::from_bytes(event, &net.cx.config.limits).ok();
         let passage = Passage { chain, ..Passage::of(stream) };
-        self.note_arrival(id, stream, passage, net);
-        let is_new = self.leaf_streams.accept_from_parent(id, stream, event.is_some(), &mut net.cx);
+        let has_passed = self.note_arrival(id, stream, passage, net);
+        let is_new = self.leaf_streams.accept_from_parent(id, stream, event.is_some() && !has_passed, &mut net.cx);
         let is_allowed =
             |event: &Event| stream == Stream::Durable || net.interest.is_authorized(id.origin, event, &mut net.cx);
         match event.filter(is_allowed) {

@@ -2,16 +2,16 @@
 
 use super::Streams;
 use crate::capabilities::Capability;
-use crate::context::{Context, Timer};
+use crate::context::{Context, Timer, Waiter};
 use crate::envelope::{Age, FetchResponse, FetchStatus, LostRange, Origin, PositionKind, Stream, Verdict, is_same_run};
 use crate::interest::Network;
 use crate::output::Output;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
 use crate::streams::durable::Arrival;
-use crate::streams::gaps::{Audience, Cause, OutageSelection, report};
+use crate::streams::gaps::{Audience, Cause, OutageSelection, report, review_loss};
 use crate::streams::journal::CURSOR_STORE_INTERVAL;
-use crate::streams::readers::{FollowUp, GivenUp, HeldPrompt, Moved, Prompted, Skipped};
+use crate::streams::readers::{FollowUp, GivenUp, HeldPrompt, Moved, Prompted, Skipped, Supply};
 use crate::streams::shared::{event_id, gap_of};
 use crate::streams::sources::is_same_offer;
 use crate::subscribers::Passage;
@@ -138,10 +138,12 @@ impl Streams {
     /// Resyncs all streams that a broker serves. Events may have been missed, because a subscription was confirmed
     /// without that broker or the path to it broke.
     pub(crate) fn resync_streams(&mut self, proxy: BrokerId, net: &mut Network) {
-        for origin in self.readers.streams_served_by(proxy) {
+        let origins = self.readers.streams_served_by(proxy);
+        for &origin in &origins {
             self.readers.resync(origin, &mut self.pacer, &self.journal, net);
             self.readers.watch_source(origin, net);
         }
+        self.store_for_leaves(origins, &mut net.cx);
         self.replays.check_replays_soon(&mut net.cx);
         self.leaf_streams.on_unconfirmed(proxy, net);
     }
@@ -198,6 +200,7 @@ impl Streams {
             } else if from.is_unset() && stream == Stream::Durable {
                 self.replays.refetch_before(event_id(source, part.at), base!(self), net);
             }
+            net.cx.timers.start(Timer::StoreOffsets, net.cx.now + CURSOR_STORE_INTERVAL);
             if has_left_run {
                 self.readers.store_cursor_trail(origin, &mut self.journal, &mut net.cx);
             }
@@ -214,6 +217,8 @@ impl Streams {
     /// Marks a cursor as caught up.
     fn on_caught_up(&mut self, origin: Origin, net: &mut Network) {
         let first = self.readers.mark_caught_up(origin, net.cx.now);
+        self.store_for_leaves([origin], &mut net.cx);
+        review_loss(origin, &self.journal, &mut net.cx);
         self.auditor.release_findings(origin, base!(self), net);
         self.auditor.review_partition(origin, &self.readers, net);
         if origin.1 == Stream::Durable {
@@ -274,7 +279,7 @@ impl Streams {
         }
     }
 
-    /// Reports a gap without an end.
+    /// Reports a delay, or a loss if the source is no longer expected.
     pub(super) fn report_given_up(&mut self, origin: Origin, given_up: GivenUp, local: &Recipients, net: &mut Network) {
         let stored =
             self.journal.partial_outage(origin).filter(|it| given_up.is_from_log && it.after == given_up.offset);
@@ -291,9 +296,18 @@ impl Streams {
         net: &mut Network,
     ) {
         let (gap, now) = (Gap::unreachable(event_id(origin.0, offset)), net.cx.now);
+        let is_lost = self.readers.prospect(origin.0, &self.journal, net) == Supply::Lost;
+        let cause = if is_lost { Cause::Absence } else { Cause::Outage(origin.1) };
         let has_others =
-            origin.1 == Stream::Durable && self.replays.report_given_up(origin.0, offset, &self.journal, net);
-        let is_news = !(is_from_log && self.journal.log_history().was_unreachable(gap.after));
+            origin.1 == Stream::Durable && self.replays.report_given_up(origin.0, offset, cause, &self.journal, net);
+        let history = self.journal.log_history();
+        let is_news = !(is_from_log && history.was_unreachable(gap.after));
+        if is_lost {
+            // Earlier releases have stored no other gap for the loss.
+            let reported = if is_news || history.is_delay(gap) { reported } else { Some(Arc::new(Filter::always())) };
+            return self.report_dismissal(origin, offset, reported, local, net);
+        }
+        net.cx.begin_delay(Waiter::Later, origin, offset);
         let selection = OutageSelection::new(gap, reported, &self.journal);
         let wants = |filter: &Filter| is_news && selection.wants(filter);
         let mut audience = self.durables.audience(gap, |filter, _| wants(filter), &mut self.journal, &mut net.cx);
@@ -303,16 +317,15 @@ impl Streams {
             audience.add(local.clients.subscribed_by(now, wants));
             audience.add(self.replays.begun_by(now, |filter| origin.1 == Stream::Reliable && wants(filter)));
         }
-        report(gap, Cause::Outage(origin.1), Audience { has_others, ..audience }, &mut net.cx);
+        report(gap, cause, Audience { has_others, ..audience }, &mut net.cx);
         if is_partial {
             selection.record(origin.1, &mut self.journal, &mut net.cx);
         }
-        self.store_cursors_after_gap(&mut net.cx);
+        self.store_cursors_after_gap(origin.0, &mut net.cx);
     }
 
-    /// Delivers an event to the local subscriptions that existed when it was published. An event from before this
-    /// broker's start goes only to durable subscriptions, unless it is very recent or follows one that was: leaf brokers
-    /// may have received it before, and their duplicate detection is short. A live event has no `age`.
+    /// Delivers an event to the leaves, and to the local subscriptions that existed when it was published. A live event
+    /// has no `age`.
     pub(super) fn deliver_fetched(
         &mut self,
         id: EventId,
@@ -326,9 +339,7 @@ impl Streams {
         // Only its proxy knows how long a live event has waited at a leaf.
         let waited = || self.sources.delay_of((id.origin, stream), id.into());
         let age = age.unwrap_or_else(|| Age { downtime: waited(), ..Age::default() });
-        let is_old = latest < net.cx.started_at && net.cx.now.since(latest) >= net.cx.config.seen;
         let origin = (id.origin, stream);
-        let passes_on = self.readers.passes_on(origin, id.into(), !is_old);
         let proxy = self.readers.proxy_or_source(origin);
         match Event::from_bytes(event, &net.cx.config.limits) {
             // The cursor has moved past it, so it is not fetched again.
@@ -336,9 +347,8 @@ impl Streams {
             Ok(event) => {
                 let was_pushed = |_: &_| proxy == net.cx.identity.id && self.sources.was_pushed(origin, id.into());
                 let from = net.interest.leaves.link_to_source(id.origin).filter(was_pushed);
-                let counts = passes_on.then(|| {
-                    local.clients.deliver_published_by(id, &event, Passage { from, ..Passage::of(stream) }, latest, net)
-                });
+                let passage = Passage { from, ..Passage::of(stream) };
+                let mut counts = local.clients.deliver_published_by(id, &event, passage, latest, net);
                 let arrival = Arrival {
                     id,
                     stream: Some(stream),
@@ -347,12 +357,9 @@ impl Streams {
                     least_age: age.running,
                     age: age.total(),
                 };
-                let mut durable = self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx);
-                durable += self.replays.deliver_to_replays(id, Some(stream), &event, age, base!(self), net);
-                if let Some(mut counts) = counts {
-                    counts.durable = durable;
-                    net.cx.count_arrival(counts.total());
-                }
+                counts.durable = self.durables.store_for_durable(arrival, &mut self.journal, &mut net.cx)
+                    + self.replays.deliver_to_replays(id, Some(stream), &event, age, base!(self), net);
+                net.cx.count_arrival(counts.total());
             }
             Err(error) => {
                 let what = format!("event {id}: {error}");
@@ -385,7 +392,7 @@ impl Streams {
         audience.add(local.clients.subscribed_by(latest, |filter| events.concerns(filter)));
         audience.has_others = self.replays.archive.covers(origin);
         report(gap, Cause::Loss, audience, cx);
-        self.store_cursors_after_gap(cx);
+        self.store_cursors_after_gap(origin, cx);
     }
 
     /// Reports a gap in reliable events to the subscriptions that existed at `latest`, unless they cannot match those.
@@ -408,13 +415,28 @@ impl Streams {
         audience.add(local.clients.subscribed_by(latest, may_match));
         audience.add(self.replays.begun_by(latest, may_match));
         report(gap, cause, audience, cx);
-        self.store_cursors_after_gap(cx);
+        self.store_cursors_after_gap(gap.until.origin, cx);
     }
 
-    /// Keeps a restart from repeating a gap for the durable subscriptions.
-    fn store_cursors_after_gap(&mut self, cx: &mut Context) {
-        if self.durables.has_durable_subscriptions() {
-            self.readers.store_cursors(&mut self.journal, cx);
+    /// Keeps a restart from repeating a gap for the durable subscriptions or the leaves.
+    pub(super) fn store_cursors_after_gap(&mut self, source: BrokerId, cx: &mut Context) {
+        match self.durables.has_durable_subscriptions() {
+            true => self.readers.store_cursors(&mut self.journal, cx),
+            false => self.store_for_leaves(Stream::ALL.map(|stream| (source, stream)), cx),
+        }
+    }
+
+    pub(super) fn on_store_cursors_due(&mut self, cx: &mut Context) {
+        match self.durables.has_durable_subscriptions() {
+            true => self.readers.store_cursors(&mut self.journal, cx),
+            false => self.readers.store_for_leaves(self.readers.cursors().keys().copied(), &mut self.journal, cx),
+        }
+    }
+
+    /// Updates a hub's stored positions in some streams, unless it stores all of them for its durable subscriptions.
+    pub(super) fn store_for_leaves(&mut self, origins: impl IntoIterator<Item = Origin>, cx: &mut Context) {
+        if !self.durables.has_durable_subscriptions() {
+            self.readers.store_for_leaves(origins, &mut self.journal, cx);
         }
     }
 }

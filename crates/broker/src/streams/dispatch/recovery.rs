@@ -5,18 +5,20 @@
 
 use super::Streams;
 use crate::capabilities::Capability;
-use crate::context::{Delay, Timer, Waiter};
+use crate::context::{Context, Delay, Timer, Waiter};
 use crate::envelope::{Inquiry, Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::recipients::Recipients;
 use crate::streams::base::base;
-use crate::streams::journal::{DelayChange, PartialOutage};
+use crate::streams::gaps::{Audience, Cause, report};
+use crate::streams::journal::{DelayChange, is_table};
 use crate::streams::readers::Supply;
 use crate::streams::replay::{Key, Namespace};
 use crate::streams::shared::core_of;
 use crate::streams::shared::event_id;
-use crate::{BrokerId, ClientId, EventId, Position, Refusal, Reply, ReplyExt, RequestId};
+use crate::{BrokerId, ClientId, EventId, Gap, Position, Refusal, Reply, ReplyExt, RequestId};
 use enroute_covering::filter_overlaps;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +30,10 @@ impl Streams {
         self.leaf_streams.inquiries.begin_check(&std::mem::take(&mut net.cx.delays.renewed));
         for (waiter, origin, delay) in net.cx.delays.begin_check(net.cx.now) {
             let supply = match &waiter {
+                // The loss of an earlier waiter has ended it.
+                _ if !net.cx.delays.is_open(&waiter, origin) => continue,
+                _ if self.awaits_upload(&waiter, origin, delay, net) => continue,
+                Waiter::Later => self.supply_of_stream(origin, net),
                 Waiter::Stored | Waiter::Selected => self.supply_of_stored(origin, net),
                 Waiter::Subscription(name) => self.supply_of_subscription(name, origin, net),
                 Waiter::Client(client) => self.supply_of_client(*client, origin, delay, local, net),
@@ -39,47 +45,75 @@ impl Streams {
                 // The archive may be about to bring the last events of a retired leaf.
                 Supply::Lost if self.replays.archive.is_catching_up(net) => {}
                 Supply::Lost if net.cx.timers.is_running(Timer::ReportRetired(origin.0)) => {}
-                Supply::Complete | Supply::Lost => self.end_delay(&waiter, origin, delay, supply == Supply::Lost, net),
+                Supply::Lost => self.end_in_loss(waiter, origin, delay.after, local, net),
+                Supply::Complete => self.end_delay(waiter, origin, net),
             }
         }
-        if !net.cx.delays.open.values().any(|open| open.contains_key(&Inquiry::NETWORK)) {
-            self.replays.end_roll_call(base!(self), net);
-        }
+        let awaited: BTreeSet<BrokerId> = net.cx.delays.open.values().flat_map(|it| it.keys().map(|it| it.0)).collect();
+        self.replays.end_roll_calls(|only| awaited.contains(&only.unwrap_or(Inquiry::NETWORK.0)), base!(self), net);
         let cx = &mut net.cx;
-        cx.delays.end_outages(|origin| self.readers.cursors().get(origin).is_some_and(|it| it.is_given_up()), cx.now);
+        cx.delays.end_outages(|origin| self.readers.cursors().get(origin).is_some_and(|it| it.is_given_up()));
         cx.timers.set(Timer::CheckIdleDelays, (!cx.delays.open.is_empty()).then_some(cx.now + IDLE_INTERVAL));
     }
 
-    fn end_delay(&mut self, waiter: &Waiter, origin: Origin, delay: Delay, is_lost: bool, net: &mut Network) {
-        let ((source, stream), cx) = (origin, &mut net.cx);
-        cx.delays.remove(waiter, origin);
-        if let Some(outage) = cx.delays.outages.get_mut(&origin) {
-            outage.is_final |= is_lost;
-        }
-        match *waiter {
-            Waiter::Stored if is_lost => self.journal.record_delay(origin, DelayChange::Lost, cx),
+    /// Whether the source is a leaf that has returned, and has yet to confirm that it has uploaded its backlog.
+    fn awaits_upload(&mut self, waiter: &Waiter, (source, _): Origin, delay: Delay, net: &mut Network) -> bool {
+        let has_proxy = self.readers.offer_of(source).is_some_and(|(proxy, _)| proxy != source);
+        has_proxy
+            && !matches!(*waiter, Waiter::Leaf(leaf, _) if leaf == source)
+            && self.readers.can_fetch_from(source, &self.sources, net)
+            && !self.replays.call_roll(Some(source), delay.reported_at, base!(self), net)
+    }
+
+    fn end_delay(&mut self, waiter: Waiter, origin: Origin, net: &mut Network) {
+        let cx = &mut net.cx;
+        cx.delays.remove(&waiter, origin);
+        match waiter {
             Waiter::Stored => self.journal.record_delay(origin, DelayChange::Ended, cx),
-            Waiter::Subscription(ref name) if is_lost => {
-                self.durables.lose_delayed_events(name, event_id(source, delay.after), &mut self.journal, cx)
+            Waiter::Selected => self.journal.set_partial_outage(origin, None, cx),
+            Waiter::Subscription(name) => self.end_delay_of_subscription(name, origin, cx),
+            Waiter::Client(client) if !cx.delays.has(&waiter, origin.0) => {
+                cx.reply_ext(client, RequestId(0), ReplyExt::SourceComplete(origin.0))
             }
-            Waiter::Selected => {
-                let lost = self.journal.partial_outage(origin).filter(|_| is_lost).cloned();
-                self.journal.set_partial_outage(origin, lost.map(|it| PartialOutage { is_lost, ..it }), cx);
+            Waiter::Leaf(leaf, feed) => self.answer_inquiry(leaf, feed, origin, Supply::Complete, net),
+            Waiter::Later | Waiter::Client(_) | Waiter::Transfers => {}
+        }
+    }
+
+    fn end_in_loss(&mut self, waiter: Waiter, origin: Origin, after: Position, local: &Recipients, net: &mut Network) {
+        let (gap, cx) = (Gap::dismissed(event_id(origin.0, after)), &mut net.cx);
+        cx.delays.remove(&waiter, origin);
+        match waiter {
+            Waiter::Later | Waiter::Stored | Waiter::Selected => self.lose_delayed_events(origin, after, local, net),
+            Waiter::Subscription(name) => {
+                self.durables.record_gap(&name, gap, &mut self.journal, cx);
+                self.end_delay_of_subscription(name, origin, cx);
             }
-            Waiter::Subscription(_) | Waiter::Transfers => {}
-            Waiter::Client(client) if is_lost => _ = cx.delays.lost.entry(client).or_default().insert(source),
-            Waiter::Client(client) => {
-                if !cx.delays.has(waiter, source) && !cx.delays.lost.get(&client).is_some_and(|it| it.contains(&source))
-                {
-                    cx.reply_ext(client, RequestId(0), ReplyExt::SourceComplete(source));
-                }
-            }
-            Waiter::Leaf(leaf, feed) => {
-                if let Some(number) = feed.map_or(Some(0), |feed| Some(self.replays.serving(leaf, feed)?.1)) {
-                    let answer = Signal::Outcome { inquiry: Inquiry { source, feed }, number, is_lost };
-                    self.pacer.send_message(leaf, (leaf, stream), &StreamMessage::Signal(answer), net);
-                }
-            }
+            Waiter::Client(client) => report(gap, Cause::Loss, Audience::of([client]), cx),
+            Waiter::Leaf(leaf, feed) => self.answer_inquiry(leaf, feed, origin, Supply::Lost, net),
+            Waiter::Transfers => {}
+        }
+    }
+
+    pub(super) fn end_delay_of_subscription(&mut self, name: Arc<str>, origin: Origin, cx: &mut Context) {
+        let waiter = Waiter::Subscription(name.clone());
+        cx.delays.remove(&waiter, origin);
+        if !cx.delays.has(&waiter, origin.0) {
+            self.journal.end_pending_delay(name, origin.0, cx);
+        }
+    }
+
+    fn answer_inquiry(
+        &mut self,
+        leaf: BrokerId,
+        feed: Option<Position>,
+        (source, stream): Origin,
+        supply: Supply,
+        net: &mut Network,
+    ) {
+        if let Some(number) = feed.map_or(Some(0), |feed| Some(self.replays.serving(leaf, feed)?.1)) {
+            let answer = Signal::Outcome { inquiry: Inquiry { source, feed }, number, is_lost: supply == Supply::Lost };
+            self.pacer.send_message(leaf, (leaf, stream), &StreamMessage::Signal(answer), net);
         }
     }
 
@@ -102,7 +136,7 @@ impl Streams {
         } else {
             !self.readers.awaits_absent_broker(delay.reported_at, &self.journal, net)
                 && self.unread_sources(net).is_some_and(|unread| unread.is_empty())
-                && self.replays.call_roll(delay.reported_at, base!(self), net)
+                && self.replays.call_roll(None, delay.reported_at, base!(self), net)
                 && feed.is_none_or(|feed| self.has_all_sources(feed, net))
         };
         if is_complete { Supply::Complete } else { Supply::Delayed }
@@ -154,9 +188,13 @@ impl Streams {
         local: &Recipients,
         net: &mut Network,
     ) -> Supply {
-        if origin.1 == Stream::Reliable {
-            return self.supply_of_stream(origin, net);
+        if origin.1 == Stream::Reliable
+            && let supply @ (Supply::Delayed | Supply::Lost) = self.supply_of_stream(origin, net)
+        {
+            return supply;
         }
+        // The notice is about the source, whose durable events are given up later than its reliable ones.
+        let (awaited, origin) = (origin, (origin.0, Stream::Durable));
         let replays: Vec<Key> = self.replays.replays_of(Namespace::of_client(client)).cloned().collect();
         let consumed = self.durables.consumed_by(client);
         let mut supply = Supply::Complete;
@@ -169,7 +207,7 @@ impl Streams {
         if consumed.is_empty() {
             supply
         } else {
-            supply.max(self.supply_of_consumer(client, &consumed, origin, delay, net))
+            supply.max(self.supply_of_consumer(client, &consumed, awaited, delay, net))
         }
     }
 
@@ -181,24 +219,27 @@ impl Streams {
         delay: Delay,
         net: &mut Network,
     ) -> Supply {
-        if net.cx.delays.has(&Waiter::Stored, origin.0) {
-            return Supply::Delayed;
-        } else if self.journal.log_history().was_unreachable(event_id(origin.0, delay.after))
-            || self.journal.is_retired(origin.0) && !self.replays.archive.covers(origin.0)
+        let (source, durable) = (origin.0, (origin.0, Stream::Durable));
+        let supply = if net.cx.delays.has(&Waiter::Stored, source) {
+            Supply::Delayed
+        } else if self.journal.log_history().was_unreachable(event_id(source, delay.after))
+            || self.journal.is_retired(source) && !self.replays.archive.covers(source)
         {
-            return Supply::Lost;
-        }
-        let stored = names.iter().map(|name| self.supply_of_subscription(name, origin, net)).max();
-        if let Some(supply @ (Supply::Delayed | Supply::Lost)) = stored {
+            Supply::Lost
+        } else {
+            names.iter().map(|name| self.supply_of_subscription(name, durable, net)).fold(Supply::Complete, Supply::max)
+        };
+        if supply == Supply::Delayed {
             return supply;
         }
+        // If the log has the gap of a loss, the consumer gets that first.
         let last = delay.last_entry.unwrap_or(self.journal.last_appended());
         if let Some(open) = net.cx.delays.open.get_mut(&Waiter::Client(client)) {
             open.insert(origin, Delay { last_entry: Some(last), ..delay });
         }
         let is_delivered =
             last <= self.journal.last_stored() && names.iter().all(|name| self.durables.has_delivered_upto(name, last));
-        if is_delivered { Supply::Complete } else { Supply::Delayed }
+        if is_delivered { supply } else { Supply::Delayed }
     }
 
     fn supply_of_leaf(
@@ -244,20 +285,33 @@ impl Streams {
                 net.cx.begin_delay(waiter, origin, outage.after);
             }
         }
+        for (name, subscription) in ledger.subscriptions.iter().filter(|(name, _)| !is_table(name)) {
+            for Gap { after, .. } in subscription.details.pending_gaps.iter().filter(|gap| gap.is_unreachable()) {
+                let waiter = Waiter::Subscription(name.clone());
+                if !net.cx.delays.has(&waiter, after.origin) {
+                    net.cx.begin_delay(waiter, (after.origin, Stream::Durable), (*after).into());
+                }
+            }
+        }
     }
 }
 
-/// Continues the delays of a client's earlier connection.
+/// Continues the delays of a client's earlier connection. A plain subscription gets no events from before its start, so
+/// its delays have become losses.
 pub(super) fn await_sources(
     (client, request): (ClientId, RequestId),
     starts: Vec<EventId>,
+    local: &Recipients,
     net: &mut Network,
 ) -> Result<(), Refusal> {
     if !has_room(&Waiter::Client(client), starts.len(), net) {
         return Err(Refusal::Limit { what: "awaited sources".into(), limit: net.cx.config.brokers as u64 });
     }
     for after in starts {
-        net.cx.begin_delay(Waiter::Client(client), (after.origin, Stream::Durable), after.into());
+        match local.clients.has_subscriptions(client) {
+            true => report(Gap::dismissed(after), Cause::Absence, Audience::of([client]), &mut net.cx),
+            false => net.cx.begin_delay(Waiter::Client(client), (after.origin, Stream::Durable), after.into()),
+        }
     }
     net.cx.reply(client, request, Reply::Stored);
     Ok(())

@@ -120,8 +120,7 @@ impl Sweep {
             LogRecord::GapForAll(gap) if journal.log_history().is_delay(*gap) => {
                 self.delays.push(Delay { at: entry.at, gap: *gap })
             }
-            // The events of this delay have arrived.
-            LogRecord::GapForAll(gap) if gap.is_unreachable() && !journal.log_history().was_unreachable(gap.after) => {}
+            LogRecord::GapForAll(gap) if journal.is_past_delay(*gap) => {}
             LogRecord::GapForAll(_) => self.last_missing = Some(entry.at),
             record if let Some((name, ..)) = record.as_dead_letter() => {
                 let subscription = journal.ledger().subscriptions.get(name);

@@ -11,16 +11,28 @@ use super::ledger::Ledger;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
+use crate::streams::shared::FOREVER;
 use crate::{BrokerId, Position, RetentionPolicy, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A broker counts as retired after this running time without contact, and then causes no further gaps or errors.
+/// A broker counts as retired after this running time without contact, and then causes no further errors.
 pub(crate) const RETIREMENT_TIME: Duration = Duration::from_secs(7 * 86_400);
 /// The interval at which the log records that a broker is still in contact.
 pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(86_400);
 
+/// The running time for which the events of an absent source are expected. A fleet that keeps events for longer than
+/// [`RETIREMENT_TIME`] plans such absences.
+pub(crate) fn expected_time(cx: &Context) -> Duration {
+    cx.config_ext.retention_age.unwrap_or_default().clamp(RETIREMENT_TIME, FOREVER)
+}
+
+/// Whether a source is no longer expected.
 pub(crate) fn is_retired(last_contact: Time, cx: &Context) -> bool {
+    cx.uptime().since(last_contact) >= expected_time(cx)
+}
+
+fn is_home_retired(last_contact: Time, cx: &Context) -> bool {
     cx.uptime().since(last_contact) >= RETIREMENT_TIME
 }
 
@@ -35,9 +47,20 @@ impl Journal {
         recent.map(|(source, _)| *source).filter(|source| !self.is_retired(*source))
     }
 
+    /// The running time since an absent source was retired, or has outlasted the time for which it was expected.
+    pub(crate) fn dismissed_for(&self, source: BrokerId, cx: &Context) -> Duration {
+        let silence = self.ledger.sources.get(&source).map(|seen| cx.uptime().since(*seen)).unwrap_or_default();
+        match self.roster_record(source) {
+            Some(record) if self.is_retired(source) => record.known_for(cx),
+            Some(record) => record.age(cx).max(silence).saturating_sub(record.expected_time(cx)),
+            None => silence.saturating_sub(expected_time(cx)),
+        }
+    }
+
     /// The brokers that have had durable subscriptions, and are unreachable but not retired.
     pub(crate) fn absent_homes(&self, net: &Network) -> Vec<BrokerId> {
-        let homes = self.ledger.homes.iter().filter(|(_, seen)| !is_retired(**seen, &net.cx)).map(|(home, _)| *home);
+        let homes =
+            self.ledger.homes.iter().filter(|(_, seen)| !is_home_retired(**seen, &net.cx)).map(|(home, _)| *home);
         homes.filter(|home| net.router.topology().route(*home).is_none()).collect()
     }
 
@@ -86,7 +109,7 @@ impl Journal {
         lineage
             .trails
             .retain(|source, _| sources.contains_key(source) || offsets.contains_key(&(*source, Stream::Durable)));
-        homes.retain(|_, seen| !is_retired(*seen, cx));
+        homes.retain(|_, seen| !is_home_retired(*seen, cx));
     }
 
     /// Starts to keep events for a broker that has announced a durable subscription, also while it is unreachable.

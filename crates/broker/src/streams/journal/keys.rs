@@ -2,10 +2,11 @@
 //!
 //! 1. A key is in the same log entry as its event, so no crash can keep one without the other.
 //! 2. A repeated key is answered with the first event's id, but only once that event is stored.
-//! 3. A key is remembered for [`KEY_LIFETIME`] of running time. Downtime does not count, because clients retry when
-//!    the broker is back.
+//! 3. A key is remembered for [`KEY_LIFETIME`] of running time. Neither downtime nor a suspend counts, because
+//!    clients retry when the broker is back.
 
 use super::Journal;
+use super::notes::Note;
 use crate::context::Context;
 use crate::{Position, Refusal, RejectionKind, Time};
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,13 @@ impl KeyTable {
         }
     }
 
+    /// Keeps all keys for longer, by the length of a suspend.
+    pub(super) fn postpone(&mut self, length: Duration) {
+        for (key, _) in &mut self.entries {
+            key.stored = key.stored + length;
+        }
+    }
+
     /// Forgets the keys of lost events, so that a retry stores them again.
     pub(super) fn forget_range(&mut self, after: Position, until: Position) {
         let mut entries = std::mem::take(&mut self.entries);
@@ -92,13 +100,17 @@ impl KeyTable {
 }
 
 impl Journal {
-    pub(crate) fn expire_keys(&mut self, cx: &Context) {
+    pub(crate) fn expire_keys(&mut self, cx: &mut Context) {
+        let suspend = cx.suspended - std::mem::replace(&mut self.suspended, cx.suspended);
+        if !suspend.is_zero() && !self.ledger.keys.entries.is_empty() {
+            self.apply_note(Note::Suspend(suspend), cx);
+        }
         self.ledger.keys.expire(cx.uptime());
     }
 
     /// The position of the event that has a key already. Refuses a key that has been used for other content.
-    pub(crate) fn find_key(&mut self, key: &KeyRecord) -> Result<Option<Position>, Refusal> {
-        self.ledger.keys.expire(key.stored);
+    pub(crate) fn find_key(&mut self, key: &KeyRecord, cx: &mut Context) -> Result<Option<Position>, Refusal> {
+        self.expire_keys(cx);
         let Some((known, at)) = self.ledger.keys.get(key.hash) else { return Ok(None) };
         if known.fingerprint != key.fingerprint {
             return Err(RejectionKind::KeyReused.refusal("this idempotency key has been used for other content"));

@@ -6,13 +6,13 @@
 
 use super::acked::{AckedRanges, before};
 use super::archive::ArchiveIndex;
-use super::delays::is_table;
+use super::delays::{is_recoverable, is_table};
 use super::entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, decode};
 use super::filter_table::FilterTable;
 use super::history::History;
 use super::keys::KeyTable;
 use super::lineage::Lineage;
-use super::notes::Notes;
+use super::notes::{Note, Notes};
 use super::pieces::Pieces;
 use super::retained::RetainedMap;
 use super::roster::RosterRecord;
@@ -72,6 +72,9 @@ pub(crate) struct Subscription {
     /// The entry that last changed the filter or the settings.
     #[serde(skip)]
     pub(crate) defined_at: Position,
+    /// An entry that is not before the last of its [pending gaps](Details::pending_gaps).
+    #[serde(skip)]
+    pub(crate) last_gap_at: Position,
     /// The part of the log that its consumers have to read.
     #[serde(skip)]
     pub(crate) span: Span,
@@ -96,7 +99,7 @@ pub(crate) struct Details {
     pub(crate) backfill: Option<BackfillRange>,
     /// The last event that the backfill has brought from each broker.
     pub(crate) backfilled: BTreeMap<BrokerId, Position>,
-    /// Gaps that are reported to each new consumer, until one acknowledges an event.
+    /// Gaps that are reported to each new consumer, until one acknowledges a later event.
     pub(crate) pending_gaps: Vec<Gap>,
     pub(crate) gaps: u64,
     pub(crate) evicted: u64,
@@ -119,6 +122,7 @@ impl Subscription {
             added: 0,
             unstored: 0,
             defined_at: at,
+            last_gap_at: Position::default(),
             span,
             set: None,
         }
@@ -189,13 +193,13 @@ impl Subscription {
         }
     }
 
-    fn acknowledge(&mut self, range: (Position, Position), events: u64, next: Option<Time>) {
+    fn acknowledge(&mut self, name: &str, range: (Position, Position), events: u64, next: Option<Time>) {
         self.acked.add(range);
         self.waiting = self.waiting.saturating_sub(events);
         // Without `next`, the oldest event has not been read yet. The previous time is an upper bound of its age.
         self.oldest = next.or(self.oldest).filter(|_| self.waiting > 0);
-        if range.0 < range.1 {
-            self.details.pending_gaps.clear();
+        if range.0.max(self.last_gap_at) < range.1 {
+            self.details.pending_gaps.retain(|gap| is_recoverable(name, *gap));
         }
     }
 
@@ -339,6 +343,9 @@ impl Ledger {
         let ((sources, details), mut rest) = decode::<(_, Vec<Details>)>(rest)?;
         ledger.sources = sources;
         for (subscription, details) in ledger.subscriptions.values_mut().zip(details) {
+            if !details.pending_gaps.is_empty() {
+                subscription.last_gap_at = details.complete_after.unwrap_or_default();
+            }
             subscription.details = details;
         }
         while let Some((&tag, section)) = rest.split_first() {
@@ -468,7 +475,8 @@ impl Ledger {
                     self.offsets.insert((id.origin, *stream), (*id).into());
                 }
             }
-            LogRecord::Cursors(_) if let Some(note) = event => self.notes.apply(note),
+            // The note of a later release has no effect.
+            LogRecord::Cursors(_) if let Some(note) = event.and_then(Note::from_event) => self.apply_note(note),
             LogRecord::Cursors(positions) => self.offsets.extend(positions.iter().copied()),
             LogRecord::GapForAll(gap) => {
                 self.history.note_missing(*gap);
@@ -476,6 +484,7 @@ impl Ledger {
                 let is_delay = self.history.is_delay(*gap);
                 for (name, subscription) in &mut self.subscriptions {
                     subscription.details.gaps += u64::from(!(is_delay && is_table(name)));
+                    subscription.details.pending_gaps.extend(is_recoverable(name, *gap).then_some(*gap));
                     subscription.extend_span(at);
                 }
             }
@@ -500,13 +509,13 @@ impl Ledger {
             }
             LogRecord::State(record) => self.states.apply(record),
             LogRecord::Acknowledged { name, upto, acked, events, next } => self.change(name, |subscription| {
-                subscription.acknowledge((Position::default(), *upto), *events, *next);
+                subscription.acknowledge(name, (Position::default(), *upto), *events, *next);
                 for &at in acked {
                     subscription.acked.add((before(at), at));
                 }
             }),
             LogRecord::AckedRange { name, range, events, next } => {
-                self.change(name, |it| it.acknowledge(*range, *events, *next))
+                self.change(name, |it| it.acknowledge(name, *range, *events, *next))
             }
             LogRecord::Counted { name, waiting, oldest } => self.change(name, |subscription| {
                 (subscription.waiting, subscription.oldest) = (*waiting, *oldest);
@@ -516,6 +525,7 @@ impl Ledger {
             LogRecord::GapForOne { name, gap } if name.is_empty() => self.apply_delay(*gap),
             LogRecord::GapForOne { name, gap } => self.change(name, |subscription| {
                 subscription.add_gap(*gap);
+                subscription.last_gap_at = at;
                 // A later seek across this gap must ask the sources again, or it would omit the events silently.
                 subscription.details.complete_after = Some(at);
             }),

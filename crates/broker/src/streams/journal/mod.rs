@@ -51,7 +51,7 @@ mod unlogged;
 pub(crate) use acked::before;
 pub(crate) use bundles::Carried;
 pub(crate) use commit::{Deferral, OnCommit};
-pub(crate) use contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, is_retired};
+pub(crate) use contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, expected_time, is_retired};
 pub(crate) use delays::{DelayChange, is_table};
 pub use entry::LOG_FORMAT;
 pub(crate) use entry::{BackfillRange, Entry, Eviction, LogRecord, Seek, Settings, read_entry};
@@ -141,6 +141,8 @@ pub(crate) struct Journal {
     space: Space,
     /// Whether a loss has been appended since the scope was last announced.
     has_new_loss: bool,
+    /// The part of this run's suspends by which the idempotency keys have been postponed.
+    suspended: Duration,
 }
 
 /// The decoded result of a read.

@@ -3,19 +3,23 @@
 //! A **note** is the payload of the event of an entry that stores no cursors. A checkpoint has all notes in a last
 //! block, to which no section refers. An earlier release ignores both. Without them, a gap reaches more readers, a set
 //! retries all names of a message, and the messages in [bundles](super::bundles) are reported as lost.
+//! Release 0.1.4 ignores the notes that it does not know.
 
 use super::bundles::{Bundles, Carried};
+use super::delays::is_delay_of;
 use super::entry::{decode, encode};
 use super::failed_names::FailedNames;
-use super::{Journal, LogRecord, OnCommit};
+use super::{Journal, Ledger, LogRecord, OnCommit};
 use crate::context::Context;
 use crate::envelope::{Origin, Profile};
-use crate::{BrokerId, NameHash, Position};
+use crate::streams::shared::event_id;
+use crate::{BrokerId, Gap, NameHash, Position};
 use bytes::Bytes;
 use enroute_filter::{Event, Filter};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The first byte of the block.
 const BLOCK_FORMAT: u8 = 1;
@@ -31,7 +35,7 @@ pub(crate) struct Notes {
     pub(super) provisional_sets: BTreeSet<Arc<str>>,
 }
 
-/// A gap without an end that only some durable subscriptions have been given.
+/// A delay that only some durable subscriptions have been given, or the loss of a source that is no longer expected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartialOutage {
     pub(crate) after: Position,
@@ -57,6 +61,15 @@ pub(super) enum Note {
     },
     /// It is the event of an eviction, which applies it.
     Carried(Carried),
+    /// The delay of a subscription has ended, so its next consumer needs no gap.
+    DelayEnded {
+        name: Arc<str>,
+        source: BrokerId,
+    },
+    /// The stored position in a stream is no longer kept up to date.
+    CursorWithdrawn(Origin),
+    /// The broker was suspended for this long.
+    Suspend(Duration),
 }
 
 impl Note {
@@ -72,26 +85,31 @@ impl Note {
     }
 }
 
-impl Notes {
-    /// Applies the note in an entry's event. One of a later release has no effect.
-    pub(super) fn apply(&mut self, event: &Event) {
-        if let Some(note) = Note::from_event(event) {
-            self.insert(note);
-        }
-    }
-
-    fn insert(&mut self, note: Note) {
+impl Ledger {
+    pub(super) fn apply_note(&mut self, note: Note) {
+        let notes = &mut self.notes;
         match note {
-            Note::Profile(leaf, profile) => _ = self.profiles.insert(leaf, *profile),
-            Note::PartialOutage(origin, Some(outage)) => _ = self.partial_outages.insert(origin, outage),
-            Note::PartialOutage(origin, None) => _ = self.partial_outages.remove(&origin),
-            Note::FailedNames { set, at, names } => self.failed_names.insert(set, at, names),
-            Note::Provisional { set, is_provisional: true } => _ = self.provisional_sets.insert(set),
-            Note::Provisional { set, is_provisional: false } => _ = self.provisional_sets.remove(&set),
+            Note::Profile(leaf, profile) => _ = notes.profiles.insert(leaf, *profile),
+            Note::PartialOutage(origin, Some(outage)) => _ = notes.partial_outages.insert(origin, outage),
+            Note::PartialOutage(origin, None) => {
+                if let Some(lost) = notes.partial_outages.remove(&origin).filter(|it| it.is_lost) {
+                    self.restore_tables(Gap::dismissed(event_id(origin.0, lost.after)));
+                }
+            }
+            Note::FailedNames { set, at, names } => notes.failed_names.insert(set, at, names),
+            Note::Provisional { set, is_provisional: true } => _ = notes.provisional_sets.insert(set),
+            Note::Provisional { set, is_provisional: false } => _ = notes.provisional_sets.remove(&set),
             Note::Carried(_) => {}
+            Note::DelayEnded { name, source } => {
+                self.change(&name, |it| it.details.pending_gaps.retain(|gap| !is_delay_of(*gap, source)))
+            }
+            Note::CursorWithdrawn(origin) => _ = self.offsets.remove(&origin),
+            Note::Suspend(length) => self.keys.postpone(length),
         }
     }
+}
 
+impl Notes {
     /// Drops the notes about sets that an entry makes obsolete.
     pub(super) fn forget_obsolete(&mut self, at: Position, record: &LogRecord) {
         let start = Position::default();
@@ -132,9 +150,22 @@ impl Journal {
         self.ledger.notes.partial_outages.get(&origin)
     }
 
-    /// Records the start or the loss of a partial outage, or that its events have arrived.
+    /// Records the start of a partial outage or a loss, or that its events have arrived.
     pub(crate) fn set_partial_outage(&mut self, origin: Origin, outage: Option<PartialOutage>, cx: &mut Context) {
-        let note = Note::PartialOutage(origin, outage);
-        if self.records_lineage(cx) { self.append_note(&note, cx) } else { self.ledger.notes.insert(note) }
+        if self.partial_outage(origin) != outage.as_ref() {
+            self.apply_note(Note::PartialOutage(origin, outage), cx);
+        }
+    }
+
+    /// Removes the stored position in a stream, if there is one.
+    pub(crate) fn withdraw_cursor(&mut self, origin: Origin, cx: &mut Context) {
+        if self.ledger.offsets.contains_key(&origin) {
+            self.apply_note(Note::CursorWithdrawn(origin), cx);
+        }
+    }
+
+    /// Applies a note, and stores it if the log can.
+    pub(super) fn apply_note(&mut self, note: Note, cx: &mut Context) {
+        if self.records_lineage(cx) { self.append_note(&note, cx) } else { self.ledger.apply_note(note) }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Journal;
 use super::commit::OnCommit;
-use super::contacts::{CONTACT_INTERVAL, RETIREMENT_TIME};
+use super::contacts::{CONTACT_INTERVAL, RETIREMENT_TIME, expected_time};
 use super::entry::LogRecord;
 use super::ledger::Ledger;
 use super::notes::Note;
@@ -41,8 +41,13 @@ impl RosterRecord {
     pub(crate) fn expected_for(&self, cx: &Context) -> Duration {
         match self.entry.state {
             RosterState::Retired => Duration::ZERO,
-            _ => RETIREMENT_TIME.saturating_sub(self.age(cx)),
+            _ => self.expected_time(cx).saturating_sub(self.age(cx)),
         }
+    }
+
+    /// The length of the longest absence that is no loss. A broker without a log cannot sleep.
+    pub(super) fn expected_time(&self, cx: &Context) -> Duration {
+        if self.entry.is_transient { RETIREMENT_TIME } else { expected_time(cx) }
     }
 }
 
@@ -78,7 +83,7 @@ impl Journal {
     /// The brokers that were retired within the time for which an absent leaf is expected.
     pub(crate) fn recently_retired(&self, cx: &Context) -> impl Iterator<Item = BrokerId> {
         let retired = self.ledger.roster.values().filter(|it| it.entry.state == RosterState::Retired);
-        retired.filter(|it| cx.uptime().since(it.at) < RETIREMENT_TIME).map(|it| it.entry.id)
+        retired.filter(|it| cx.uptime().since(it.at) < expected_time(cx)).map(|it| it.entry.id)
     }
 
     /// Stores an entry. A full roster drops the broker that has been absent for longest, or else returns false.

@@ -166,6 +166,11 @@ impl Arrivals {
         if span.is_listed { self.listed.get(&at).copied() } else { Some(span.last) }
     }
 
+    /// The first position of the span that includes a position.
+    pub(super) fn start_of_span(&self, at: Position) -> Option<Position> {
+        self.spans.range(..=at).next_back().filter(|(_, span)| at <= span.last).map(|(first, _)| *first)
+    }
+
     pub(super) fn listed_after(&self, after: Position) -> impl Iterator<Item = Position> {
         self.listed.range(after..).copied().filter(move |at| *at != after)
     }

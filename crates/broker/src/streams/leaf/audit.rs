@@ -96,6 +96,24 @@ impl LeafStreams {
         Some(self.audits.open_outage(Stream::Durable)?.audited_from(Stream::Durable, net))
     }
 
+    /// Whether the position of a copy shows that it has arrived before, or was not wanted then. A core broker repeats
+    /// events after a crash, long after the window for duplicates has forgotten them.
+    pub(crate) fn has_passed(&mut self, id: EventId, stream: Stream, net: &Network) -> bool {
+        let Some(arrivals) = self.audits.arrivals.get_mut(&(id.origin, stream)) else { return false };
+        let Some((first, last)) = arrivals.start_of_span(id.into()).zip(arrivals.end_of_span(id.into())) else {
+            return false;
+        };
+        let has_one_route = net.interest.uplink.as_ref().is_some_and(|it| it.path().len() == 1);
+        let knows_routes = has_one_route || net.supports(core_of(net), Capability::Inquiries);
+        // The window is exact for a span whose first copy it still has.
+        let has_seen = |at| net.cx.has_seen_event(event_id(id.origin, at));
+        let is_new = has_seen(if knows_routes { first } else { last }) && !has_seen(id.into());
+        if is_new {
+            arrivals.dissolve_span(id.into());
+        }
+        knows_routes && !is_new
+    }
+
     /// Records a copy from the parent or from a lower leaf. Returns whether it begins to overtake earlier events.
     pub(crate) fn note_arrival(&mut self, id: EventId, stream: Stream, passage: Passage, net: &Network) -> bool {
         let (audits, time) = (&mut self.audits, net.cx.now);
@@ -116,12 +134,7 @@ impl LeafStreams {
         };
         let horizon = outage.map_or_else(|| earliest_start(net), |outage| outage.audited_from(stream, net));
         let route = Route { path: passage.from.is_none().then_some(audits.path), chain: passage.chain };
-        let arrivals = audits.arrivals_of((id.origin, stream), &net.cx);
-        let has_seen = |at| net.cx.has_seen_event(event_id(id.origin, at));
-        if arrivals.end_of_span(id.into()).is_some_and(has_seen) && !has_seen(id.into()) {
-            arrivals.dissolve_span(id.into());
-        }
-        arrivals.note(Arrival { at: id.into(), route, time, trust, horizon })
+        audits.arrivals_of((id.origin, stream), &net.cx).note(Arrival { at: id.into(), route, time, trust, horizon })
     }
 
     /// Records that this leaf has lost its path to the core, or has started without one.

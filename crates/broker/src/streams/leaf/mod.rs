@@ -84,13 +84,13 @@ impl LeafStreams {
         &mut self,
         id: EventId,
         stream: Stream,
-        is_readable: bool,
+        may_be_new: bool,
         cx: &mut Context,
     ) -> bool {
         // This leaf has delivered its own events already. One that was late on an old path can return after a restart.
         let is_foreign = id.origin != cx.identity.id;
         let is_new =
-            is_readable && is_foreign && !self.transit.contains(id, stream) && cx.is_new_stream_event(id, stream);
+            may_be_new && is_foreign && !self.transit.contains(id, stream) && cx.is_new_stream_event(id, stream);
         cx.counters.seen_again += u64::from(!is_new);
         is_new
     }

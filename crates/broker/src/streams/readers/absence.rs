@@ -2,8 +2,8 @@
 //!
 //! 1. A stream that has been read up to its source's goodbye lacks nothing. If it is reliable, it has ended.
 //! 2. An absent leaf with a log is awaited without a gap.
-//! 3. A source that is retired, or has been absent for seven days, is **dismissed**. It is then given up unless rule 1
-//!    applies, and replays no longer expect it. Its cursor stays, so that its return repeats nothing.
+//! 3. A source that is retired, or has been absent for longer than it is expected, is **dismissed**. It is then given
+//!    up unless rule 1 applies, and replays no longer expect it. Its cursor stays, so that its return repeats nothing.
 //! 4. A leaf's goodbye is a gap if it names a reliable stream that this broker was never offered. The leaf cannot know
 //!    that, because it sees only its proxy.
 
@@ -13,7 +13,7 @@ use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
-use crate::streams::journal::{Journal, LogRecord, OnCommit};
+use crate::streams::journal::Journal;
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position, Time};
 use std::collections::btree_map::Entry;
@@ -167,15 +167,5 @@ impl Readers {
             self.store_cursor_trail((source, Stream::Durable), journal, cx);
         }
         true
-    }
-
-    /// Stores the positions in one source's streams, so that a restart does not make them look unread.
-    pub(crate) fn store_cursors_of(&self, source: BrokerId, journal: &mut Journal, cx: &mut Context) {
-        let offset = |stream| Some(((source, stream), self.cursors.get(&(source, stream))?.offset));
-        let is_new = |(origin, at): &(Origin, Position)| journal.ledger().offsets.get(origin) != Some(at);
-        let offsets: Vec<_> = Stream::ALL.into_iter().filter_map(offset).filter(is_new).collect();
-        if !offsets.is_empty() && journal.is_logging() {
-            journal.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
-        }
     }
 }

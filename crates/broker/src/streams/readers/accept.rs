@@ -88,6 +88,7 @@ impl Readers {
         }
         let is_new = !self.cursors.contains_key(&origin) || self.is_source_retired(origin.0, journal, &net.cx);
         if origin.1 == Stream::Durable && origin.0 != net.cx.identity.id {
+            self.note_unread(origin.0, journal, &mut net.cx);
             journal.note_source(origin.0, &mut net.cx);
         }
         Some(is_new)
@@ -275,6 +276,7 @@ impl Readers {
         let Some(cursor) = self.cursors.get_mut(&origin) else { return FirstTime::default() };
         (cursor.phase, cursor.given_up_at) = (Phase::Live, None);
         cursor.interruptions.end(now);
+        cursor.start.caught_up_at.get_or_insert(now);
         let before = std::mem::replace(&mut cursor.completion, Completion::At(cursor.offset));
         FirstTime { in_this_run: !matches!(before, Completion::At(_)), ever: before == Completion::Never }
     }
@@ -303,16 +305,6 @@ impl Readers {
                 self.send_ack(origin, pacer, net);
             }
         }
-    }
-
-    /// Decides whether an event goes to the plain subscriptions and the leaves. Once a recent event has, all later ones
-    /// do, however old they become in transit: a leaf takes the copies of one path for complete.
-    pub(crate) fn passes_on(&mut self, origin: Origin, at: Position, is_recent: bool) -> bool {
-        let Some(cursor) = self.cursors.get_mut(&origin) else { return is_recent };
-        if is_recent {
-            cursor.first_passed.get_or_insert(at);
-        }
-        is_recent || cursor.first_passed.is_some_and(|first| first < at)
     }
 
     /// Remembers a gap that is being reported.

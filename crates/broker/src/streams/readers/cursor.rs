@@ -49,8 +49,7 @@ pub(crate) struct Cursor {
     pub(super) downtime: Downtime,
     pub(super) lower_prompt: Option<LowerPrompt>,
     pub(super) completion: Completion,
-    /// The first event that this run has passed to the plain subscriptions and the leaves.
-    pub(super) first_passed: Option<Position>,
+    pub(super) start: Start,
     pub(super) presence: Presence,
     /// Set if the source has been reported as unreachable since it was last read to its end: the running time of that
     /// report, or of a later prompt.
@@ -89,6 +88,16 @@ impl Presence {
     pub(super) fn of_unheard(is_retired: bool) -> Presence {
         if is_retired { Presence::Dismissed } else { Presence::Expected }
     }
+}
+
+/// Where a cursor has begun in this run. Its first fetch can bring events that are far older than the run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Start {
+    /// The position that an earlier run has stored.
+    pub(crate) offset: Position,
+    /// Without such a position, how far a hub has reached back beyond its own start.
+    pub(crate) unread_past: Duration,
+    pub(super) caught_up_at: Option<Time>,
 }
 
 /// When a stream was last read to its end.
@@ -150,6 +159,7 @@ impl Cursor {
         let completion = if offset.is_unset() { Completion::Never } else { Completion::EarlierRun };
         let mut cursor =
             Cursor { prompted_in: offset.incarnation, offset, first_valid_fetch: 1, completion, ..Cursor::default() };
+        cursor.start.offset = offset;
         cursor.interrupt(Time(0));
         cursor
     }
@@ -309,6 +319,11 @@ impl Cursor {
     /// The interruption that may include a time, if the cursor has moved since.
     pub(crate) fn interruption_at(&self, time: Time) -> Option<Interruption> {
         self.interruptions.at(time).filter(|it| it.offset < self.offset && self.is_active_since(time))
+    }
+
+    /// The start of the cursor, unless it had caught up before a time.
+    pub(crate) fn start_unless_before(&self, time: Time) -> Option<Start> {
+        self.start.caught_up_at.is_none_or(|at| time <= at).then_some(self.start)
     }
 
     pub(crate) fn resync(&mut self) {

@@ -9,28 +9,29 @@ mod cursor;
 mod interruptions;
 mod invariants;
 mod known;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod trail;
 mod unreachable;
 
 pub(crate) use accept::{FollowUp, Moved, Prompted, Skipped};
-pub(crate) use cursor::Cursor;
+pub(crate) use cursor::{Cursor, Start};
 pub(crate) use interruptions::DETECTION_MARGIN;
 pub(crate) use trail::request_prompt;
 pub(crate) use unreachable::{GivenUp, Supply};
 
 use super::fetch::{Fetch, Step};
-use super::journal::{CURSOR_STORE_INTERVAL, Journal, LogRecord, OnCommit};
+use super::journal::Journal;
 use super::pacing::{PACED_ACK_DELAY, Pacer};
 use super::signals::Margin;
 use super::sources::Sources;
-use crate::context::{Context, Timer};
+use crate::context::Timer;
 use crate::envelope::{Origin, PositionKind, Request, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::routing::ScopeView;
 use crate::{BrokerId, Position};
-use cursor::{Phase, Presence};
+use cursor::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -53,6 +54,8 @@ pub(crate) struct Readers {
     last_filtered_fetch: u64,
     /// The prompts of reliable streams that [wait for the roster](Readers::awaits_roster).
     pub(super) held_prompts: BTreeMap<BrokerId, HeldPrompt>,
+    /// Set at a core broker that has had leaves.
+    hub: Option<stored::Hub>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,15 +71,6 @@ impl Readers {
 
     pub(super) fn reliable_streams(&self) -> impl Iterator<Item = Origin> {
         self.reliable.iter().map(|source| (*source, Stream::Reliable))
-    }
-
-    /// Sets the cursors to the positions that were recovered from the log.
-    pub(super) fn restore_cursors(&mut self, journal: &Journal) {
-        for (origin, offset) in &journal.ledger().offsets {
-            self.reliable.extend((origin.1 == Stream::Reliable).then_some(origin.0));
-            let presence = Presence::of_unheard(journal.is_retired(origin.0));
-            self.cursors.insert(*origin, Cursor { presence, ..Cursor::after(*offset) });
-        }
     }
 
     /// Numbers a fetch of a replay or an audit.
@@ -167,6 +161,7 @@ impl Readers {
         };
         let proxy =
             proxy.filter(|proxy| net.interest.can_fetch_from(*proxy, &net.router, &net.cx) || needs_no_filters(*proxy));
+        let unread_past = self.unread_past(origin, journal);
         let (Some(proxy), Some(cursor)) = (proxy, self.cursors.get_mut(&origin)) else {
             return net.cx.timers.set(Timer::RetryFetch(source, stream), None);
         };
@@ -181,7 +176,11 @@ impl Readers {
         cursor.last_fetch += 1;
         cursor.phase = Phase::Fetching(Fetch::of_cursor(cursor.last_fetch));
         let (prompt, fetch_id, after) = (cursor.prompt, net.cx.own_position(cursor.last_fetch), cursor.offset);
-        let since = journal.first_contact_span(stream, &net.cx) + cursor.measured_margin;
+        if after.is_unset() {
+            cursor.start.unread_past = unread_past;
+        }
+        let since = journal.first_contact_span(stream, &net.cx).max(net.cx.now.since(net.cx.started_at) + unread_past)
+            + cursor.measured_margin;
         cursor.margin = Margin::with_implied(since, cursor.measured_margin, net.cx.now).filter(|_| after.is_unset());
         let stated = net.cx.stated_capabilities();
         pacer.send_message(proxy, origin, &StreamMessage::Fetch { prompt, fetch_id, after, since, stated }, net);
@@ -254,19 +253,6 @@ impl Readers {
     /// This broker's position in each stream of another broker.
     pub(super) fn offsets(&self) -> impl Iterator<Item = (Origin, Position)> {
         self.cursors.iter().map(|(&origin, cursor)| (origin, cursor.offset))
-    }
-
-    /// Stores the cursors in other brokers' streams, from which durable subscriptions resume after a restart.
-    pub(super) fn store_cursors(&self, journal: &mut Journal, cx: &mut Context) {
-        let stored = &journal.ledger().offsets;
-        let offsets: Vec<_> = self.offsets().filter(|(origin, at)| stored.get(origin) != Some(at)).collect();
-        if !offsets.is_empty() && journal.is_logging() {
-            for (origin, _) in &offsets {
-                self.store_end_of_run(*origin, journal, cx);
-            }
-            journal.append(&LogRecord::Cursors(offsets), None, OnCommit::Nothing, cx);
-        }
-        cx.timers.set(Timer::StoreOffsets, Some(cx.now + CURSOR_STORE_INTERVAL));
     }
 
     /// Cancels a replay's fetch from a stream, wherever that is served.

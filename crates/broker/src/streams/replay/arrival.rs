@@ -23,9 +23,7 @@ impl Replays {
             None => offset.is_unset() || progress.is_some_and(|it| it.is_live),
         };
         // A leaf that has left a question unanswered may be behind a dead link, which looks reachable.
-        let is_heard = |since| cursor.is_some_and(|it| it.is_active_since(since));
-        let is_silent =
-            self.standby.is_silent(source) || self.is_overdue(source, &net.cx) && !is_heard(self.overdue[&source]);
+        let is_silent = self.standby.is_silent(source);
         let has_all = replay.target.leaf().is_some_and(|(leaf, _)| leaf == source)
             || base.journal.goodbye_of(source).is_some_and(|it| it.is_reached(Stream::Durable, offset))
             || keeps_up && !is_silent && base.readers.is_current(origin, base.sources, base.journal, net);
@@ -50,6 +48,7 @@ impl Replays {
     /// Gives a leaf that has found a new path the full time for its barriers again.
     pub(crate) fn note_new_offer(&mut self, leaf: BrokerId, now: Time) {
         self.note_answer(leaf);
+        self.roll_calls.remove(&Some(leaf));
         for key in self.askers_of(leaf) {
             let progress = self.replays.get_mut(&key).and_then(|replay| replay.sources.get_mut(&leaf));
             if let Some(Barrier::Sent(at)) = progress.map(|it| &mut it.barrier) {

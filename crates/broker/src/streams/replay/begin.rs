@@ -61,11 +61,12 @@ impl Replays {
         base: &mut Base,
         net: &mut Network,
     ) -> Arc<Filter> {
-        let asks_leaves = options.asks_leaves != AsksLeaves::Never;
+        let has_one_source = matches!(target, Target::RollCall(Some(_)));
+        let asks_leaves = options.asks_leaves != AsksLeaves::Never && !has_one_source;
         let filter = Arc::new(filter);
         let id = net.cx.new_subscription_id();
         let replaced = match target {
-            Target::Local(_) | Target::Archive | Target::RollCall => self.index.insert(id, key.clone(), &filter),
+            Target::Local(_) | Target::Archive | Target::RollCall(_) => self.index.insert(id, key.clone(), &filter),
             Target::Feed(..) | Target::Relay(..) | Target::Audit(_) => {
                 self.index.insert_for_peer(id, key.clone(), &filter)
             }
@@ -89,7 +90,7 @@ impl Replays {
             let is_relay = matches!(target, Target::Relay(..));
             let named = after.iter().filter(|(_, at)| is_relay || at.is_set()).map(|(source, _)| *source);
             (reading.asks_all, reading.named) = (asks_leaves, named.collect());
-        } else if target != Target::Archive {
+        } else if target != Target::Archive && !has_one_source {
             let known = base.readers.durable_sources(base.sources, base.journal, &net.cx);
             sources.extend(known.map(|source| (source, Progress::by_time())));
         }

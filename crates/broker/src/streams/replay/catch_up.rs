@@ -15,7 +15,7 @@ use crate::{BrokerId, Time};
 impl Replays {
     /// Notifies the client when it has received all earlier events, after reporting the unreachable sources.
     pub(super) fn check_caught_up(&mut self, key: &Key, base: &mut Base, net: &mut Network) {
-        let is_pending = |it: &&Replay| !it.is_caught_up && !it.is_scanning() && it.target != Target::RollCall;
+        let is_pending = |it: &&Replay| !it.is_caught_up && !it.is_scanning() && !it.target.is_roll_call();
         let Some(replay) = self.replays.get(key).filter(is_pending) else {
             return;
         };
@@ -82,7 +82,7 @@ impl Replays {
             Target::Local(Receiver::Internal(subsystem)) => net.cx.queues.push(subsystem, Received::CaughtUp),
             Target::Feed(..) => self.send_item(key, FeedItem::CaughtUp),
             Target::Relay(..) => self.send_relay_status(key, true, net),
-            Target::Archive | Target::Audit(_) | Target::RollCall => {}
+            Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
         }
     }
 

@@ -1,7 +1,7 @@
 //! A replay's fetches from its sources, and the handling of their responses.
 
 use super::standby::answer_timeout;
-use super::{AsksLeaves, Barrier, Fetching, Key, Progress, Replays, Target};
+use super::{Barrier, Fetching, Key, Progress, Replays, Target};
 use crate::capabilities::Capability;
 use crate::common::Backoff;
 use crate::context::{Context, Timer};
@@ -23,8 +23,6 @@ use std::time::Duration;
 const MAX_MEASURED_MARGIN: Duration = Duration::from_secs(30);
 /// A feed reads this much further back than its starts, which another broker's clock has measured.
 pub(super) const START_MARGIN: Duration = Duration::from_secs(60);
-/// A leaf that has left a barrier unanswered counts as overdue for this long, unless it answers another one.
-const OVERDUE_TIME: Duration = Duration::from_secs(180);
 /// A source gets credit only while fewer deliveries than this are unacknowledged. Credit lets it exceed the window.
 const MAX_BACKLOG_FOR_CREDIT: usize = 1_000;
 
@@ -37,35 +35,21 @@ impl Replays {
 
     /// Reports a leaf broker that does not answer its barrier, and continues with the events that its proxy has.
     fn expire_barrier(&mut self, key: &Key, source: BrokerId, journal: &Journal, net: &mut Network) {
-        let is_overdue = self.is_overdue(source, &net.cx);
-        // A replay that has caught up has reported the source already, and does not repeat its barrier.
-        let replay = self.replays.get_mut(key).filter(|it| it.target != Target::RollCall && !it.is_caught_up);
-        if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source))
-            && progress.barrier.has_expired(source, is_overdue, net)
+        if self.has_barrier_expired(key, source, net)
+            && let Some(replay) = self.replays.get_mut(key)
         {
-            progress.barrier = Barrier::Done;
-            if !is_overdue {
-                self.overdue.insert(source, net.cx.now);
-            }
+            replay.sources.entry(source).and_modify(|progress| progress.barrier = Barrier::Done);
+            self.overdue.insert(source);
             self.report_unreachable(key, source, Cause::Absence, journal, net);
         }
     }
 
-    /// Asks an overdue leaf again when the fetch after its barrier has failed too. The route to its proxy may have lost
-    /// both, and only an answer ends the delay before [`OVERDUE_TIME`] has passed.
-    fn renew_barrier(&mut self, key: &Key, source: BrokerId, cx: &Context) {
-        let is_overdue = self.is_overdue(source, cx);
-        let replay = self.replays.get_mut(key).filter(|it| is_overdue && it.options.asks_leaves != AsksLeaves::Never);
-        if let Some(progress) = replay.and_then(|replay| replay.sources.get_mut(&source))
-            && progress.barrier == Barrier::Done
-            && progress.is_reported
-        {
-            progress.barrier = Barrier::Again;
-        }
-    }
-
-    pub(super) fn is_overdue(&self, source: BrokerId, cx: &Context) -> bool {
-        self.overdue.get(&source).is_some_and(|since| cx.now.since(*since) < OVERDUE_TIME)
+    /// A roll call waits for its answer, however long a congested uplink takes.
+    fn has_barrier_expired(&self, key: &Key, source: BrokerId, net: &Network) -> bool {
+        let timeout = answer_timeout(source, self.overdue.contains(&source), net);
+        let progress =
+            self.replays.get(key).filter(|it| !it.target.is_roll_call()).and_then(|it| it.sources.get(&source));
+        progress.is_some_and(|it| matches!(it.barrier, Barrier::Sent(at) if net.cx.now.since(at) >= timeout))
     }
 
     pub(super) fn close_fetch(&mut self, fetch_id: u64, cx: &mut Context) -> Option<(Key, BrokerId)> {
@@ -74,13 +58,6 @@ impl Replays {
         let progress = self.replays.get_mut(&key)?.sources.get_mut(&source)?;
         progress.fetching = Fetching::Idle;
         Some((key, source))
-    }
-}
-
-impl Barrier {
-    fn has_expired(self, source: BrokerId, is_overdue: bool, net: &Network) -> bool {
-        let timeout = answer_timeout(source, is_overdue, net);
-        matches!(self, Barrier::Sent(at) if net.cx.now.since(at) >= timeout)
     }
 }
 
@@ -139,7 +116,6 @@ impl Replays {
         let margin = transit_margin(progress.margin.length, source, net);
         progress.margin = Margin { sent_at: net.cx.now, length: margin };
         progress.barrier = match progress.barrier {
-            Barrier::Again if proxy != source => Barrier::Sent(net.cx.now),
             _ if !needs_barrier => Barrier::Done,
             Barrier::NotSent => Barrier::Sent(net.cx.now),
             unchanged => unchanged,
@@ -169,9 +145,9 @@ impl Replays {
             return net.cx.timers.set(Timer::RetryReplay(fetch_id), Some(until));
         }
         let has_ended = is_local && !base.is_responding_to(self, origin, request, net);
-        let is_overdue = self.is_overdue(source, &net.cx);
+        let has_expired = self.has_barrier_expired(&self.fetches[&fetch_id].0, source, net);
         let Some((_, progress)) = self.progress_of(fetch_id) else { return };
-        if step == Step::Repeat || has_ended || progress.barrier.has_expired(source, is_overdue, net) {
+        if step == Step::Repeat || has_ended || has_expired {
             return self.repeat_fetch(fetch_id, base, net);
         }
         let retry = net.retry_delay(proxy, progress.retry.advance());
@@ -194,7 +170,6 @@ impl Replays {
             let origin = (source, Stream::Durable);
             if is_open {
                 base.readers.cancel_fetch(origin, fetch_id, base.sources, base.pacer, net);
-                self.renew_barrier(&key, source, &net.cx);
             }
             if base.readers.proxy_or_source(origin) != source {
                 // A former proxy reports its end only to a reader of the stream.

@@ -84,10 +84,10 @@ pub(crate) struct Replays {
     read_ahead: ReadAhead,
     relays: Relays,
     standby: Standby,
-    /// The start of the last roll call that was answered.
-    last_roll_call: Option<Time>,
-    /// The leaves that have left a barrier unanswered, each with the time of its expiry.
-    overdue: BTreeMap<BrokerId, Time>,
+    /// The start of the last roll call that was answered: by all sources, and by each leaf on its current path.
+    roll_calls: BTreeMap<Option<BrokerId>, Time>,
+    /// The leaves that have left a barrier unanswered, and are therefore awaited only briefly.
+    overdue: BTreeSet<BrokerId>,
     pub(super) archive: Archive,
     /// The replays that may ask a source although the archive covers it.
     askers: BTreeSet<Key>,
@@ -113,14 +113,14 @@ pub(super) enum Target {
     Archive,
     /// The audit for a leaf broker, which only reads the archive.
     Audit(BrokerId),
-    /// A [roll call](roll_call), which has no receiver and never gives a reachable source up.
-    RollCall,
+    /// A [roll call](roll_call), of all sources or of one. It has no receiver, and never gives a reachable source up.
+    RollCall(Option<BrokerId>),
 }
 
 impl Target {
     fn leaf(self) -> Option<(BrokerId, Position)> {
         match self {
-            Target::Local(_) | Target::Archive | Target::Audit(_) | Target::RollCall => None,
+            Target::Local(_) | Target::Archive | Target::Audit(_) | Target::RollCall(_) => None,
             Target::Feed(leaf, feed) | Target::Relay(leaf, feed) => Some((leaf, feed)),
         }
     }
@@ -128,12 +128,16 @@ impl Target {
     fn receiver(self) -> Option<Receiver> {
         match self {
             Target::Local(receiver) => Some(receiver),
-            Target::Feed(..) | Target::Relay(..) | Target::Archive | Target::Audit(_) | Target::RollCall => None,
+            Target::Feed(..) | Target::Relay(..) | Target::Archive | Target::Audit(_) | Target::RollCall(_) => None,
         }
     }
 
     fn client(self) -> Option<ClientId> {
         self.receiver()?.client()
+    }
+
+    fn is_roll_call(self) -> bool {
+        matches!(self, Target::RollCall(_))
     }
 
     fn is_brief(self) -> bool {
@@ -197,7 +201,7 @@ impl Replay {
         let leaf = match self.target {
             Target::Feed(leaf, _) | Target::Relay(leaf, _) | Target::Audit(leaf) => Some(leaf),
             Target::Local(_) => None,
-            Target::Archive | Target::RollCall => return true,
+            Target::Archive | Target::RollCall(_) => return true,
         };
         concerns(gap, leaf, &self.filter, journal, net)
     }
@@ -290,8 +294,6 @@ enum Barrier {
     /// The first attempt was made, or the proxy last reported progress, at this time.
     Sent(Time),
     Done,
-    /// Another one is due, even if the replay has caught up.
-    Again,
 }
 
 /// Reports the events that a replay has dropped. A subsystem needs no report, because those were only early deliveries.
@@ -440,17 +442,24 @@ impl Replays {
         &mut self,
         source: BrokerId,
         read: Position,
+        cause: Cause,
         journal: &Journal,
         net: &mut Network,
     ) -> bool {
         // The source's next response ends the outage.
         self.suspend_live_replays(source, read);
         for key in self.askers_of(source) {
-            self.report_unreachable(&key, source, Cause::Outage(Stream::Durable), journal, net);
+            self.report_unreachable(&key, source, cause, journal, net);
         }
         let mut external =
             self.replays.values().filter(|it| it.target.leaf().is_some() || it.target.client().is_some());
         external.any(|replay| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
+    }
+
+    /// Whether a feed or a relay has reported a source as unreachable.
+    pub(super) fn has_told_leaf_of(&self, source: BrokerId) -> bool {
+        let mut of_leaves = self.replays.values().filter(|it| it.target.leaf().is_some());
+        of_leaves.any(|replay| replay.sources.get(&source).is_some_and(|progress| progress.is_reported))
     }
 
     /// Reports an unreachable source to a replay, once per outage.
@@ -469,7 +478,7 @@ impl Replays {
             Target::Local(receiver) => {
                 report(gap, cause, Audience::only(receiver), &mut net.cx);
             }
-            Target::Archive | Target::Audit(_) | Target::RollCall => {}
+            Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.
             Target::Feed(leaf, _) if offset.is_unset() && !net.supports(leaf, Capability::Roster) => {}
             Target::Feed(..) | Target::Relay(..) => self.send_item(key, FeedItem::Unreachable(source)),
@@ -484,7 +493,7 @@ impl Replays {
         journal: &Journal,
         net: &mut Network,
     ) {
-        let Some(replay) = self.replays.get(key).filter(|it| it.target != Target::RollCall) else { return };
+        let Some(replay) = self.replays.get(key).filter(|it| !it.target.is_roll_call()) else { return };
         if replay.target == Target::Archive {
             return self.archive_gap(after, until, lost, age);
         } else if let Target::Feed(leaf, _) = replay.target {
@@ -535,7 +544,7 @@ impl Replays {
             Target::Local(_) => true,
             Target::Feed(leaf, _) | Target::Relay(leaf, _) => is_durable && leaf != id.origin,
             Target::Archive => is_durable && self.archive.covers(id.origin),
-            Target::Audit(_) | Target::RollCall => false,
+            Target::Audit(_) | Target::RollCall(_) => false,
         };
         keys.retain(|key| replays.get(key).is_some_and(|replay| takes(replay.target)));
         if stream == Some(Stream::Reliable) {

@@ -43,7 +43,7 @@ fn a_replay_delivers_the_past_and_then_each_new_event_once() {
 fn an_unreachable_source_is_reported_once_before_the_replay_catches_up() {
     let (mut lower, net) = (OwnedBase::default(), &mut network());
     let mut replays = replay(CLIENT, "n > 1", vec![event_id(PEER, at(5))], base!(lower), net);
-    replays.report_given_up(PEER, at(5), &lower.journal, net);
+    replays.report_given_up(PEER, at(5), Cause::Outage(Stream::Durable), &lower.journal, net);
     assert_eq!(take_outputs(net), ["gap after 5", "caught up"]);
 }
 

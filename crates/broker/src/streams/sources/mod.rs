@@ -213,7 +213,7 @@ impl Sources {
         let has_own = origin == (net.cx.identity.id, Stream::Durable);
         let event = if has_own { event.clone() } else { event.unshared() };
         let delay = source.delay_of(id.into());
-        source.events.push_back(Retained { at: id.into(), published, delay, event });
+        source.events.push_back(Retained { at: id.into(), published, awake: net.cx.time_awake(), delay, event });
         net.cx.timers.start(Timer::EvictEvents(origin), net.cx.now + net.cx.config.stream_age / 2);
     }
 
@@ -410,16 +410,16 @@ impl Sources {
         true
     }
 
-    /// Evicts the events that have exceeded the age limit. Runs at intervals of half that limit.
+    /// Evicts the events that have exceeded the age limit while the broker was awake. Runs at intervals of half that limit.
     pub(super) fn on_eviction_due(&mut self, origin: Origin, pacer: &mut Pacer, net: &mut Network) {
         self.advance_idle_readers(origin, pacer, net);
-        let (age, now) = (net.cx.config.stream_age, net.cx.uptime());
+        let (age, now) = (net.cx.config.stream_age, net.cx.time_awake());
         self.leaf_fetches.drop_ended(origin, 0);
         let is_pushing = net.interest.has_path_to_core() && self.upstreams[origin.1 as usize].is_offered();
         let source = &mut self.streams[origin];
         // An event that only waits for its turn on a slow uplink stays.
         let upto = source.visible_head(is_pushing);
-        while source.events.front().is_some_and(|kept| kept.at <= upto && now.since(kept.published) >= age) {
+        while source.events.front().is_some_and(|kept| kept.at <= upto && now >= kept.awake + age) {
             source.evict_oldest();
         }
         if !source.events.is_empty() {

@@ -396,7 +396,7 @@ impl Sources {
         let end = last.min(start + MAX_SCANNED_EVENTS);
         let (mut next, size_before) = (start, response.size);
         while next < end && !response.is_full() {
-            let Retained { at, published, delay, event } = self.streams[response.origin].events[next].clone();
+            let Retained { at, published, delay, event, .. } = self.streams[response.origin].events[next].clone();
             let age = Age { running: net.cx.uptime().since(published), downtime: delay };
             self.respond_with_event(&mut response, at, &event, age, outlets, net);
             next += 1;

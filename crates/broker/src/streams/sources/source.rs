@@ -20,6 +20,8 @@ pub(super) struct Retained {
     pub(super) at: Position,
     /// The publication time, measured in the broker's total running time.
     pub(super) published: Time,
+    /// The time for which the broker had been awake then.
+    pub(super) awake: Duration,
     /// The time that the event waited at its leaf broker before `published`.
     pub(super) delay: Duration,
     pub(super) event: Event,

@@ -179,14 +179,15 @@ fn a_site_s_downtime_does_not_count_for_a_device_that_had_disconnected() {
 }
 
 #[test]
-fn a_session_that_expires_is_reported_if_messages_wait() {
+fn an_expiry_with_waiting_messages_is_a_problem_only_if_a_limit_has_cut_the_session_short() {
     let expired = Event::builder().attribute("x", 1).attribute("enroute.ttl", 1).build().unwrap();
     let cases = [
-        (expired, OpenMode::Maintain, 0),
-        (event("x", 1), OpenMode::Maintain, 1),
-        (event("x", 1), OpenMode::Resume, 1),
+        (expired, OpenMode::Maintain, true, 0),
+        (event("x", 1), OpenMode::Maintain, true, 1),
+        (event("x", 1), OpenMode::Maintain, false, 1),
+        (event("x", 1), OpenMode::Resume, true, 1),
     ];
-    for (waiting, mode, lost) in cases {
+    for (waiting, mode, is_cut_short, lost) in cases {
         let mut world = World::new();
         let [hub] = cores(&mut world);
         let holder = Holder::resume(&mut world, hub, ID);
@@ -196,9 +197,12 @@ fn a_session_that_expires_is_reported_if_messages_wait() {
         publish(&mut world, hub, Mode::Durable, waiting);
         world.advance(HOUR);
         let gateway = Holder::open(&mut world, hub, ID, mode, SessionChange::default());
-        assert_eq!(gateway.call(&mut world, SessionCommand::Delete(SessionChange::default())), Some(Reply::Stored));
-        assert_eq!(world.broker(hub).status_ext().counters.session_dropped, lost);
-        assert_eq!(problems(&mut world, hub).len() as u64, lost);
+        let deletion = change(|it| it.alarm = is_cut_short.then_some(Some(HOUR / 2)));
+        assert_eq!(gateway.call(&mut world, SessionCommand::Delete(deletion)), Some(Reply::Stored));
+        let status = world.broker(hub).status_ext();
+        assert_eq!((status.counters.session_expired, status.counters.session_dropped), (lost, 0));
+        let kinds: Vec<_> = status.problems.iter().map(|it| &*it.kind).collect();
+        assert_eq!(kinds, Vec::from_iter((is_cut_short && lost > 0).then_some("session_expired")));
     }
 }
 

@@ -71,3 +71,27 @@ fn an_mqtt_message_expires_in_the_buffer_of_an_offline_leaf() {
     assert_eq!(world.values(hub, 1), [2, 3, 4]);
     assert_eq!(world.broker(site).status_ext().counters.expired, 1);
 }
+
+#[test]
+fn reliable_events_outlast_a_suspend_but_not_the_same_time_awake() {
+    for (is_suspended, values, gaps) in [(true, &[1, 2][..], 0), (false, &[1], 1)] {
+        let mut world = World::new();
+        let (hub, leaf) = (world.start_with_log("hub"), world.start_leaf_with_log("leaf"));
+        world.attach(leaf, hub);
+        world.await_subscribe(hub, 1, "all", "x > 0");
+        world.publish_in(Mode::Reliable, leaf, 1);
+        world.advance(SETTLE_TIME);
+        world.cut(leaf, hub);
+        world.publish_in(Mode::Reliable, leaf, 2);
+        if is_suspended {
+            world.suspend(leaf, HOUR)
+        } else {
+            world.advance(HOUR)
+        }
+        world.advance(SECOND);
+        world.attach(leaf, hub);
+        world.advance(SETTLE_TIME);
+        let losses = world.gaps(hub, 1).iter().filter(|gap| !gap.is_unreachable()).count();
+        assert_eq!((&world.values(hub, 1)[..], losses), (values, gaps));
+    }
+}

@@ -9,6 +9,8 @@ const CONSUMER: u64 = 3;
 const REPLAYER: u64 = 4;
 const ADMIN: u64 = 5;
 const READERS: [u64; 3] = [PLAIN, CONSUMER, REPLAYER];
+const LATE: u64 = 6;
+const DAY: std::time::Duration = std::time::Duration::from_hours(24);
 const TABLE: &str = "enroute.table.rows";
 
 fn id(name: &str) -> BrokerId {
@@ -93,6 +95,17 @@ impl Sides {
         self.split();
         self.outlast_timeouts();
         self.publish(mode, 2);
+    }
+
+    fn retire_far(&mut self) {
+        let retire = CommandExt::RetireBroker { broker: id("far").to_string().into() };
+        self.world.call(id("near"), ADMIN, retire).expect("a retirement");
+        self.world.advance(SETTLE_TIME);
+    }
+
+    /// For each gap of a client, whether it is a delay.
+    fn are_delays(&self, client: u64) -> Vec<bool> {
+        self.world.gaps(id(self.reader), client).iter().map(Gap::is_unreachable).collect()
     }
 
     fn gaps(&self) -> [usize; 3] {
@@ -232,16 +245,84 @@ fn every_gap_of_a_replay_at_an_offline_leaf_ends() {
 fn a_retirement_turns_a_delay_into_one_loss() {
     in_each_layout(|sides| {
         sides.delay(Mode::Durable);
-        let retire = CommandExt::RetireBroker { broker: id("far").to_string().into() };
-        sides.world.call(id("near"), ADMIN, retire).expect("a retirement");
+        sides.world.command(id(sides.reader), LATE, durable_subscription("late", "x > 0"));
         sides.world.advance(SETTLE_TIME);
+        assert_eq!(sides.world.broker(id(sides.reader)).status_ext().delayed_sources, 1);
+        sides.retire_far();
         assert_eq!((sides.table(), sides.is_degraded(sides.reader)), ((1, 0), true));
+        assert_eq!(sides.world.broker(id(sides.reader)).status_ext().delayed_sources, 0);
+        for client in READERS {
+            assert_eq!(sides.are_delays(client), [true, false], "client {client}");
+        }
+        assert_eq!(sides.are_delays(LATE).last(), Some(&false), "it is younger than the delay");
         assert!(READERS.iter().all(|client| sides.completions(*client).is_empty()));
         sides.crash(sides.reader);
         sides.subscribe();
         sides.outlast_timeouts();
         assert_eq!((sides.table(), sides.completions(CONSUMER)), ((1, 0), vec![]));
     });
+}
+
+#[test]
+fn a_source_is_expected_for_the_retention_age_and_a_table_recovers_after_that() {
+    for (retention_age, expected_days) in [(None, 7), (Some(DAY), 7), (Some(9 * DAY), 9)] {
+        let mut sides = Sides { world: World::new(), source: "site", reader: "far" };
+        sides.world.config_ext.retention_age = retention_age;
+        sides.start("far");
+        sides.start("site");
+        sides.subscribe();
+        sides.publish(Mode::Durable, 1);
+        sides.world.cut(id("site"), id("far"));
+        sides.publish(Mode::Durable, 2);
+        sides.world.kill(id("site"));
+        sides.world.advance(expected_days * DAY - HOUR);
+        assert_eq!((sides.gaps(), sides.table()), ([0; 3], (0, 0)), "{retention_age:?}");
+        sides.world.advance(2 * HOUR);
+        assert_eq!((sides.are_delays(PLAIN), sides.table()), (vec![false], (1, 0)), "{retention_age:?}");
+        sides.crash("far");
+        assert_eq!(sides.table(), (1, 0));
+        sides.start("site");
+        assert_eq!(sides.table(), (0, 0));
+        sides.crash("far");
+        assert_eq!(sides.table(), (0, 0));
+    }
+}
+
+#[test]
+fn the_delay_of_a_plain_subscription_is_a_loss_on_another_connection() {
+    in_each_layout(|sides| {
+        sides.delay(Mode::Durable);
+        let reader = id(sides.reader);
+        let [gap] = *sides.world.gaps(reader, PLAIN) else { panic!("no single gap") };
+        sides.world.subscribe(reader, LATE, "plain", "x > 0");
+        assert_eq!(sides.world.call(reader, LATE, CommandExt::AwaitSources(vec![gap.after])), Err(Reply::Stored));
+        sides.join();
+        assert_eq!((sides.are_delays(LATE), sides.completions(LATE)), (vec![false], vec![]));
+    });
+}
+
+#[test]
+fn only_the_acknowledgement_of_a_later_event_clears_a_gap() {
+    let mut sides = Sides { world: World::new(), source: "site", reader: "far" };
+    sides.start("far");
+    sides.start("site");
+    let hub = id("far");
+    sides.world.subscribe_durably(hub, CONSUMER);
+    // The gap spares this subscription, so the other one stores it alone.
+    sides.world.await_command(hub, ADMIN, durable_subscription("spared", "x < 0"));
+    sides.world.advertise(id("site"), "x > 0");
+    sides.publish(Mode::Reliable, 1);
+    sides.crash_source();
+    let mut consumer = CONSUMER;
+    for (next, gaps) in [(10, 1), (11, 0)] {
+        let (upto, _) = *sides.world.inboxes[&(hub, ClientId(consumer))].durable.last().expect("an event");
+        sides.world.await_command(hub, consumer, Command::Acknowledge { name: "all".into(), upto });
+        sides.world.disconnect(hub, consumer);
+        sides.world.subscribe_durably(hub, next);
+        sides.publish(Mode::Durable, 2);
+        assert_eq!(sides.world.gaps(hub, next).len(), gaps);
+        consumer = next;
+    }
 }
 
 #[test]

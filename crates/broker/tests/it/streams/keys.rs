@@ -88,3 +88,24 @@ fn a_key_belongs_to_one_owner_and_content_for_ten_minutes_of_running_time() {
     world.advance(20 * SECOND);
     assert!(!publish(&mut world, broker, keyed("ann", 1, 8)).1);
 }
+
+#[test]
+fn a_suspend_uses_none_of_the_lifetime_of_a_key() {
+    for crashes in [false, true] {
+        let mut world = World::new();
+        let broker = world.start_with_log("a");
+        let (first, _) = publish(&mut world, broker, keyed("ann", 1, 7));
+        world.suspend(broker, 3_600 * SECOND);
+        world.advance(SECOND);
+        if crashes {
+            // This entry records the running time after the suspend.
+            publish(&mut world, broker, keyed("ann", 2, 7));
+            world.kill(broker);
+            world.start("a");
+        }
+        world.advance(590 * SECOND);
+        assert_eq!(publish(&mut world, broker, keyed("ann", 1, 7)), (first, true));
+        world.advance(20 * SECOND);
+        assert!(!publish(&mut world, broker, keyed("ann", 1, 7)).1);
+    }
+}

@@ -355,6 +355,14 @@ impl World {
         *self.lags.entry(id).or_default() += span;
     }
 
+    /// Advances virtual time while a broker without links is suspended. Its clock includes that time.
+    pub(crate) fn suspend(&mut self, id: BrokerId, span: Duration) {
+        let mut broker = self.brokers.remove(&id).expect("it runs");
+        self.advance(span);
+        broker.note_suspend(span, self.time_at(id));
+        self.brokers.insert(id, broker);
+    }
+
     fn lag(&self, id: BrokerId) -> Duration {
         self.lags.get(&id).copied().unwrap_or_default()
     }

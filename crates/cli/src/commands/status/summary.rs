@@ -133,6 +133,8 @@ fn add_counters(lines: &mut Lines, report: &StatusReport) {
     lines.counter("gaps", counters.gaps, "");
     lines.counter("unrouted messages", extension.unrouted_messages, "(they are repeated)");
     lines.counter("source outages", extension.source_outages, "(gaps for an unreachable source)");
+    let delayed = report.extension.as_ref().map_or(0, |extension| extension.delayed_sources);
+    lines.counter("delayed sources", delayed, "(subscribers still wait for their events)");
     lines.counter("log gaps", extension.log_gaps, "");
     let dropped = [
         ("evicted by retention", extension.evicted),

@@ -262,9 +262,10 @@ impl Deliveries {
     }
 
     fn report_broker_gap(&mut self, gap: Gap) {
-        if let Some(delayed) = self.delayed.as_mut().filter(|_| gap.is_unreachable()) {
+        if let Some(delayed) = self.delayed.as_mut().filter(|_| gap.is_unreachable() || gap.is_dismissed()) {
             let source = gap.until.origin;
-            delayed.extend((!delayed.contains(&source)).then_some(source));
+            delayed.retain(|delayed| *delayed != source);
+            delayed.extend(gap.is_unreachable().then_some(source));
             self.completing.take_if(|(completing, _)| *completing == source);
             self.write_id("\n");
         }

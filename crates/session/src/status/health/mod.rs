@@ -88,6 +88,7 @@ impl Health {
         "retained_full",
         "retained_unwanted",
         "retention_failed",
+        "session_expired",
         "session_messages_dropped",
         "site_invitation_expiring",
         "slow_client",

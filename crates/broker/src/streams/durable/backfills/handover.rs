@@ -17,7 +17,7 @@ use crate::streams::durable::consumers::Consumers;
 use crate::streams::durable::lower::Lower;
 use crate::streams::durable::schedule::{Schedule, Task};
 use crate::streams::durable::stores::Stores;
-use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, RETIREMENT_TIME, is_table};
+use crate::streams::journal::{BackfillRange, Journal, LogRecord, OnCommit, expected_time, is_table};
 use crate::streams::replay::{Key, Reach, Relay, RelayState};
 use crate::streams::shared::{core_of, event_id};
 use crate::{BrokerId, EventId, Gap, Position, Time};
@@ -48,7 +48,7 @@ fn reach(key: &Key, source: BrokerId, Owed { upto, since }: Owed, lower: &Lower,
     match lower.replays.reach(key, event_id(source, upto), since, lower.readers, lower.sources, net) {
         Reach::Absent(at) if net.cx.config.leaf => {
             // A leaf can remember a source that no core broker knows any more.
-            if net.cx.now.since(since) >= RETIREMENT_TIME { Reach::Retired(at) } else { Reach::Absent(at) }
+            if net.cx.now.since(since) >= expected_time(&net.cx) { Reach::Retired(at) } else { Reach::Absent(at) }
         }
         Reach::Absent(at)
             if lower.journal.is_retired(source) || lower.readers.is_source_retired(source, lower.journal, &net.cx) =>

@@ -149,8 +149,10 @@ impl Consumers {
             return true;
         }
         if let LogRecord::GapForAll(gap) = entry.record {
-            consumer.note_gap(entry.at, gap);
-            report(gap, Cause::Stored, Audience::of(consumer.clients()), cx);
+            if !journal.is_past_delay(gap) {
+                consumer.note_gap(entry.at, gap);
+                report(gap, Cause::Stored, Audience::of(consumer.clients()), cx);
+            }
         } else if let Some((id, age)) = subscription.offer(name, cx.identity.id, &entry)
             && let Some(event) = entry.event.clone()
         {
@@ -396,7 +398,11 @@ impl Consumers {
             events = u64::from(consumer.finish(client, at, now));
             next = consumer.oldest();
             if at <= consumer.offset {
-                range = consumer.acked_range_around(at);
+                // Only a later event acknowledges a gap.
+                let pending = (!subscription.details.pending_gaps.is_empty()).then_some(subscription.last_gap_at);
+                let next_gap = consumer.gaps.iter().map(|gap| gap.at).chain(pending).filter(|gap| at < *gap).min();
+                let (after, last) = consumer.acked_range_around(at);
+                range = (after, next_gap.map_or(last, |gap| last.min(before(gap))));
             } else if at <= stored && !subscription.acked.has(at) && subscription.acked.range_count() < MAX_EARLY_RANGES
             {
                 // An earlier incarnation delivered it.

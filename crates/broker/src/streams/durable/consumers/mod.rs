@@ -125,8 +125,8 @@ impl Consumers {
     /// Reports the unacknowledged gaps of a subscription to its new consumer.
     fn repeat_gaps(&self, client: ClientId, name: &str, journal: &Journal, cx: &mut Context) {
         if let Some((subscription, consumer)) = journal.ledger().subscriptions.get(name).zip(self.by_name.get(name)) {
-            let gaps = subscription.details.pending_gaps.iter().chain(consumer.gaps.iter().map(|stored| &stored.gap));
-            for &gap in gaps {
+            let read = consumer.gaps.iter().map(|stored| &stored.gap).filter(|gap| !journal.is_past_delay(**gap));
+            for &gap in subscription.details.pending_gaps.iter().chain(read) {
                 report(gap, Cause::Stored, Audience::of([client]), cx);
             }
         }

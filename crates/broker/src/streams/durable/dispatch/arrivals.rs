@@ -75,7 +75,7 @@ impl Durables {
             cx.counters.lost_overflow += 1;
             self.note_dropped(id, journal, cx);
             if let Some(name) = sessions.queued.first() {
-                self.sessions.note_session_loss(name, sessions.queued.len() as u64, "the log has no room", cx);
+                self.sessions.losses.note_drop(name, sessions.queued.len() as u64, "the log has no room", cx);
             }
             return in_memory;
         }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::envelope::{FeedGap, FeedItem, Stream, is_bookmark};
 use crate::interest::Network;
 use crate::streams::durable::lower::{Lower, decode_position};
-use crate::streams::gaps::{Cause, OutageSelection, report};
+use crate::streams::gaps::{Cause, OutageSelection, report, review_loss};
 use crate::streams::journal::Journal;
 use crate::streams::leaf::{FeedOrder, Wanted};
 use crate::streams::shared::{event_id, gap_of};
@@ -53,6 +53,11 @@ impl Durables {
         }
         let cx = &mut net.cx;
         let has_moved = lower.leaf_streams.apply_feed_item(&item, lower.readers, lower.journal, cx);
+        if let FeedItem::Event { id, .. } | FeedItem::Position(id) | FeedItem::Dispensable(id) = item
+            && has_moved
+        {
+            review_loss((id.origin, Stream::Durable), lower.journal, cx);
+        }
         match item {
             FeedItem::Event { id, age, event } if has_moved => {
                 self.store_feed_event(id, age, event, lower, cx);

@@ -8,8 +8,8 @@ use crate::interest::Network;
 use crate::output::Output;
 use crate::streams::durable::lower::Lower;
 use crate::streams::gaps::{Audience, Cause, Subscriptions, report};
-use crate::streams::journal::{Branch, Journal, LogRecord, OnCommit, is_table};
-use crate::{EventId, Gap, Position, Time};
+use crate::streams::journal::{Branch, Journal, LogRecord, OnCommit};
+use crate::{Gap, Position, Time};
 use enroute_filter::Filter;
 use std::sync::Arc;
 
@@ -48,16 +48,9 @@ impl Durables {
         report(gap, Cause::of(gap, Stream::Durable), self.audience(gap, |_, _| true, journal, cx), cx);
     }
 
-    /// Turns the delay of one subscription into a loss. Any but a table has stored and counted its gap already.
-    pub(crate) fn lose_delayed_events(&self, name: &Arc<str>, after: EventId, journal: &mut Journal, cx: &mut Context) {
-        if is_table(name) {
-            report(
-                Gap::unreachable(after),
-                Cause::Loss,
-                self.consumers.audience_named(vec![name.clone()], journal),
-                cx,
-            );
-        }
+    /// Reports a loss to one subscription.
+    pub(crate) fn record_gap(&self, name: &Arc<str>, gap: Gap, journal: &mut Journal, cx: &mut Context) {
+        self.consumers.record_gap(name, gap, journal, cx);
     }
 
     /// The audience of a gap from before this run.

@@ -40,7 +40,6 @@ use crate::interest::{Network, Requester};
 use crate::streams::gaps::{Audience, Cause, report};
 use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Deferral, Journal, OnCommit, ReadResult};
-use crate::streams::readers::Readers;
 use crate::streams::replay::Replays;
 use crate::{BrokerId, ClientId, Gap, Position, ReadFilter};
 use publish::acknowledge_duplicate;
@@ -227,12 +226,6 @@ impl Durables {
             add(name, &Arc::new(PeerFilter::exact(&subscription.filter)));
         }
         Some(needed)
-    }
-
-    pub(crate) fn on_store_cursors_due(&mut self, readers: &Readers, journal: &mut Journal, cx: &mut Context) {
-        if self.has_durable_subscriptions() {
-            readers.store_cursors(journal, cx);
-        }
     }
 
     pub(crate) fn on_tasks_due(&mut self, lower: &mut Lower, net: &mut Network) {

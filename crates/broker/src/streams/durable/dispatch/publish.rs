@@ -109,7 +109,7 @@ impl Durables {
         };
         lower.journal.check_log()?;
         let key = KeyRecord::new(&owner, &key, fingerprint, net.cx.uptime());
-        if let Some(at) = lower.journal.find_key(&key)? {
+        if let Some(at) = lower.journal.find_key(&key, &mut net.cx)? {
             self.when_stored(OnCommit::ReplyExt(client, request, ReplyExt::Duplicate(net.cx.own_id(at))), lower, net);
             return Ok(());
         }

@@ -8,6 +8,7 @@
 
 mod compat;
 
+mod losses;
 mod merge;
 mod overlap;
 mod passing;
@@ -25,6 +26,7 @@ use crate::streams::invariants::{Checked, ensure};
 use crate::streams::journal::{Journal, Session, SessionRecord, Step, has_lenient_sessions, value_size};
 use crate::{Position, Refusal, StatusExt, Time};
 use enroute_filter::Filter;
+use losses::Losses;
 use overlap::Overlaps;
 use queue::Queues;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +54,7 @@ const MIN_EXCUSED_DOWNTIME: Duration = Duration::from_secs(10);
 pub(crate) struct SessionStore {
     filters: FilterIndex<FilterKey>,
     filter_count: usize,
+    pub(crate) losses: Losses,
     /// The number of changes of `filters`.
     filter_changes: u64,
     /// The size of the values of all sessions.
@@ -149,7 +152,7 @@ impl SessionStore {
     pub(super) fn add_session_status(&self, status: &mut StatusExt, journal: &Journal, cx: &Context) {
         status.sessions = journal.ledger().sessions.sessions.len() as u64;
         status.sessions_waiting = self.queues.total() as u64;
-        status.problems.extend(self.queues.problem(cx));
+        status.problems.extend(self.losses.problems(cx.now));
     }
 
     /// The time until the next session is due.

@@ -16,10 +16,9 @@ use crate::envelope::Stream;
 use crate::envelope::reserved::SESSION_NAME_PREFIX;
 use crate::envelope::reserved::attribute::{MQTT_QOS, MQTT_RETAIN};
 use crate::envelope::session::{Change, SessionDelivery};
-use crate::output::Output;
 use crate::streams::journal::{Entry, Journal, LogRecord, ReadOwner, ReadResult, Session, SessionRecord, Step, before};
 use crate::subscribers::ANY_TIME;
-use crate::{After, EventId, Position, Problem, Time};
+use crate::{After, EventId, Position, Time};
 use enroute_filter::{Event, ValueRef};
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,9 +36,6 @@ const READ_BYTES: usize = 64 << 10;
 /// The most bytes of passing events for one session, and by default for all.
 const MAX_PASSING_BYTES: usize = 16 << 20;
 const MAX_TOTAL_PASSING_BYTES: usize = 192 << 20;
-/// Losses are logged at most this often, and make the broker degraded for the second span.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-const ALERT_TIME: Duration = Duration::from_secs(3_600);
 
 /// An event with what its delivery needs.
 #[derive(Clone, Debug)]
@@ -94,14 +90,6 @@ pub(super) struct Queues {
     /// Those that may have an event to deliver, and those whose next event is not stored yet.
     ready: BTreeSet<Arc<str>>,
     unstored: BTreeSet<Arc<str>>,
-    last_warning: Option<Warning>,
-}
-
-/// A loss that was logged.
-#[derive(Debug)]
-struct Warning {
-    at: Time,
-    text: String,
 }
 
 /// The events that some sessions have lost.
@@ -195,15 +183,6 @@ impl Queues {
         {
             self.cached_bytes -= body.size();
         }
-    }
-
-    pub(super) fn problem(&self, cx: &Context) -> Option<Problem> {
-        let warning = self.last_warning.as_ref().filter(|it| cx.now < it.at + ALERT_TIME)?;
-        let remedy = "publish the lost messages again if you have them, as MQTT clients are not told; for a full \
-                      queue, reconnect its client or raise `max_queued_messages`; for an expiry, raise \
-                      `max_session_expiry` or the client's own interval; for retention or a full log, raise \
-                      `retention_size` and `retention_age` or free disk space; a restore needs no change of settings";
-        Some(Problem::new("session_messages_dropped", &warning.text, remedy))
     }
 }
 
@@ -306,7 +285,7 @@ impl SessionStore {
         }
         let at = at.unwrap_or_else(|| cx.next_event_id().into());
         if let Some(loss) = self.push_to_queues(names, at, has_room, journal) {
-            self.note_session_loss(&loss.session, loss.events, "its queue is full", cx);
+            self.losses.note_drop(&loss.session, loss.events, "its queue is full", cx);
         }
         self.queues.cache(at, Body { event: body.event.unshared(), ..*body });
     }
@@ -393,39 +372,21 @@ impl SessionStore {
         self.push_to_queues(&names, at, true, journal);
     }
 
-    /// Counts events that sessions have lost, and warns the operator. `name` is one of the sessions.
-    pub(crate) fn note_session_loss(&mut self, name: &str, count: u64, cause: &str, cx: &mut Context) {
-        cx.counters_ext.session_dropped += count;
-        if count > 0 {
-            // The name of an MQTT session has quotes of its own, which would be hard to read if they were escaped.
-            let name = name.replace(char::is_control, "\u{fffd}");
-            self.warn_of_loss(format!("the session '{name}' has lost messages, because {cause}"), cx);
-        }
-    }
-
     /// Counts the events that wait in a persistent session as lost, because the session has expired.
-    pub(crate) fn note_session_expiry(&mut self, name: &str, journal: &Journal, cx: &mut Context) {
+    pub(crate) fn note_session_expiry(&mut self, name: &str, is_cut_short: bool, journal: &Journal, cx: &mut Context) {
         let Some(session) = journal.session(name).filter(|it| it.standing.is_persistent) else { return };
         let has_expired = |at: Position| {
             let body = self.queues.cached(at);
             body.is_some_and(|it| is_expired(&it.event, it.age + journal.age_with_downtime(at, it.stored, cx)))
         };
         let waiting = session.queue.iter().filter(|(_, at)| !has_expired(*at)).count();
-        self.note_session_loss(name, waiting as u64, "it has expired before its client returned", cx);
+        self.losses.note_expiry(name, waiting as u64, is_cut_short, cx);
     }
 
-    /// Warns the operator of lost events that sessions may have wanted. MQTT has no way to tell the clients.
+    /// Warns the operator of lost events that sessions may have wanted.
     pub(crate) fn note_session_gap(&mut self, gap: crate::Gap, cx: &mut Context) {
         if self.has_filters() && gap != crate::Gap::unreachable(gap.after) {
-            let origin = gap.after.origin;
-            self.warn_of_loss(format!("sessions may lack messages, because events of broker {origin} are lost"), cx);
-        }
-    }
-
-    fn warn_of_loss(&mut self, warning: String, cx: &mut Context) {
-        if self.queues.last_warning.as_ref().is_none_or(|last| last.at + WARNING_INTERVAL <= cx.now) {
-            self.queues.last_warning = Some(Warning { at: cx.now, text: warning.clone() });
-            cx.out.push(Output::Warning(warning));
+            self.losses.note_gap(gap, cx);
         }
     }
 
@@ -451,7 +412,7 @@ impl SessionStore {
         cx: &mut Context,
     ) {
         if let Some(loss) = self.apply_drop(name, after, upto, journal) {
-            self.note_session_loss(&loss.session, loss.events, cause, cx);
+            self.losses.note_drop(&loss.session, loss.events, cause, cx);
             journal.append_session(SessionRecord::Dropped { name: name.cloned(), after, upto }, cx);
         }
     }

@@ -95,6 +95,7 @@ impl Replay {
         match (self.target, &self.reading) {
             (Target::Archive, _) => self.sources.contains_key(&source),
             (Target::Audit(_), _) => false,
+            (Target::RollCall(Some(leaf)), _) => source == leaf,
             (_, None) => true,
             (_, Some(it)) => it.asks_all || !archive.covers(source) || it.detached.contains_key(&source),
         }
