@@ -47,6 +47,7 @@ mod experiment;
 pub mod fleet;
 pub mod import;
 mod oracle;
+mod process;
 mod report;
 mod scenario;
 mod world;

@@ -2,7 +2,8 @@
 //!
 //! 1. A gap that reports a source as unreachable needs an outage between that source and the reader.
 //! 2. Any other gap needs a log that is full or has lost entries, a clone, a retirement, or a source of reliable
-//!    events. At a leaf, an outage may also cost a plain subscription durable events.
+//!    events. At a leaf, an outage may also cost a plain subscription durable events. A delay becomes a loss when its
+//!    source is no longer expected, or when a plain subscriber reconnects.
 //! 3. A gap excuses no event that follows one which was published after the gap and has arrived. The gap of an
 //!    unreachable source also ends when the network converges with a path to that source.
 
@@ -10,6 +11,10 @@ use super::reliable::{ReliableEvent, ReliableOracle};
 use crate::World;
 use enroute_broker::{BrokerId, ClientId, Gap, Time};
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The least time for which a broker expects an absent source.
+const EXPECTED_TIME: Duration = Duration::from_hours(7 * 24);
 
 /// The gaps that one connection has received.
 #[derive(Clone, Debug, Default)]
@@ -82,7 +87,10 @@ impl World {
                 *horizon = self.now;
             }
         }
-        self.net.paths.forget_before(horizons.iter().min().copied().unwrap_or(self.now));
+        // The checks of readers look back to their first events.
+        if !self.readers.is_used() {
+            self.net.paths.forget_before(horizons.iter().min().copied().unwrap_or(self.now));
+        }
     }
 
     /// Checks rules 1 and 2.
@@ -108,6 +116,16 @@ impl World {
         if gap.is_unreachable() {
             return was_apart(source) || was_offline();
         }
+        if gap.is_dismissed() {
+            let ages = self.hosts.iter().map(|it| it.disk.retention.max_age.unwrap_or_default());
+            let may_be_overdue = self.now.since(Time(0)) >= ages.min().unwrap_or_default().max(EXPECTED_TIME);
+            if may_be_overdue && was_apart(source)
+                || source == host && was_offline()
+                || self.readers.has_orphaned_delay(client, gap.after.origin)
+            {
+                return true;
+            }
+        }
         let is_plain = match self.clients.of(client) {
             Some(client) => !self.clients[client].subscriptions.is_empty(),
             None => self.readers.is_plain(client),
@@ -128,7 +146,6 @@ pub(super) mod tests {
     use crate::Settings;
     use enroute_broker::EventId;
     use enroute_filter::Event;
-    use std::time::Duration;
 
     /// The id of the durable event that was published at a moment.
     pub(crate) fn id(moment: u64) -> EventId {

@@ -403,7 +403,7 @@ impl Oracle {
             return self.history.complain(complaint);
         };
         if self.reliable.get(number).is_some() {
-            return self.reliable.delivered(to, number, now, delivery, &mut self.history);
+            return self.reliable.delivered(to, number, delivery, &mut self.history);
         }
         let Some(publication) = self.moved(number, now) else {
             self.history.verdict_mut(client).wrong += 1;

@@ -30,6 +30,14 @@ impl Paths {
         known && during.all(|(_, parts)| parts[a] == parts[b])
     }
 
+    /// The start of the connection that two brokers had at a time, or else of their next one.
+    pub(crate) fn connected_since(&self, a: usize, b: usize, at: Time) -> Option<Time> {
+        let next = self.history.partition_point(|&(time, _)| time <= at);
+        let is_joined = |(_, parts): &&(Time, Vec<usize>)| parts[a] == parts[b];
+        let current = self.history[..next].iter().rev().take_while(is_joined).last();
+        current.or_else(|| self.history[next..].iter().find(is_joined)).map(|(time, _)| *time)
+    }
+
     /// Forgets the states that had ended at a time.
     pub(crate) fn forget_before(&mut self, horizon: Time) {
         let current = self.history.partition_point(|&(time, _)| time <= horizon).saturating_sub(1);

@@ -3,7 +3,7 @@
 //!
 //! A client must receive every event that was published after its subscription was confirmed, even if only partially.
 //! It must receive each once and in its publisher's order, or be notified of a gap that covers it. At a leaf,
-//! this holds once the subscription has reached all brokers, and events may be repeated or out of order.
+//! this holds once the subscription has reached all brokers, and events may be out of order.
 //!
 //! The module [`loss`](crate::oracle::loss) has the rule for events that a log has lost, and lists the losses that
 //! cannot be detected. A durable event without a receipt is optional.
@@ -20,11 +20,6 @@ use enroute_broker::{BrokerId, Delivery, EventId, Gap, Time};
 use enroute_filter::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The time for which a leaf recognises a duplicate. After its parent and the source have both restarted, it may
-/// receive a durable event again.
-const LEAF_DEDUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// A reliable or durable publication.
 #[derive(Clone, Debug)]
@@ -75,8 +70,8 @@ impl ReliableEvent {
 #[derive(Debug, Default)]
 pub(crate) struct ReliableOracle {
     pub(crate) publications: BTreeMap<usize, ReliableEvent>,
-    /// The time of the first delivery of each publication, per connection.
-    deliveries: BTreeMap<(u64, usize), Time>,
+    /// The pairs of connection and delivered publication.
+    deliveries: BTreeSet<(u64, usize)>,
     /// The last publication per connection and publisher, with durable events tracked separately.
     last: BTreeMap<(u64, usize, bool), usize>,
     gaps: BTreeMap<u64, ReportedGaps>,
@@ -207,7 +202,6 @@ impl ReliableOracle {
         &mut self,
         to: Recipient,
         number: usize,
-        now: Time,
         Delivery { id, subscriptions: names, .. }: &Delivery,
         history: &mut History,
     ) {
@@ -220,10 +214,7 @@ impl ReliableOracle {
             gaps.note_delivery(id.origin, publication);
         }
         let kind = publication.kind();
-        let is_new = !self.deliveries.contains_key(&(connection, number));
-        let first = *self.deliveries.entry((connection, number)).or_insert(now);
-        let is_forgotten = on_leaf && publication.is_durable && now.since(first) > LEAF_DEDUP_WINDOW;
-        if !is_new && !is_forgotten {
+        if !self.deliveries.insert((connection, number)) {
             history.verdict_mut(client).duplicates += 1;
             history.complain(format!("client {client} received {kind} publication {number} twice"));
         }
@@ -300,8 +291,7 @@ impl ReliableOracle {
         logs: &[Log<'_>],
     ) -> Outcome {
         let gaps: Vec<Gap> = self.gaps.get(&home.connection).iter().flat_map(|it| it.open_for(publication)).collect();
-        let (log, received) =
-            (&logs[publication.host], |number| self.deliveries.contains_key(&(home.connection, number)));
+        let (log, received) = (&logs[publication.host], |number| self.deliveries.contains(&(home.connection, number)));
         if received(number) {
             Outcome::Delivered
         } else if home.on_leaf && gaps.iter().any(|gap| publication.is_in(gap)) {

@@ -28,6 +28,7 @@ impl World {
         let Some(core) = self.hosts[host].core.take() else { return };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
         self.oracle.replays.sleepers.insert(host);
+        self.hosts[host].disk.flush(self.now);
         self.lose_memory(host, "stop");
         self.disconnect_clients(host);
         self.stop_gateway(host);

@@ -7,11 +7,12 @@
 
 use crate::World;
 use crate::oracle::fencing::Interview;
+use crate::process::Process;
 use crate::world::SimEvent;
 use crate::world::network::link::{Connection, EndState};
 use crate::world::storage::segments::Segments;
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, Input, LinkId, Time, group_event_of, is_control};
+use enroute_broker::{Input, LinkId, Time, group_event_of, is_control};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub(crate) struct Failover {
 /// A leader that has been replaced and does not know it.
 pub(crate) struct Deposed {
     pub(crate) host: usize,
-    pub(crate) core: Broker,
+    pub(crate) core: Process,
     /// Its incarnation when it was deposed.
     pub(crate) incarnation: u64,
     /// The requests that test its fencing.
@@ -157,7 +158,7 @@ impl World {
     }
 
     /// Gives a deposed leader an input, unless it has halted, and executes its outputs.
-    pub(crate) fn drive_deposed(&mut self, number: u64, handle: impl FnOnce(&mut Broker, Time, &mut Vec<Output>)) {
+    pub(crate) fn drive_deposed(&mut self, number: u64, handle: impl FnOnce(&mut Process, Time, &mut Vec<Output>)) {
         let Some(leader) = self.deposed.get_mut(&number) else { return };
         let (host, mut outputs) = (leader.host, Vec::new());
         handle(&mut leader.core, self.now, &mut outputs);

@@ -26,13 +26,14 @@ mod warm_start;
 
 use crate::experiment::compare::workload::Workload;
 use crate::oracle::Oracle;
+use crate::process::Process;
 use crate::report::metrics::Metrics;
 use crate::{Bounds, Capacity, Count, Domain, LinkPlan, LinkSettings, Random, seeded};
 use clients::Clients;
 use clients::probes::Probes;
 use cpu::Cpu;
 use enroute_broker::output::Output;
-use enroute_broker::{Broker, BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
+use enroute_broker::{BrokerId, Config, EventId, Input, InputExt, LeafMessage, Message, Status, Time};
 use failover::Deposed;
 use filter_sets::FilterSets;
 use invariants::InvariantChecks;
@@ -93,7 +94,7 @@ pub(crate) struct Host {
     /// The peer id, which is the broker's name or, for a clone, that of the original.
     pub(crate) peer_id: Arc<str>,
     pub(crate) id: BrokerId,
-    pub(crate) core: Option<Broker>,
+    pub(crate) core: Option<Process>,
     /// The number of starts. Events that were scheduled before the last start are ignored.
     pub(crate) generation: u64,
     /// Whether its core has stopped, and its links still carry its last messages.
@@ -132,7 +133,8 @@ pub(crate) struct Host {
     pub(crate) superseded: std::collections::BTreeSet<u64>,
     /// Its current incarnation, if it has started with that below an earlier one.
     pub(crate) regressed: Option<u64>,
-    pub(crate) is_retention_scheduled: bool,
+    /// The time of the next check of its retention limits.
+    pub(crate) retention_check: Option<Time>,
     /// Its clients that have a producer id.
     pub(crate) producers: BTreeSet<usize>,
     /// The dialling state, if the broker is a leaf.
@@ -219,7 +221,7 @@ impl Host {
             has_clone: false,
             superseded: Default::default(),
             regressed: None,
-            is_retention_scheduled: false,
+            retention_check: None,
             producers: BTreeSet::new(),
             uplinks: Uplinks::default(),
             waiting: BTreeSet::new(),
@@ -395,7 +397,7 @@ impl World {
             SimEvent::ResumeReading { client, stall } => self.on_resume_reading(client, stall),
             SimEvent::Respond { session, to, number } => self.on_respond(session, to, number),
             SimEvent::Disk { host, generation } => self.on_disk(host, generation),
-            SimEvent::Retention { host, generation } => self.on_retention_check(host, generation),
+            SimEvent::Retention { host, generation } => self.on_retention_check(host, generation, at),
             SimEvent::Order { number } => {
                 if let Some(order) = self.scheduler.deferred.remove(&number) {
                     order(self);
@@ -484,7 +486,7 @@ impl World {
         self.drive(host, false, |core, now, outputs| core.process_ext(input, now, outputs));
     }
 
-    fn drive(&mut self, host: usize, timer: bool, handle: impl FnOnce(&mut Broker, Time, &mut Vec<Output>)) {
+    fn drive(&mut self, host: usize, timer: bool, handle: impl FnOnce(&mut Process, Time, &mut Vec<Output>)) {
         let mut outputs = std::mem::take(&mut self.outputs);
         if let Some(core) = &mut self.hosts[host].core {
             // Simulate an insertion thread that finishes the matcher's insertions in time, or never.
@@ -525,7 +527,7 @@ impl World {
     /// Schedules a broker's timer.
     fn set_timer(&mut self, number: usize, soonest: Time) {
         let host = &mut self.hosts[number];
-        let Some(at) = host.core.as_ref().and_then(Broker::wake_at) else { return };
+        let Some(at) = host.core.as_ref().and_then(Process::wake_at) else { return };
         let at = at.max(soonest);
         if host.wake.is_none_or(|wake| at < wake) {
             host.wake = Some(at);

@@ -1,6 +1,7 @@
 //! The settings in which the brokers of one network differ.
 
 use crate::World;
+use crate::process::Process;
 use enroute_broker::ConfigExt;
 use std::time::Duration;
 
@@ -18,9 +19,10 @@ pub(crate) struct Profile {
 
 impl World {
     /// The configuration of a broker's current run.
-    pub(crate) fn config_of(&self, host: usize) -> ConfigExt {
+    pub(crate) fn config_of(&self, host: usize, core: &Process) -> ConfigExt {
         let broker = &self.hosts[host];
         let mut config = self.mqtt.configure(host, broker.disk.retention.config(broker.run, broker.has_archive));
+        config.boot_clock = Some((1, core.boot_clock()));
         config.keep_unwanted_local = broker.profile.keep_unwanted_local;
         config.tombstone_bytes = broker.profile.tombstone_bytes;
         config.run.take_if(|_| broker.profile.legacy);
@@ -32,8 +34,8 @@ impl World {
 
     /// Gives a running broker its current configuration.
     pub(crate) fn reconfigure(&mut self, host: usize) {
-        let config = self.config_of(host);
-        if let Some(core) = &mut self.hosts[host].core {
+        let config = self.hosts[host].core.as_ref().map(|core| self.config_of(host, core));
+        if let Some((core, config)) = self.hosts[host].core.as_mut().zip(config) {
             core.configure(config);
         }
     }

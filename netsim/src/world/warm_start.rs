@@ -168,7 +168,7 @@ impl World {
 
     /// Gives each running broker all members. The brokers compute their routes on all CPU cores.
     fn know_all(&mut self, members: &Members) {
-        let mut brokers: Vec<&mut Broker> = self.hosts.iter_mut().filter_map(|host| host.core.as_mut()).collect();
+        let mut brokers: Vec<&mut Broker> = self.hosts.iter_mut().filter_map(|host| host.core.as_deref_mut()).collect();
         let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let share = brokers.len().div_ceil(processors).max(1);
         std::thread::scope(|scope| {

@@ -21,7 +21,7 @@ pub use slow_links::slow_link_schedule;
 
 use super::in_parallel_while;
 use crate::report::extended::Exercised;
-use crate::{Extended, Report, Run, Scenario, ScenarioError, Verdict};
+use crate::{Extended, Report, Run, Scenario, ScenarioError, Step, Verdict};
 use serde::Serialize;
 use std::any::Any;
 use std::cell::Cell;
@@ -34,6 +34,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The limit on simulation events per broker in a small network. It is far above any schedule's need, so it only catches
 /// message loops. In a line, each message crosses links in proportion to the brokers, so the limit grows with every ten.
 const MAX_EVENTS_PER_BROKER: u64 = 50_000;
+/// The limit also grows with the waits of a schedule, in which a leaf renews its lease twice a second.
+const IDLE_EVENTS_PER_SECOND: u64 = 8;
 
 thread_local! {
     /// Whether a panic on this thread is reported as a schedule's failure, which makes printing it unnecessary.
@@ -177,11 +179,11 @@ impl Explore {
     }
 
     fn shrink_failure(&self, scenario: Scenario, complaint: String) -> Failed {
-        let (seed, steps, kind) = (scenario.seed, scenario.steps.len(), kind(&complaint));
-        let fails = |scenario: &Scenario| complaints(scenario).iter().any(|complaint| self::kind(complaint) == kind);
-        let shrunk = shrink::shrink(scenario, self.shrink_runs, fails);
-        let found = complaints(&shrunk);
-        let shrunk_complaint = found.into_iter().find(|complaint| self::kind(complaint) == kind).unwrap_or_default();
+        let (seed, steps) = (scenario.seed, scenario.steps.len());
+        let is_same =
+            |other: &String| kind(other) == kind(&complaint) && subscription(other) == subscription(&complaint);
+        let shrunk = shrink::shrink(scenario, self.shrink_runs, |scenario| complaints(scenario).iter().any(is_same));
+        let shrunk_complaint = complaints(&shrunk).into_iter().find(is_same).unwrap_or_default();
         Failed { seed, complaint, steps, shrunk, shrunk_complaint }
     }
 }
@@ -211,7 +213,10 @@ fn run(scenario: &Scenario) -> Result<Extended<Report>, String> {
     let run = || {
         let mut run = Run::new(scenario.clone(), scenario.seed)?;
         let brokers = run.world_mut().broker_count() as u64;
-        run.world_mut().set_max_events(MAX_EVENTS_PER_BROKER * brokers * brokers.div_ceil(10));
+        let waits = scenario.steps.iter().map(|step| if let Step::Wait { ms, .. } = step { *ms } else { 0 });
+        let per_broker =
+            MAX_EVENTS_PER_BROKER * brokers.div_ceil(10) + waits.sum::<u64>() / 1_000 * IDLE_EVENTS_PER_SECOND;
+        run.world_mut().set_max_events(per_broker * brokers);
         run.run_extended()
     };
     IS_PANIC_REPORTED.set(true);
@@ -270,6 +275,11 @@ fn kind(complaint: &str) -> String {
     text.split_whitespace().take(6).map(bare).collect::<Vec<String>>().join(" ")
 }
 
+/// The durable subscription that a violation names, as in "for orders at broker 2".
+fn subscription(complaint: &str) -> Option<&str> {
+    complaint.rsplit_once(" at broker ")?.0.rsplit_once(" for ").map(|(_, name)| name)
+}
+
 impl fmt::Display for Explored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (brokers, first, seeds) = (self.brokers, self.first_seed, self.seeds);
@@ -321,6 +331,8 @@ mod tests {
         let other = "client 7 missed publication 1 of client 12, event c";
         assert_eq!(kind(one), kind(other));
         assert_ne!(kind(one), kind("client 3 got publication 88 twice"));
+        let lost = "durable publication 4 was not delivered or reported for orders at broker 2";
+        assert_eq!([lost, one].map(subscription), [Some("orders"), None]);
         assert_eq!(kind("at 99 us: b03 differs from a fresh build: x"), "# differs from a fresh build:");
     }
 }

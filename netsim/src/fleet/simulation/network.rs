@@ -7,6 +7,7 @@ use super::log::Log;
 use super::meter::{Meter, Traffic};
 use super::{Frame, Stimulus};
 use crate::fleet::{ClockError, Gaps, HUBS, HubUsage, Ledger, Plan, name};
+use crate::process::Process;
 use crate::{Random, seeded};
 use enroute_broker::output::Output;
 use enroute_broker::{
@@ -45,7 +46,7 @@ pub(super) struct Network<'a> {
 
 #[derive(Default)]
 struct Host {
-    core: Option<Box<Broker>>,
+    core: Option<Box<Process>>,
     incarnation: u64,
     /// The highest incarnation in its data directory.
     stored_incarnation: u64,
@@ -105,7 +106,8 @@ impl<'a> Network<'a> {
             invitation: None,
             letter_key: None,
         };
-        let mut core = Broker::new(identity, Config { leaf: broker >= HUBS, ..Config::default() }, self.now);
+        let config = Config { leaf: broker >= HUBS, ..Config::default() };
+        let mut core = Process::start(self.now, |now| Broker::new(identity, config, now));
         let mut config = self.plan.config(broker);
         let run = config.run.insert(RunConfig::default());
         (run.random, run.is_clock_behind) = (self.random.random(), !clock.is_set(self.now) || shown < incarnation);
@@ -231,7 +233,7 @@ impl<'a> Network<'a> {
     }
 }
 
-fn show_clock(core: &mut Broker, clock: WallClock, now: Time) {
+fn show_clock(core: &mut Process, clock: WallClock, now: Time) {
     if let Some(latest) = clock.latest_incarnation(now) {
         core.set_latest_incarnation(latest, now);
     }

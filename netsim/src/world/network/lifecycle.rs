@@ -3,6 +3,7 @@
 use crate::World;
 use crate::oracle::loss::Cause;
 use crate::oracle::requests::belongs_to_request;
+use crate::process::Process;
 use crate::world::SimEvent;
 use crate::world::network::link::{Connection, End, EndState};
 use crate::world::network::signatures::MAC_PUBLIC_KEY;
@@ -105,11 +106,12 @@ impl World {
             letter_key: self.settings.signed.then_some(MAC_PUBLIC_KEY),
         };
         let config = Config { leaf: self.settings.uplinks.contains_key(&host), ..self.settings.config.clone() };
-        let mut core = match &self.shared {
-            Some(shared) => Broker::with_filters(identity, config, self.now, Box::new(shared.place())),
-            None => Broker::new(identity, config, self.now),
-        };
-        core.configure(self.config_of(host));
+        let mut core = Process::start(self.now, |now| match &self.shared {
+            Some(shared) => Broker::with_filters(identity, config, now, Box::new(shared.place())),
+            None => Broker::new(identity, config, now),
+        });
+        let config = self.config_of(host, &core);
+        core.configure(config);
         if has_set_clock {
             core.set_latest_incarnation(milliseconds + MAX_CLOCK_SKEW_MS, self.now);
         }

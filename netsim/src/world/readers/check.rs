@@ -1,34 +1,86 @@
-//! The rules of the [contract](crate::oracle::contract) that hold once a repaired network has caught up.
+//! The rules of the [contract](crate::oracle::contract) that hold once a reader has caught up.
 
 use super::session::Reader;
 use crate::oracle::reliable::ReliableEvent;
 use crate::oracle::{Checked, require};
 use crate::{ReaderKind, World};
-use enroute_broker::EventId;
 use enroute_broker::attribute::TTL;
+use enroute_broker::{BrokerId, ClientId, EventId};
 use std::time::Duration;
 
 /// The time that a converged network gets for its slowest retries.
 const DRAIN_TIME: Duration = Duration::from_secs(120);
+/// The time in which a new consumer reads the gaps of a drained subscription.
+const JOB_TIME: Duration = Duration::from_secs(10);
+/// A receipt follows its publication within this time.
+const RECEIPT_TIME: Duration = Duration::from_secs(1);
 
 impl World {
     /// Waits for all readers, and checks that they are complete.
     pub(crate) fn check_readers(&mut self) {
         self.run_for(DRAIN_TIME);
-        let parts = self.net.graph_with_leaves().parts();
-        if !self.brokers(false).is_empty() || parts.iter().any(|part| *part != parts[0]) {
+        let (parts, working) = (self.net.graph_with_leaves().parts(), self.brokers(true));
+        if !self.brokers(false).into_iter().all(|host| self.is_gone(host))
+            || working.iter().any(|host| parts[*host] != parts[working[0]])
+        {
             return self.complain("check-readers needs a connected network of working brokers".to_owned());
         }
         let readers = std::mem::take(&mut self.readers);
-        for reader in readers.by_name.values() {
+        for reader in readers.by_name.values().filter(|it| working.contains(&it.host)) {
             let checked = self.check_deliveries(reader).and(self.check_caught_up(reader).map_err(String::from));
             self.report(reader.describe(&self.hosts), checked);
         }
         self.readers = readers;
-        for host in 0..self.hosts.len() {
+        for &host in &working {
             let (name, checked) = (self.hosts[host].name.clone(), self.check_health(host));
             self.report(format_args!("broker {name}"), checked);
         }
+        self.check_next_consumers();
+    }
+
+    /// Whether a broker is retired and down.
+    fn is_gone(&self, host: usize) -> bool {
+        self.hosts[host].core.is_none() && self.oracle.gap_causes.retired.contains(&host)
+    }
+
+    /// Checks rule 8, by giving each durable subscription a new consumer.
+    fn check_next_consumers(&mut self) {
+        let consumers = self.readers.by_name.values().filter(|it| it.plan.kind == ReaderKind::Durable);
+        let consumers = consumers.filter(|it| !self.is_gone(it.host) && !self.may_have_legacy_path(it.host));
+        for name in consumers.map(|it| it.plan.name.clone()).collect::<Vec<_>>() {
+            self.reconnect_reader(name.to_string(), None, Duration::ZERO);
+            self.run_for(JOB_TIME);
+            let reader @ Reader { connection, has_unsettled_loss, .. } = &self.readers.by_name[&name];
+            let is_delayed = connection.gaps.iter().any(|gap| gap.is_unreachable());
+            let checked = require(!is_delayed, "is told of a delay that has ended").and(require(
+                !has_unsettled_loss || !connection.gaps.is_empty(),
+                "is not told of its predecessor's loss",
+            ));
+            self.report(reader.describe(&self.hosts), checked);
+        }
+    }
+
+    /// Checks rule 7. The delay has held up the events from before the connection that has ended it.
+    pub(super) fn check_completion(&mut self, client: ClientId, source: BrokerId) {
+        let Some(name) = self.readers.on(client).map(|it| it.plan.name.clone()) else { return };
+        let reader = &self.readers.by_name[&name];
+        let Some((delay, source)) = reader.delays.get(&source).zip(self.hosts.iter().position(|it| it.id == source))
+        else {
+            return;
+        };
+        let connected = self.net.paths.connected_since(source, reader.host, delay.reported_at).unwrap_or(self.now);
+        let margin = self.net.propagation_time() + RECEIPT_TIME;
+        let is_held_up = |it: &ReliableEvent| it.host == source && it.time + margin < connected;
+        let lacking = self.lacking(reader).find(|(_, it)| is_held_up(it) && !is_reported_lost(reader, it));
+        let checked = match lacking {
+            _ if delay.is_orphaned => Err("the events of its earlier connection".to_owned()),
+            Some((number, event)) => Err(format!("{} publication {number}", event.kind())),
+            None => Ok(()),
+        };
+        let subject =
+            format!("{} is told that {} is complete without", reader.describe(&self.hosts), self.hosts[source].name);
+        self.oracle.history.count("completions_checked");
+        self.report(subject, checked);
     }
 
     /// Whether some event was not durable, so that an ordinary fault may have lost it.
@@ -43,29 +95,70 @@ impl World {
         misses_restarts || self.net.is_leaf(host) && self.hosts.iter().any(|it| it.profile.legacy)
     }
 
-    /// Whether a reader is a plain subscription at a leaf, and has not had every matching event.
+    /// Whether a reader without a position is at a leaf, and has not had every matching event.
     fn may_have_lost(&self, Reader { plan, host, model, .. }: &Reader) -> bool {
         let lacks =
             |(number, event): (&usize, &ReliableEvent)| !model.has(*number) && plan.filter.matches(&event.event);
         plan.kind == ReaderKind::Plain && self.net.is_leaf(*host) && self.oracle.reliable.publications.iter().any(lacks)
     }
 
+    /// Whether a broker has reason to think that it has lost reliable events: their run has ended, or it was cut off while
+    /// their source still had them.
+    fn may_have_lost_volatile_events(&self, host: usize) -> bool {
+        let may_be_lost = |it: &ReliableEvent| {
+            let incarnation = self.hosts[it.host].core.as_ref().map(|core| core.incarnation());
+            it.id.map(|id| id.incarnation) != incarnation
+                || !self.net.paths.joined(it.host, host, it.time, it.time + self.settings.config.stream_age)
+        };
+        self.oracle.reliable.publications.values().any(|it| !it.is_durable && may_be_lost(it))
+    }
+
     /// Checks rules 3 and 6 for the figures from which a broker's health is derived.
     fn check_health(&mut self, host: usize) -> Checked {
-        let may_have_lost = self.has_volatile_events()
-            || self.clients.iter().any(|it| it.host == host && !it.subscriptions.is_empty())
+        let has_lost = |client: usize| self.clients[client].host == host && self.verdict(client).lost() > 0;
+        let may_have_lost = self.may_have_lost_volatile_events(host)
+            || (0..self.hosts.len()).any(|host| self.is_gone(host))
+            || (0..self.clients.len()).any(has_lost)
             || self.readers.by_name.values().any(|it| it.host == host && self.may_have_lost(it));
-        // The report of an outage stays if that has ended in a loss.
-        let may_be_delayed = may_have_lost || self.may_have_legacy_path(host);
+        let may_be_delayed = self.may_have_legacy_path(host);
         let core = self.hosts[host].core.as_mut().ok_or("is down")?;
         let (counters, status) = (core.brief_status().counters, core.status_ext());
         require(may_have_lost || counters.gaps == status.counters.source_outages, "counts a false loss")?;
         require(may_be_delayed || status.problems.iter().all(|it| it.kind != "gap"), "still reports a delay")
     }
 
-    /// Checks rules 1 and 5.
-    fn check_deliveries(&mut self, Reader { plan, host, model, .. }: &Reader) -> Result<(), String> {
-        let (is_plain, mut missing) = (plan.kind == ReaderKind::Plain, Vec::new());
+    /// Checks rules 1 and 5, and the rule for retirements.
+    fn check_deliveries(&mut self, reader: &Reader) -> Result<(), String> {
+        let is_reported = |event: &ReliableEvent| match self.is_gone(event.host) {
+            true => is_reported_lost(reader, event),
+            false => {
+                reader.plan.kind == ReaderKind::Plain && reader.model.gaps.open_for(event).any(|gap| event.is_in(&gap))
+            }
+        };
+        let missing: Vec<_> = self.lacking(reader).filter(|(_, event)| !is_reported(event)).collect();
+        let checked = match missing.first().and_then(|&(number, first)| Some((number, first.id?, first))) {
+            None => Ok(()),
+            Some((number, id, first)) => {
+                let (count, kind, source, time) =
+                    (missing.len(), first.kind(), &self.hosts[first.host].name, first.time.0);
+                Err(format!(
+                    "missed {kind} publication {number} of {source} at {time} us, event {id}, and {count} in all"
+                ))
+            }
+        };
+        for _ in 0..self.promised(reader).count() {
+            self.oracle.history.count("reader_deliveries_required");
+        }
+        checked
+    }
+
+    /// The promised publications that a reader has not received.
+    fn lacking(&self, reader: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
+        self.promised(reader).filter(|(number, _)| !reader.model.has(*number))
+    }
+
+    /// The publications that a reader must receive.
+    fn promised(&self, Reader { plan, host, model, .. }: &Reader) -> impl Iterator<Item = (usize, &ReliableEvent)> {
         let has_expired = |it: &ReliableEvent| {
             let ttl = it.event.get(TTL).and_then(|ttl| ttl.as_i64());
             ttl.is_some_and(|ttl| self.now.since(it.time).as_secs() as i64 >= ttl)
@@ -90,26 +183,21 @@ impl World {
                 && jumps.any(|jump| (jump.host == it.host || jump.has_archive) && jump.at >= it.time)
                 && !model.has_earlier_of_source(it)
         };
-        for (&number, event) in &self.oracle.reliable.publications {
-            let is_promised = (event.is_durable || is_plain && !is_untraceable(event)) && !has_expired(event);
-            let is_promised = is_promised && !may_have_left_window(event);
-            if is_promised && model.is_owed(number, event) && plan.filter.matches(&event.event) {
-                self.oracle.history.count("reader_deliveries_required");
-                let is_reported = is_plain && model.gaps.open_for(event).any(|gap| event.is_in(&gap));
-                missing.extend(event.id.filter(|_| !model.has(number) && !is_reported).map(|id| (number, id, event)));
-            }
-        }
-        let Some((number, id, first)) = missing.first() else { return Ok(()) };
-        let (count, kind, source, time) = (missing.len(), first.kind(), &self.hosts[first.host].name, first.time.0);
-        Err(format!("missed {kind} publication {number} of {source} at {time} us, event {id}, and {count} in all"))
+        let is_promised = move |(number, event): &(usize, &ReliableEvent)| {
+            (event.is_durable || plan.kind == ReaderKind::Plain && !is_untraceable(event))
+                && model.is_owed(*number, event)
+                && plan.filter.matches(&event.event)
+                && !has_expired(event)
+                && !may_have_left_window(event)
+        };
+        self.oracle.reliable.publications.iter().map(|(number, event)| (*number, event)).filter(is_promised)
     }
 
     /// Checks rule 3.
     fn check_caught_up(&self, reader @ Reader { plan, host, connection, .. }: &Reader) -> Checked {
         require(connection.id.is_some() && connection.requests.is_empty(), "still waits for a reply")?;
-        let may_be_incomplete =
-            self.may_have_legacy_path(*host) || self.has_volatile_events() || self.may_have_lost(reader);
-        require(may_be_incomplete || connection.delayed.is_empty(), "never learnt that a source is complete")?;
+        let is_informed = self.may_have_legacy_path(*host) || reader.delays.is_empty();
+        require(is_informed, "never learnt that a source is complete or lost")?;
         if !plan.kind.is_stored() {
             return require(connection.is_caught_up || !plan.kind.has_position(), "never caught up");
         }
@@ -117,7 +205,14 @@ impl World {
         let info = listed.find(|it| *it.name == *plan.subscription()).ok_or("does not exist")?;
         require(!info.is_backfilling && !info.is_catching_up, "never caught up")?;
         require(info.delayed_sources == 0 || self.may_have_legacy_path(*host), "stays delayed")?;
-        require(plan.kind != ReaderKind::Table || info.gaps == 0 || self.has_volatile_events(), "stays incomplete")?;
+        let may_have_lost =
+            self.may_have_lost_volatile_events(*host) || (0..self.hosts.len()).any(|it| self.is_gone(it));
+        require(plan.kind != ReaderKind::Table || info.gaps == 0 || may_have_lost, "stays incomplete")?;
         require(info.waiting == 0, "keeps a backlog")
     }
+}
+
+/// Whether a reader has had the gap of a loss that includes an event.
+fn is_reported_lost(reader: &Reader, event: &ReliableEvent) -> bool {
+    reader.model.gaps.open_for(event).any(|gap| !gap.is_unreachable() && event.is_in(&gap))
 }

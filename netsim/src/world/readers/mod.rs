@@ -8,7 +8,7 @@ mod session;
 use crate::oracle::contract::ReaderModel;
 use crate::{ReaderKind, World};
 use enroute_broker::output::Output;
-use enroute_broker::{ClientId, Input, InputExt};
+use enroute_broker::{BrokerId, ClientId, Input, InputExt, ReplyExt};
 use enroute_filter::Filter;
 use session::{AnyCommand, Reader, Request};
 use std::collections::BTreeMap;
@@ -52,6 +52,12 @@ impl Readers {
 
     pub(crate) fn is_plain(&self, client: ClientId) -> bool {
         self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::Plain)
+    }
+
+    /// Whether a reader has been told of a source's delay on a subscription that has ended.
+    pub(crate) fn has_orphaned_delay(&self, client: ClientId, source: BrokerId) -> bool {
+        let delay = self.connections.get(&client).and_then(|name| self.by_name[name].delays.get(&source));
+        delay.is_some_and(|it| it.is_orphaned)
     }
 
     pub(crate) fn has_stored(&self, host: usize) -> bool {
@@ -128,6 +134,7 @@ impl World {
 
     fn send_from_reader(&mut self, client: ClientId, purpose: Request) {
         let Some(reader) = self.readers.on(client) else { return };
+        let awaits_sources = reader.awaits_sources_after(&purpose);
         let (host, (request, command)) = (reader.host, reader.begin(purpose, self.now));
         match command {
             AnyCommand::Released(command) => self.feed(host, Input::Command { client, request, command }),
@@ -135,9 +142,15 @@ impl World {
                 self.feed_ext(host, InputExt::Command { client, request, command, readable: None })
             }
         }
+        if awaits_sources {
+            self.send_from_reader(client, Request::AwaitSources);
+        }
     }
 
     pub(crate) fn on_reader_output(&mut self, client: ClientId, output: Output) {
+        if let Output::ReplyExt { reply: ReplyExt::SourceComplete(source), .. } = output {
+            self.check_completion(client, source);
+        }
         let Some(reader) = self.readers.on(client) else { return };
         let next = match output {
             Output::Reply { request, reply, .. } => reader.on_reply(request, &reply, self.oracle.publications()),
@@ -156,10 +169,7 @@ impl World {
                     !durable && self.net.is_leaf(reader.host) && source.is_some_and(|it| self.net.is_leaf(it));
                 reader.on_delivery(at, &delivery, durable, is_early, &mut self.oracle).map(|()| None)
             }
-            Output::Gap { gap, .. } => {
-                reader.connection.delayed.extend(gap.is_unreachable().then_some(gap.until.origin));
-                return reader.model.gaps.add(gap, self.oracle.history.moment());
-            }
+            Output::Gap { gap, .. } => return reader.on_gap(gap, self.now, self.oracle.history.moment()),
             Output::CaughtUp { .. } => return reader.connection.is_caught_up = true,
             output => Err(format!("got an unexpected output: {output:?}")),
         };

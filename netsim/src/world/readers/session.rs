@@ -6,10 +6,10 @@ use crate::oracle::contract::ReaderModel;
 use crate::oracle::{Checked, Oracle};
 use crate::world::Host;
 use enroute_broker::{
-    Attachment, BrokerId, ClientId, Command, CommandExt, Delivery, DurableCommand, EventId, Position, Refusal,
+    Attachment, BrokerId, ClientId, Command, CommandExt, Delivery, DurableCommand, EventId, Gap, Position, Refusal,
     RejectionKind, Reply, ReplyExt, RequestId, StartPosition, StateBytes, StateCommand, Time,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A replay or table from the start reaches back this far before the start of the simulation, whatever the clocks say.
@@ -21,6 +21,10 @@ pub(super) struct Reader {
     pub(super) host: usize,
     pub(super) model: ReaderModel,
     pub(super) connection: Connection,
+    /// The sources that were reported as unreachable, and neither as complete nor as lost since.
+    pub(super) delays: BTreeMap<BrokerId, Delay>,
+    /// Whether it has had a loss, and no event since.
+    pub(super) has_unsettled_loss: bool,
     started: Time,
     /// The next request about its durable subscription: a creation, a seek or an attachment.
     opening: Request,
@@ -31,13 +35,20 @@ pub(super) struct Reader {
     stored_block: u64,
 }
 
+#[derive(Clone, Copy)]
+pub(super) struct Delay {
+    after: EventId,
+    pub(super) reported_at: Time,
+    /// Whether the reader's subscription has ended since, without the delayed events.
+    pub(super) is_orphaned: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Connection {
     pub(super) id: Option<ClientId>,
     pub(super) requests: BTreeMap<RequestId, Request>,
     pub(super) is_caught_up: bool,
-    /// The sources that were reported as unreachable, and not as complete since.
-    pub(super) delayed: BTreeSet<BrokerId>,
+    pub(super) gaps: Vec<Gap>,
     last_request: u64,
     unacknowledged: Option<Batch>,
 }
@@ -62,6 +73,7 @@ pub(super) enum Request {
     Subscribe,
     FollowRetained,
     RetrieveMissed,
+    AwaitSources,
 }
 
 pub(super) enum AnyCommand {
@@ -75,8 +87,21 @@ type Next = Result<Option<Request>, String>;
 /// Connections and requests.
 impl Reader {
     pub(super) fn new(plan: ReaderPlan, host: usize, model: ReaderModel, started: Time) -> Reader {
-        let (connection, token, last_block, stored_block) = Default::default();
-        Reader { plan, host, model, connection, started, opening: Request::Create, token, last_block, stored_block }
+        let (connection, delays, has_unsettled_loss, token, last_block, stored_block) = Default::default();
+        let opening = Request::Create;
+        Reader {
+            plan,
+            host,
+            model,
+            connection,
+            delays,
+            has_unsettled_loss,
+            started,
+            opening,
+            token,
+            last_block,
+            stored_block,
+        }
     }
 
     /// The subject of its violations.
@@ -96,10 +121,20 @@ impl Reader {
         }
     }
 
+    /// Whether a request restores its subscription, after which a client continues its delays.
+    pub(super) fn awaits_sources_after(&self, request: &Request) -> bool {
+        matches!(request, Request::Attach | Request::Replay | Request::Subscribe) && !self.delays.is_empty()
+    }
+
     pub(super) fn disconnect(&mut self) -> Option<ClientId> {
         match self.plan.kind.has_position() {
             true => self.model.disconnect(),
             false => self.model = ReaderModel::default(),
+        }
+        match self.plan.kind {
+            ReaderKind::CleanSession => self.delays.clear(),
+            ReaderKind::Plain => self.delays.values_mut().for_each(|delay| delay.is_orphaned = true),
+            _ => {}
         }
         std::mem::take(&mut self.connection).id
     }
@@ -108,6 +143,7 @@ impl Reader {
     pub(super) fn rewind(&mut self) {
         if self.opening == Request::Attach {
             (self.opening, self.model) = (Request::Seek, ReaderModel::from_start());
+            (self.delays, self.has_unsettled_loss) = Default::default();
         }
     }
 
@@ -144,6 +180,9 @@ impl Reader {
             Request::Subscribe => Released(Command::Subscribe { name, filter }),
             Request::FollowRetained => Extension(CommandExt::FollowRetained),
             Request::RetrieveMissed => Extension(CommandExt::RetrieveMissed { name }),
+            Request::AwaitSources => {
+                Extension(CommandExt::AwaitSources(self.delays.values().map(|delay| delay.after).collect()))
+            }
         }
     }
 
@@ -170,7 +209,11 @@ impl Reader {
                 self.model.confirm(next_publication);
             }
             Request::Acknowledge(batch) => batch.numbers.into_iter().for_each(|it| self.model.acknowledge(it)),
-            Request::FollowRetained | Request::RetrieveMissed | Request::WriteBlock | Request::CommitBlock(..) => {}
+            Request::FollowRetained
+            | Request::RetrieveMissed
+            | Request::AwaitSources
+            | Request::WriteBlock
+            | Request::CommitBlock(..) => {}
         }
         Ok(None)
     }
@@ -178,7 +221,7 @@ impl Reader {
     pub(super) fn on_reply_ext(&mut self, id: RequestId, reply: ReplyExt) -> Next {
         match (self.connection.requests.remove(&id), reply) {
             (None, ReplyExt::SourceComplete(source)) => {
-                self.connection.delayed.remove(&source);
+                self.delays.remove(&source);
                 Ok(None)
             }
             (None, ReplyExt::Bookmark { ids, covered, .. }) => {
@@ -209,6 +252,17 @@ impl Reader {
 
 /// Deliveries.
 impl Reader {
+    pub(super) fn on_gap(&mut self, gap: Gap, now: Time, moment: u64) {
+        if gap.is_unreachable() {
+            self.delays.insert(gap.after.origin, Delay { after: gap.after, reported_at: now, is_orphaned: false });
+        } else if gap.is_dismissed() {
+            self.delays.remove(&gap.after.origin);
+        }
+        self.has_unsettled_loss |= !gap.is_unreachable();
+        self.connection.gaps.push(gap);
+        self.model.gaps.add(gap, moment);
+    }
+
     /// Returns the number of a reliable or durable publication, and the verdict on its order and repetition.
     fn receive(
         &mut self,
@@ -230,11 +284,9 @@ impl Reader {
         is_at_leaf: bool,
         oracle: &mut Oracle,
     ) -> Result<(), String> {
-        match self.receive(delivery, false, oracle)? {
-            // A plain subscription at a leaf has no position, so only rule 5 applies to it.
-            Some((number, Err(what))) if !is_at_leaf || self.plan.kind != ReaderKind::Plain => {
-                Err(format!("{what}: publication {number}, event {}", delivery.id))
-            }
+        // A plain subscription at a leaf gets its copies by two routes, so any of them may be early.
+        match self.receive(delivery, is_at_leaf && self.plan.kind == ReaderKind::Plain, oracle)? {
+            Some((number, Err(what))) => Err(format!("{what}: publication {number}, event {}", delivery.id)),
             _ => Ok(()),
         }
     }
@@ -250,6 +302,7 @@ impl Reader {
         let received = self.receive(delivery, is_early, oracle);
         let batch = self.connection.unacknowledged.get_or_insert_default();
         batch.upto = at;
+        self.has_unsettled_loss = false;
         let Some((number, checked)) = received? else { return Ok(()) };
         if self.plan.kind.is_stored() {
             batch.numbers.push(number);

@@ -139,6 +139,15 @@ impl Disk {
         Recovered { checkpoint, entries, stored, ran, away: Duration::from_micros(away_us.max(0) as u64) }
     }
 
+    /// Stores all requests, as a node does before it stops cleanly, unless the disk hangs.
+    pub(crate) fn flush(&mut self, now: Time) {
+        if self.full_until <= now {
+            let mut works = self.busy.take().map(|(works, _)| works).unwrap_or_default();
+            works.append(&mut self.waiting);
+            self.finish(works, now);
+        }
+    }
+
     /// Stores a random prefix of the batch in progress, and drops all other requests.
     pub(crate) fn crash(&mut self) {
         self.waiting.clear();

@@ -4,7 +4,7 @@
 use crate::World;
 use crate::oracle::loss::Cause;
 use crate::world::SimEvent;
-use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy, RunConfig};
+use enroute_broker::{ConfigExt, InputExt, Position, RetentionPolicy, RunConfig, Time};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ impl Retention {
         let mut config = ConfigExt::default();
         (config.retention, config.run) = (self.policy, Some(run));
         config.retention_size = (self.policy == RetentionPolicy::Refuse).then_some(NOMINAL_SIZE);
-        config.boot_clock = Some((1, Default::default()));
+        config.retention_age = self.max_age;
         config.archive = has_archive.then(Default::default);
         config
     }
@@ -71,7 +71,7 @@ impl World {
 
     /// Enforces the limits of a broker that has just started.
     pub(crate) fn begin_retention(&mut self, host: usize) {
-        self.hosts[host].is_retention_scheduled = false;
+        self.hosts[host].retention_check = None;
         self.watch_retention(host, Duration::ZERO);
     }
 
@@ -87,22 +87,25 @@ impl World {
     /// Schedules a check, if the oldest segment exceeds a limit or will do so.
     pub(crate) fn watch_retention(&mut self, host: usize, delay: Duration) {
         let disk = &self.hosts[host].disk;
-        let is_ageing = disk.retention.max_age.is_some() && disk.log.closed().next().is_some();
-        if (is_ageing || self.is_over_size(host))
-            && !std::mem::replace(&mut self.hosts[host].is_retention_scheduled, true)
-        {
-            self.schedule(self.now + delay, SimEvent::Retention { host, generation: self.hosts[host].generation });
+        let age = disk.log.closed().next().map(|last| disk.ran(self.now).saturating_sub(last.ran));
+        let until_too_old = disk.retention.max_age.zip(age).map(|(max, age)| max.saturating_sub(age));
+        let Some(left) = self.is_over_size(host).then_some(Duration::ZERO).or(until_too_old) else { return };
+        let at = self.now + left.max(delay);
+        if self.hosts[host].retention_check.is_none_or(|scheduled| at + CHECK_INTERVAL < scheduled) {
+            self.hosts[host].retention_check = Some(at);
+            self.schedule(at, SimEvent::Retention { host, generation: self.hosts[host].generation });
         }
     }
 
-    pub(crate) fn on_retention_check(&mut self, host: usize, generation: u64) {
-        if self.hosts[host].generation != generation || self.hosts[host].core.is_none() {
+    pub(crate) fn on_retention_check(&mut self, host: usize, generation: u64, at: Time) {
+        let machine = &self.hosts[host];
+        if machine.generation != generation || machine.core.is_none() || machine.retention_check != Some(at) {
             return;
         }
         let (is_over_size, disk) = (self.is_over_size(host), &self.hosts[host].disk);
         let is_too_old = |ran| disk.retention.max_age.is_some_and(|max| disk.ran(self.now).saturating_sub(ran) > max);
         let due = disk.log.closed().next().filter(|last| is_over_size || is_too_old(last.ran)).map(|last| last.at);
-        self.hosts[host].is_retention_scheduled = false;
+        self.hosts[host].retention_check = None;
         if let Some(upto) = due {
             self.oracle.gap_causes.over_limit.insert(host);
             self.feed_ext(host, InputExt::RetentionDue { upto, is_over_size });

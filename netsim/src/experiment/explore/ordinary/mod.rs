@@ -1,5 +1,8 @@
 //! Schedules with only ordinary faults: clean stops, crashes, cut links, failovers, suspends and wrong clocks. Each feature and each setting is
-//! drawn independently, and the publishers never pause. No log loses anything, so no oracle has an excuse.
+//! drawn independently, and the publishers pause only in a [long outage](long_outage). No log loses anything, so no
+//! oracle has an excuse.
+
+mod long_outage;
 
 use super::slow_links::one_of;
 use crate::world::storage::UNSET_CLOCK_S;
@@ -8,6 +11,7 @@ use crate::{
     pick, seeded,
 };
 use enroute_broker::Mode;
+use long_outage::LongOutage;
 use rand::RngExt;
 
 const MAX_BROKERS: usize = 7;
@@ -20,6 +24,8 @@ const TOPICS: [&str; 3] = ["t/0", "t/1", "t/2"];
 const FILTERS: [&str; 3] = ["topic = 't/0'", "topic IN ('t/0', 't/1')", "topic IN ('t/1', 't/2')"];
 /// The topic of the events with a short time to live.
 const EXPIRING_TOPIC: &str = "t/expiring";
+/// The time to live of other events, which outlasts every schedule.
+const LONG_TTL_S: u32 = 30 * 86_400;
 /// The only retained topic. A repair of the map may repeat its message, so no reader subscribes to it.
 const RETAINED_TOPIC: &str = "retained";
 /// The errors of wrong clocks, in seconds.
@@ -79,7 +85,8 @@ const FEATURES: [(Feature, f64); 21] = [
 /// Generates the schedule of a seed, on at least one broker.
 pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let mut random = seeded(seed, "explored ordinary faults");
-    let features = FEATURES.into_iter().filter(|(_, share)| random.random_bool(*share)).map(|(it, _)| it).collect();
+    let mut features: Vec<Feature> =
+        FEATURES.into_iter().filter(|(_, share)| random.random_bool(*share)).map(|(it, _)| it).collect();
     let (topology, leaf_plans) = network(brokers.clamp(1, MAX_BROKERS), &mut random);
     let links = LinkSettings {
         bandwidth: one_of(&mut random, &[None, Some(125_000), Some(32_000), Some(8_000)]),
@@ -92,7 +99,9 @@ pub(super) fn ordinary_schedule(seed: u64, brokers: usize) -> Scenario {
     let short = Times { grace_ms: Some(10_000), stream_age_ms: Some(30_000), ..Times::default() };
     let times = if random.random_bool(0.3) { short } else { Times::default() };
     let uplinks = leaf_plans.iter().flat_map(|leaf| leaf.uplinks.iter().map(|it| [leaf.name.clone(), it.clone()]));
+    let long_outage = LongOutage::draw(&topology, &leaf_plans, &mut features, &mut random);
     let draft = Draft {
+        long_outage,
         random,
         features,
         brokers: topology.names.iter().chain(leaf_plans.iter().map(|leaf| &leaf.name)).cloned().collect(),
@@ -156,6 +165,7 @@ struct Draft {
     brokers: Vec<String>,
     core_brokers: usize,
     links: Vec<[String; 2]>,
+    long_outage: Option<LongOutage>,
     readers: Vec<(String, ReaderKind)>,
     steps: Vec<Step>,
 }
@@ -170,14 +180,11 @@ impl Draft {
             self.publish(&broker, count, 5);
         }
         let pauses = [(); ACTIONS].map(|()| one_of(&mut self.random, &[0, 10, 200, 1_000, 2_000, 4_000, 12_000]));
-        let count = STEADY_EVENTS / self.brokers.len() as u64;
-        for broker in self.brokers.clone() {
-            // The other brokers become sources with their first burst.
-            if self.random.random_bool(0.75) {
-                self.publish(&broker, count as u32, (pauses.iter().sum::<u64>() / count) as u32 + 300);
-            }
-        }
+        self.publish_steadily(&pauses);
         for (number, ms) in pauses.into_iter().enumerate() {
+            if self.begin_long_outage(number) {
+                self.publish_steadily(&pauses[number..]);
+            }
             self.steps.push(Step::Wait { ms, us: 0 });
             match self.random.random_range(0..10) {
                 _ if number < 4 => self.start_reader(),
@@ -187,10 +194,22 @@ impl Draft {
                 _ => self.fault(),
             }
         }
-        self.steps.extend([Step::HealAll, Step::RestartAll, SETTLE, StepExt::CheckReaders {}.into()]);
+        self.repair();
+        self.steps.extend([SETTLE, StepExt::CheckReaders {}.into()]);
         self.steps.extend(self.has(Feature::Sets).then(|| StepExt::CheckSets {}.into()));
         self.steps.extend(self.has_mqtt().then(|| StepExt::CheckMqtt {}.into()));
         self.steps
+    }
+
+    /// Spreads events over the time of these pauses.
+    fn publish_steadily(&mut self, pauses: &[u64]) {
+        let count = (STEADY_EVENTS * pauses.len() as u64).div_ceil((ACTIONS * self.brokers.len()) as u64);
+        for broker in self.brokers.clone() {
+            // The other brokers become sources with their first burst.
+            if self.random.random_bool(0.75) {
+                self.publish(&broker, count as u32, (pauses.iter().sum::<u64>() / count) as u32 + 300);
+            }
+        }
     }
 
     fn has(&self, feature: Feature) -> bool {
@@ -235,6 +254,7 @@ impl Draft {
             let [wanted_retained, site_client_ids] = [wanted_retained, site_client_ids].map(|it| it && !legacy);
             self.push(StepExt::StartGateway { broker: broker.clone(), wanted_retained, site_client_ids });
         }
+        self.plan_retention(&broker);
         self.change_clock(&broker);
         if is_offline {
             let after_ms = one_of(&mut self.random, &[5_000, 20_000, 60_000]);
@@ -247,7 +267,7 @@ impl Draft {
     fn publish(&mut self, broker: &str, count: u32, interval_ms: u32) {
         let topic = one_of(&mut self.random, &TOPICS);
         let (topic, ttl_s) = match self.sometimes(Feature::TimeToLive, 0.5) {
-            true => one_of(&mut self.random, &[(topic, Some(86_400)), (EXPIRING_TOPIC, Some(3))]),
+            true => one_of(&mut self.random, &[(topic, Some(LONG_TTL_S)), (EXPIRING_TOPIC, Some(3))]),
             false => (topic, None),
         };
         let mode = if self.sometimes(Feature::Reliable, 0.3) { Mode::Reliable } else { Mode::Durable };
@@ -279,7 +299,8 @@ impl Draft {
     }
 
     fn interrupt_reader(&mut self) {
-        let Some((reader, kind)) = pick(&mut self.random, &self.readers).filter(|(_, it)| it.has_position()) else {
+        let Some((reader, kind)) = pick(&mut self.random, &self.readers).filter(|it| it.1 != ReaderKind::CleanSession)
+        else {
             return;
         };
         self.burst();
@@ -352,7 +373,9 @@ impl Draft {
     }
 
     fn cut(&mut self, link: [String; 2], after_ms: u64) {
-        self.push(Step::Cut { link: link.clone() });
-        self.push(Step::Later { after_ms, step: Box::new(Step::Heal { link }) });
+        if !self.is_cut_for_good(&link) {
+            self.push(Step::Cut { link: link.clone() });
+            self.push(Step::Later { after_ms, step: Box::new(Step::Heal { link }) });
+        }
     }
 }

@@ -1,0 +1,108 @@
+//! The one outage of a schedule that outlasts the brokers' timeouts. The schedule waits for most of it, and continues
+//! shortly before its end, so that restarts and new readers meet a source that has been away for long.
+
+use super::{ACTIONS, Draft, Feature, SETTLE, client, one_of};
+use crate::{LeafPlan, Random, Step, StepExt, Topology, pick};
+use rand::RngExt;
+
+const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
+/// The lengths, each with the share of the schedules that have it. A simulated day costs as much as a whole schedule.
+const LENGTHS_MS: [(u64, f64); 3] = [(15 * MINUTE_MS, 0.3), (2 * DAY_MS, 0.05), (8 * DAY_MS, 0.05)];
+/// The `retention_age` of `enroute fleet init`, without which a source would be lost after seven days. The sessions of
+/// the simulator never expire.
+const FLEET_RETENTION_MS: u64 = 60 * DAY_MS;
+/// The share of the long outages that end in a retirement.
+const RETIREMENT_SHARE: f64 = 0.25;
+/// Every other fault has ended after this time.
+const RECOVERY_MS: u64 = 2 * MINUTE_MS;
+
+#[derive(Clone)]
+pub(super) struct LongOutage {
+    broker: String,
+    length_ms: u64,
+    /// The number of the action that it precedes.
+    action: usize,
+    /// Whether the broker stays cut off until it crashes for good and is retired.
+    is_final: bool,
+}
+
+impl LongOutage {
+    /// Draws the outage of a schedule, and removes the features that do not suit it.
+    pub(super) fn draw(
+        core: &Topology,
+        leaves: &[LeafPlan],
+        features: &mut Vec<Feature>,
+        random: &mut Random,
+    ) -> Option<LongOutage> {
+        let mut drawn: f64 = random.random();
+        let (length_ms, _) = LENGTHS_MS.into_iter().find(|(_, share)| {
+            drawn -= share;
+            drawn < 0.0
+        })?;
+        let brokers: Vec<&String> = core.names.iter().chain(leaves.iter().map(|leaf| &leaf.name)).collect();
+        // The core is a line or a ring, and its first broker retires the others.
+        let ends = core.names[1..].last().into_iter().chain(leaves.iter().map(|leaf| &leaf.name));
+        let dispensable: Vec<_> = ends.filter(|it| leaves.iter().all(|leaf| leaf.uplinks != [(*it).clone()])).collect();
+        let retired = pick(random, &dispensable).filter(|_| random.random_bool(RETIREMENT_SHARE));
+        if retired.is_some() {
+            // Their oracles need all brokers, and a legacy broker has no roster.
+            let unsuited = [Feature::Sets, Feature::Sessions, Feature::Retained, Feature::LegacyBrokers];
+            features.retain(|it| !unsuited.contains(it));
+        }
+        let (broker, action) =
+            (retired.or_else(|| pick(random, &brokers))?.clone(), random.random_range(4..ACTIONS - 4));
+        Some(LongOutage { broker, length_ms, action, is_final: retired.is_some() })
+    }
+}
+
+impl Draft {
+    /// Gives a broker the retention that the outage needs.
+    pub(super) fn plan_retention(&mut self, broker: &str) {
+        if self.long_outage.as_ref().is_some_and(|it| it.length_ms > 7 * DAY_MS) {
+            let (age_ms, policy) = (Some(FLEET_RETENTION_MS), Default::default());
+            self.push(StepExt::SetRetention { broker: broker.into(), segments: None, age_ms, policy });
+        }
+    }
+
+    /// Begins the outage and waits for most of it, if it precedes this action. Returns whether it does.
+    pub(super) fn begin_long_outage(&mut self, action: usize) -> bool {
+        let Some(outage) = self.long_outage.clone().filter(|it| it.action == action) else { return false };
+        let LongOutage { broker, length_ms, is_final, .. } = outage;
+        let after_ms = length_ms + one_of(&mut self.random, &[1_000, 20_000, 45_000, 200_000]);
+        let restart = Step::Later { after_ms, step: Box::new(Step::Restart { broker: broker.clone() }) };
+        let links: Vec<_> = self.links.iter().filter(|link| link.contains(&broker)).cloned().collect();
+        match self.random.random_range(0..6) {
+            _ if is_final => {
+                // Nobody could know of a run that follows a goodbye and never connects.
+                self.push(Step::Wait { ms: RECOVERY_MS, us: 0 });
+                self.steps.extend(links.into_iter().map(|link| Step::Cut { link }));
+            }
+            0 => self.steps.extend([StepExt::Stop { broker: broker.clone() }.into(), restart]),
+            1 => self.steps.extend([Step::Crash { broker: broker.clone() }, restart]),
+            2 => self.push(StepExt::Suspend { broker: broker.clone(), ms: after_ms as u32 }),
+            _ => links.into_iter().for_each(|link| self.cut(link, after_ms)),
+        }
+        self.publish(&broker, 5, 1_000);
+        self.push(Step::Wait { ms: length_ms, us: 0 });
+        true
+    }
+
+    pub(super) fn is_cut_for_good(&self, link: &[String; 2]) -> bool {
+        let is_cut = || self.steps.iter().any(|step| matches!(step, Step::Wait { ms: RECOVERY_MS, .. }));
+        self.long_outage.as_ref().is_some_and(|it| it.is_final && link.contains(&it.broker) && is_cut())
+    }
+
+    /// Ends all faults, or else retires the broker whose outage is final.
+    pub(super) fn repair(&mut self) {
+        let Some(LongOutage { broker, .. }) = self.long_outage.clone().filter(|it| it.is_final) else {
+            if self.long_outage.is_some() {
+                self.push(Step::Wait { ms: 2 * RECOVERY_MS, us: 0 });
+            }
+            return self.steps.extend([Step::HealAll, Step::RestartAll]);
+        };
+        let (wait, client) = (Step::Wait { ms: RECOVERY_MS, us: 0 }, client(&self.brokers[0], 0).name);
+        let retire = StepExt::Retire { client, broker: broker.clone() }.into();
+        self.steps.extend([wait, Step::Crash { broker }, Step::HealAll, SETTLE, retire]);
+    }
+}
