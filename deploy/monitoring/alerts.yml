@@ -31,12 +31,16 @@ groups:
           summary: "{{ $labels.instance }} cannot reach another broker: {{ $labels.kind }}."
 
       # A loss remains a problem for an hour. Unlike increase() of a counter, that includes one before the first scrape.
-      # A broker whose only gaps are outages of sources has lost nothing.
+      # The problem `gap` is only a delay if all gaps of this run, or of the last hour, are outages of sources.
       - alert: EnrouteEventsLost
         expr: >-
           enroute_problem{kind=~"events_lost|events_evicted|log_gap|session_messages_dropped|slow_client|slow_link"}
           == 1 or
-          (enroute_problem{kind="gap"} == 1 unless ignoring (kind) enroute_gaps_total == enroute_source_outages_total)
+          enroute_problem{kind="gap"} == 1 unless ignoring (kind) (
+            enroute_gaps_total == enroute_source_outages_total or
+            enroute_gaps_total - enroute_gaps_total offset 65m
+            == enroute_source_outages_total - enroute_source_outages_total offset 65m
+          )
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has lost events within the last hour: {{ $labels.kind }}."

@@ -70,11 +70,12 @@ tests:
   - name: A gap is critical only if it is a loss
     interval: 1m
     input_series:
-      - {series: 'enroute_problem{instance="a", kind="gap"}', values: 1 1}
-      - {series: 'enroute_gaps_total{instance="a"}', values: 1 2}
-      - {series: 'enroute_source_outages_total{instance="a"}', values: 1 1}
+      - {series: 'enroute_problem{instance="a", kind="gap"}', values: 1x60 0x7 1}
+      - {series: 'enroute_gaps_total{instance="a"}', values: 1 2x67 3}
+      - {series: 'enroute_source_outages_total{instance="a"}', values: 1x68 2}
     alert_rule_test:
       - {alertname: EnrouteEventsLost, eval_time: 0m}
+      - {alertname: EnrouteEventsLost, eval_time: 69m}
       - alertname: EnrouteEventsLost
         eval_time: 1m
         exp_alerts:

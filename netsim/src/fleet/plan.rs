@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// The age limit of events and sessions in a fleet's settings.
-const RETENTION: &str = "60d";
+const RETENTION: Duration = Duration::from_hours(60 * 24);
 /// The most time that a scenario may skip. Together with the error of a clock, it stays below [`RETENTION`].
 const MAX_SKIPPED_DAYS: u64 = 50;
 
@@ -186,12 +186,13 @@ impl Plan {
         };
         let mut settings = toml::Table::try_from(settings).expect("settings are plain data");
         if !self.is_closed() {
+            let retention = format!("{}d", RETENTION.as_secs() / 86_400);
             let gateway = toml::toml! {
                 http = "127.0.0.1:0"
                 mqtt = "127.0.0.1:0"
-                limits = { max_session_expiry = RETENTION }
+                limits = { max_session_expiry = (retention.clone()) }
             };
-            settings.extend([("retention_age".into(), RETENTION.into()), ("gateway".into(), gateway.into())]);
+            settings.extend([("retention_age".into(), retention.into()), ("gateway".into(), gateway.into())]);
         }
         settings
     }
@@ -201,6 +202,7 @@ impl Plan {
         let mut config = ConfigExt::default();
         config.name = super::name(broker);
         config.retained.is_kept_from_start = true;
+        config.retention_age = Some(RETENTION);
         config.archive = (self.archive && broker < HUBS).then(Default::default);
         if broker >= HUBS {
             config.keep_alive = KEEP_ALIVE;

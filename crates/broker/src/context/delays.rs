@@ -40,6 +40,8 @@ pub(crate) struct Delay {
     pub(crate) reported_at: Time,
     /// The entry of the log up to which a consumer needs its events, once they have all arrived.
     pub(crate) last_entry: Option<Position>,
+    /// Whether it has begun on an earlier connection of its client.
+    pub(crate) is_continued: bool,
 }
 
 /// See the [module documentation](self).
@@ -149,7 +151,16 @@ impl Delays {
 impl Context {
     /// Records that a reader lacks the events of a stream after a position.
     pub(crate) fn begin_delay(&mut self, waiter: Waiter, origin: Origin, after: Position) {
-        let delay = Delay { after, reported_at: self.now, last_entry: None };
+        self.open_delay(waiter, origin, Delay { after, reported_at: self.now, last_entry: None, is_continued: false });
+    }
+
+    /// Records that a client has reconnected while it lacks the events after an id.
+    pub(crate) fn continue_delay(&mut self, client: ClientId, after: EventId) {
+        let delay = Delay { after: after.into(), reported_at: self.now, last_entry: None, is_continued: true };
+        self.open_delay(Waiter::Client(client), (after.origin, Stream::Durable), delay);
+    }
+
+    fn open_delay(&mut self, waiter: Waiter, origin: Origin, delay: Delay) {
         self.delays.open.entry(waiter).or_default().insert(origin, delay);
         self.delays.renewed.insert(origin);
         self.check_delays_soon();

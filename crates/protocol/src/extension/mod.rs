@@ -165,8 +165,8 @@ pub enum CommandExt {
         /// The token of the claim to restore, which is refused if a later claim has replaced it. `None` takes the id over.
         token: Option<crate::Position>,
     },
-    /// Asks for a [`ReplyExt::SourceComplete`] for the gaps of an earlier connection that began after these events. The
-    /// reply is `Stored`.
+    /// Asks for a [`ReplyExt::SourceComplete`] for the gaps of an earlier connection that began after these events. A
+    /// client with a plain subscription gets their loss as a gap instead. The reply is `Stored`.
     #[doc(hidden)]
     AwaitSources(Vec<crate::EventId>),
 }

@@ -12,8 +12,8 @@ pub enum ConsumerError {
     /// A range of reliable or durable events is lost, or its broker is unreachable. The range may contain no matching
     /// event. Brokers report gaps per connection, so it may also concern another consumer of the same client.
     ///
-    /// A durable subscription repeats a gap after each reconnect and to each new consumer, until a later event is
-    /// acknowledged. A worker that exits because of a gap therefore meets it again when it restarts.
+    /// A durable subscription repeats a gap after each reconnect and to each new consumer: a delay until it ends, and
+    /// a loss until a later event is acknowledged. A worker that exits because of a loss therefore meets it again.
     #[error("gap: events may be missing: {0}")]
     Gap(Gap),
     /// A plain consumer was too slow, and this many events were dropped since the last report. The number includes all

@@ -281,8 +281,11 @@ impl Streams {
 
     /// Reports a delay, or a loss if the source is no longer expected.
     pub(super) fn report_given_up(&mut self, origin: Origin, given_up: GivenUp, local: &Recipients, net: &mut Network) {
+        let is_lost = self.readers.prospect(origin.0, &self.journal, net) == Supply::Lost;
         let stored =
             self.journal.partial_outage(origin).filter(|it| given_up.is_from_log && it.after == given_up.offset);
+        // Those that have had the delay still need the loss.
+        let stored = stored.filter(|it| it.is_lost || !is_lost);
         self.report_outage(origin, given_up, stored.map(|it| it.filter.clone()), local, net);
     }
 

@@ -45,7 +45,7 @@ impl Streams {
                 // The archive may be about to bring the last events of a retired leaf.
                 Supply::Lost if self.replays.archive.is_catching_up(net) => {}
                 Supply::Lost if net.cx.timers.is_running(Timer::ReportRetired(origin.0)) => {}
-                Supply::Lost => self.end_in_loss(waiter, origin, delay.after, local, net),
+                Supply::Lost => self.end_in_loss(waiter, origin, delay, local, net),
                 Supply::Complete => self.end_delay(waiter, origin, net),
             }
         }
@@ -80,7 +80,8 @@ impl Streams {
         }
     }
 
-    fn end_in_loss(&mut self, waiter: Waiter, origin: Origin, after: Position, local: &Recipients, net: &mut Network) {
+    fn end_in_loss(&mut self, waiter: Waiter, origin: Origin, delay: Delay, local: &Recipients, net: &mut Network) {
+        let Delay { after, is_continued, .. } = delay;
         let (gap, cx) = (Gap::dismissed(event_id(origin.0, after)), &mut net.cx);
         cx.delays.remove(&waiter, origin);
         match waiter {
@@ -89,6 +90,8 @@ impl Streams {
                 self.durables.record_gap(&name, gap, &mut self.journal, cx);
                 self.end_delay_of_subscription(name, origin, cx);
             }
+            // A client before release 0.1.5 continues a lost delay on every connection, which must not count each time.
+            Waiter::Client(client) if is_continued => report(gap, Cause::Absence, Audience::of([client]), cx),
             Waiter::Client(client) => report(gap, Cause::Loss, Audience::of([client]), cx),
             Waiter::Leaf(leaf, feed) => self.answer_inquiry(leaf, feed, origin, Supply::Lost, net),
             Waiter::Transfers => {}
@@ -288,7 +291,10 @@ impl Streams {
         for (name, subscription) in ledger.subscriptions.iter().filter(|(name, _)| !is_table(name)) {
             for Gap { after, .. } in subscription.details.pending_gaps.iter().filter(|gap| gap.is_unreachable()) {
                 let waiter = Waiter::Subscription(name.clone());
-                if !net.cx.delays.has(&waiter, after.origin) {
+                // Release 0.1.4 has also stored some losses without an end.
+                let is_delay =
+                    subscription.details.backfill.is_some() || net.cx.delays.has(&Waiter::Selected, after.origin);
+                if is_delay && !net.cx.delays.has(&waiter, after.origin) {
                     net.cx.begin_delay(waiter, (after.origin, Stream::Durable), (*after).into());
                 }
             }
@@ -310,7 +316,7 @@ pub(super) fn await_sources(
     for after in starts {
         match local.clients.has_subscriptions(client) {
             true => report(Gap::dismissed(after), Cause::Absence, Audience::of([client]), &mut net.cx),
-            false => net.cx.begin_delay(Waiter::Client(client), (after.origin, Stream::Durable), after.into()),
+            false => net.cx.continue_delay(client, after),
         }
     }
     net.cx.reply(client, request, Reply::Stored);

@@ -49,11 +49,11 @@ impl Journal {
 
     /// The running time since an absent source was retired, or has outlasted the time for which it was expected.
     pub(crate) fn dismissed_for(&self, source: BrokerId, cx: &Context) -> Duration {
-        let silence = self.ledger.sources.get(&source).map(|seen| cx.uptime().since(*seen)).unwrap_or_default();
+        let silence = || self.ledger.sources.get(&source).map(|seen| cx.uptime().since(*seen)).unwrap_or_default();
         match self.roster_record(source) {
             Some(record) if self.is_retired(source) => record.known_for(cx),
-            Some(record) => record.age(cx).max(silence).saturating_sub(record.expected_time(cx)),
-            None => silence.saturating_sub(expected_time(cx)),
+            Some(record) => record.age(cx).saturating_sub(record.expected_time(cx)),
+            None => silence().saturating_sub(expected_time(cx)),
         }
     }
 

@@ -248,7 +248,9 @@ impl Subscription {
     fn add_gap(&mut self, gap: Gap) {
         let Details { gaps, pending_gaps, .. } = &mut self.details;
         *gaps += 1;
-        if let Some(last) = pending_gaps.last_mut().filter(|last| last.until == gap.after) {
+        // A delay ends, and the loss of a dismissed source may be withdrawn, so neither joins an earlier loss.
+        let is_final = !gap.is_unreachable() && !gap.is_dismissed();
+        if let Some(last) = pending_gaps.last_mut().filter(|last| is_final && last.until == gap.after) {
             last.until = gap.until;
         } else if pending_gaps.len() < MAX_PENDING_GAPS {
             pending_gaps.push(gap);
@@ -484,7 +486,9 @@ impl Ledger {
                 let is_delay = self.history.is_delay(*gap);
                 for (name, subscription) in &mut self.subscriptions {
                     subscription.details.gaps += u64::from(!(is_delay && is_table(name)));
-                    subscription.details.pending_gaps.extend(is_recoverable(name, *gap).then_some(*gap));
+                    if is_recoverable(name, *gap) && subscription.details.pending_gaps.len() < MAX_PENDING_GAPS {
+                        subscription.details.pending_gaps.push(*gap);
+                    }
                     subscription.extend_span(at);
                 }
             }

@@ -13,7 +13,7 @@ use crate::capabilities::Capability;
 use crate::context::{Context, Timer};
 use crate::envelope::{Origin, PositionKind, Stream};
 use crate::interest::Network;
-use crate::streams::journal::Journal;
+use crate::streams::journal::{Journal, RETIREMENT_TIME};
 use crate::streams::sources::Sources;
 use crate::{BrokerId, Position, Time};
 use std::collections::btree_map::Entry;
@@ -78,7 +78,8 @@ impl Readers {
     pub(crate) fn awaits_absent_broker(&self, time: Time, journal: &Journal, net: &Network) -> bool {
         let cx = &net.cx;
         let absent = journal.ledger().roster.values().filter(|it| !it.is_online(net) && !it.entry.is_transient);
-        let mut expected = absent.filter(|it| !it.expected_for(cx).is_zero());
+        // A site that sleeps for weeks must not prolong every merge of sessions.
+        let mut expected = absent.filter(|it| !it.expected_for(cx).is_zero() && it.age(cx) < RETIREMENT_TIME);
         expected
             .any(|it| it.age(cx) > cx.now.since(time) || !self.is_drained((it.entry.id, Stream::Durable), journal, cx))
     }

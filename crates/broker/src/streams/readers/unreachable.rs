@@ -99,6 +99,9 @@ impl Readers {
             Supply::Complete
         } else if self.has_ended_silently(origin, journal, net) {
             Supply::Lost
+        } else if self.is_source_reachable(origin, sources, net) {
+            // Its prompt can precede the entry of the roster that undoes its retirement.
+            Supply::Delayed
         } else {
             self.prospect(origin.0, journal, net)
         }

@@ -476,7 +476,10 @@ impl Replays {
         }
         match replay.target {
             Target::Local(receiver) => {
-                report(gap, cause, Audience::only(receiver), &mut net.cx);
+                // The archive may be about to bring the last events of a retired leaf.
+                let is_lost =
+                    receiver.client().is_some() && journal.is_retired(source) && !self.archive.is_catching_up(net);
+                report(gap, if is_lost { Cause::Loss } else { cause }, Audience::only(receiver), &mut net.cx);
             }
             Target::Archive | Target::Audit(_) | Target::RollCall(_) => {}
             // A leaf of release 0.1.1 would misread the mark for a source of which it has no position.

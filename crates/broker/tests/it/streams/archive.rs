@@ -272,7 +272,8 @@ fn a_failover_costs_a_leaf_the_same_in_a_larger_fleet_also_after_an_upgrade() {
             }
             fleet.world.frame_bytes[&id("van0")]
         });
-        assert!(many < few + 50, "{few} and {many} bytes");
+        // The timing can add one frame, whereas 18 more positions would take three times as much.
+        assert!(many < few + 64, "{few} and {many} bytes");
     }
 }
 

@@ -179,7 +179,8 @@ fn a_delay_and_its_end_survive_restarts_and_checkpoints() {
         assert_eq!(sides.table(), (0, 0));
         sides.join();
         sides.subscribe();
-        assert_eq!((sides.gaps()[1], sides.completions(CONSUMER)), (1, vec![2]), "the stored gap ends too");
+        assert_eq!(sides.gaps()[1], 0, "the next consumer hears of no delay that has ended");
+        assert_eq!(sides.world.consumed(id(sides.reader), CONSUMER), [1, 2]);
     });
 }
 

@@ -114,6 +114,13 @@ impl Fleet {
         READERS.map(|reader| [PLAIN, CONSUMER].map(|client| self.world.gaps(id(reader), client).len()))
     }
 
+    /// The same without the delays. A leaf's durable subscriptions have one until it has asked its hub about the source.
+    fn losses(&self) -> [[usize; 2]; 3] {
+        let losses =
+            |reader, client| self.world.gaps(id(reader), client).iter().filter(|it| !it.is_unreachable()).count();
+        READERS.map(|reader| [PLAIN, CONSUMER].map(|client| losses(reader, client)))
+    }
+
     fn consumed(&self) -> [Vec<i64>; 3] {
         READERS.map(|reader| self.world.consumed(id(reader), CONSUMER))
     }
@@ -227,7 +234,12 @@ fn retiring_is_a_gap_unless_the_broker_was_drained_and_a_return_repeats_nothing(
             fleet.connect("van")
         }
         fleet.publish(Mode::Durable, 2);
-        assert_eq!(fleet.gaps(), [[usize::from(!is_clean); 2]; 3], "{place:?} {is_clean}");
+        let lost = usize::from(!is_clean);
+        assert_eq!(
+            (fleet.losses(), fleet.gaps()),
+            ([[lost; 2]; 3], [[lost; 2], [lost; 2], [lost, 2 * lost]]),
+            "{place:?} {is_clean}"
+        );
         assert_eq!(fleet.consumed(), [[1, 2]; 3], "{place:?} {is_clean}");
         fleet.cut("van");
         assert_eq!((fleet.van_at("far").state, fleet.replay_gaps(vec![])), (Presence::Overdue, 1));
@@ -244,7 +256,7 @@ fn a_reader_that_was_away_learns_what_a_retirement_has_cost_it() {
     assert_eq!(fleet.retire("hub", "van"), Ok(true));
     fleet.connect("far");
     fleet.connect("shop");
-    assert_eq!(fleet.gaps(), [[0; 2], [1; 2], [1; 2]]);
+    assert_eq!(fleet.losses(), [[0; 2], [1; 2], [1; 2]]);
 }
 
 #[test]

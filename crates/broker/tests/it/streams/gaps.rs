@@ -255,18 +255,25 @@ fn a_source_that_stays_away_is_reported_once_and_loses_nothing_if_it_returns() {
         site.publish([2]);
         site.world.advance(site.world.config.stream_age / 2);
         assert_eq!(site.consumed(), (vec![1], 0), "{layout:?}");
-        if layout.source_is_leaf && site.world.release == Release::Current {
-            // The roster lets readers wait a week for a leaf.
+        let is_lost = layout.source_is_leaf && site.world.release == Release::Current;
+        if is_lost {
+            // The roster lets readers wait a week for a leaf, whose events then count as lost.
             site.world.advance(7 * 24 * HOUR);
         }
         site.world.advance(HOUR);
-        assert!(matches!(site.world.gaps(site.reader, CONSUMER), [gap] if gap.is_unreachable()), "{layout:?}");
-        assert_eq!(site.world.status(site.reader).counters.gaps, 1, "{layout:?}");
+        // A leaf learns of a loss only when it asks about the delay.
+        let expected = [(!is_lost || layout.reader_is_leaf).then_some(true), is_lost.then_some(false)];
+        let expected: Vec<bool> = expected.into_iter().flatten().collect();
+        let are_delays: Vec<bool> = site.world.gaps(site.reader, CONSUMER).iter().map(Gap::is_unreachable).collect();
+        assert_eq!(are_delays, expected, "{layout:?}");
+        assert_eq!(site.world.status(site.reader).counters.gaps, expected.len() as u64, "{layout:?}");
         site.restart(site.reader);
         site.world.advance(HOUR);
         site.connect(site.source);
         site.consume();
-        assert_eq!(site.consumed(), (vec![1, 2], 1), "{layout:?}");
+        // A leaf of an earlier release never learns that a delay has ended.
+        let is_repeated = is_lost || layout.reader_is_leaf && site.world.release != Release::Current;
+        assert_eq!(site.consumed(), (vec![1, 2], usize::from(is_repeated)), "{layout:?}");
     });
 }
 

@@ -38,8 +38,10 @@ fn create(world: &mut World, home: BrokerId, start: StartPosition) {
     world.subscribe_durably(home, READER);
 }
 
+/// The sources of the losses of history. A retirement also has a gap for the events that no broker has seen.
 fn losses(world: &World, home: BrokerId) -> Vec<BrokerId> {
-    world.gaps(home, READER).iter().filter(|gap| !gap.is_unreachable()).map(|gap| gap.until.origin).collect()
+    let bounded = world.gaps(home, READER).iter().filter(|gap| !gap.is_unreachable() && !gap.is_dismissed());
+    bounded.map(|gap| gap.until.origin).collect()
 }
 
 /// Retires a broker, and returns whether it was drained.

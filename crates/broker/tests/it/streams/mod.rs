@@ -13,6 +13,7 @@ mod filter_sets;
 mod fleet;
 mod gaps;
 mod handover;
+mod hub_restarts;
 mod keys;
 mod leaf_outages;
 mod leaves;

@@ -20,6 +20,7 @@ const RECOVERY_MS: u64 = 2 * MINUTE_MS;
 #[derive(Clone)]
 pub(super) struct LongOutage {
     broker: String,
+    is_core: bool,
     length_ms: u64,
     /// The number of the action that it precedes.
     action: usize,
@@ -52,7 +53,13 @@ impl LongOutage {
         }
         let (broker, action) =
             (retired.or_else(|| pick(random, &brokers))?.clone(), random.random_range(4..ACTIONS - 4));
-        Some(LongOutage { broker, length_ms, action, is_final: retired.is_some() })
+        Some(LongOutage {
+            is_core: core.names.contains(&broker),
+            broker,
+            length_ms,
+            action,
+            is_final: retired.is_some(),
+        })
     }
 }
 
@@ -68,14 +75,20 @@ impl Draft {
     /// Begins the outage and waits for most of it, if it precedes this action. Returns whether it does.
     pub(super) fn begin_long_outage(&mut self, action: usize) -> bool {
         let Some(outage) = self.long_outage.clone().filter(|it| it.action == action) else { return false };
-        let LongOutage { broker, length_ms, is_final, .. } = outage;
+        let LongOutage { broker, is_core, length_ms, is_final, .. } = outage;
         let after_ms = length_ms + one_of(&mut self.random, &[1_000, 20_000, 45_000, 200_000]);
         let restart = Step::Later { after_ms, step: Box::new(Step::Restart { broker: broker.clone() }) };
         let links: Vec<_> = self.links.iter().filter(|link| link.contains(&broker)).cloned().collect();
         match self.random.random_range(0..6) {
             _ if is_final => {
                 // Nobody could know of a run that follows a goodbye and never connects.
-                self.push(Step::Wait { ms: RECOVERY_MS, us: 0 });
+                let wait = Step::Wait { ms: RECOVERY_MS, us: 0 };
+                self.push(wait.clone());
+                if is_core {
+                    // Only a listed broker can be retired, and one without a name is listed from its first stop.
+                    let (stop, pause) = (StepExt::Stop { broker: broker.clone() }, Step::Wait { ms: 1_000, us: 0 });
+                    self.steps.extend([stop.into(), pause, Step::Restart { broker: broker.clone() }, wait]);
+                }
                 self.steps.extend(links.into_iter().map(|link| Step::Cut { link }));
             }
             0 => self.steps.extend([StepExt::Stop { broker: broker.clone() }.into(), restart]),

@@ -108,11 +108,17 @@ impl Durables {
         if self.has_durable_subscriptions() && !lower.journal.log_history().was_unreachable(gap.after) {
             let stored =
                 lower.journal.partial_outage((source, Stream::Durable)).filter(|it| it.after == gap.after.into());
+            // The subscriptions that an earlier bound has spared need no delay before a loss that is known.
+            let is_lost = stored.is_some_and(|it| it.is_lost);
+            let (gap, cause) =
+                if is_lost { (Gap::dismissed(gap.after), Cause::Loss) } else { (gap, Cause::Outage(Stream::Durable)) };
             let selection = OutageSelection::new(gap, stored.map(|it| it.filter.clone()), lower.journal);
             let audience = self.audience(gap, |filter, _| selection.wants(filter), lower.journal, cx);
             let is_partial = !audience.has_all_subscriptions();
-            report(gap, Cause::Outage(Stream::Durable), audience, cx);
-            if is_partial {
+            report(gap, cause, audience, cx);
+            if is_lost {
+                selection.record_loss(Stream::Durable, lower.journal, cx);
+            } else if is_partial {
                 selection.record(Stream::Durable, lower.journal, cx);
             }
             lower.readers.store_cursors(lower.journal, cx);
