@@ -70,7 +70,15 @@ impl World {
         };
         let connected = self.net.paths.connected_since(source, reader.host, delay.reported_at).unwrap_or(self.now);
         let margin = self.net.propagation_time() + RECEIPT_TIME;
-        let is_held_up = |it: &ReliableEvent| it.host == source && it.time + margin < connected;
+        // A source that has said goodbye is complete until the core meets its next run.
+        let follows_goodbye = |id: EventId| {
+            self.oracle.replays.goodbyes.range((id.origin, 0)..(id.origin, id.incarnation)).next().is_some()
+        };
+        let is_held_up = |it: &ReliableEvent| {
+            it.host == source
+                && it.time + margin < connected
+                && !(delay.reported_at < it.time && it.id.is_some_and(follows_goodbye))
+        };
         let lacking = self.lacking(reader).find(|(_, it)| is_held_up(it) && !is_reported_lost(reader, it));
         let checked = match lacking {
             _ if delay.is_orphaned => Err("the events of its earlier connection".to_owned()),

@@ -1,13 +1,14 @@
 //! The fetch with which an audit searches one source, and the report of its finding.
 
 use super::narrow::Narrow;
-use super::{Audit, Auditor, MAX_AWAITED_AGE, scope};
+use super::{Audit, Auditor, scope};
 use crate::common::{Backoff, PeerFilter};
 use crate::context::{Context, Timer};
 use crate::envelope::{FetchResponse, FetchStatus, Missed, Origin, PositionKind, Request, Signal, Stream, is_same_run};
 use crate::interest::Network;
 use crate::streams::base::{Base, Fetcher, FilteredFetch};
 use crate::streams::fetch::RESPONSE_SILENCE;
+use crate::streams::journal::expected_time;
 use crate::streams::pacing::Pacer;
 use crate::streams::readers::{Cursor, DETECTION_MARGIN, Readers, Start};
 use crate::streams::roster::state_bound;
@@ -138,7 +139,7 @@ impl Auditor {
             if fetch.scanned >= cursor.offset() || !could_match(Missed::NO_END) {
                 self.close_audit_fetch(number, base.pacer, net);
                 return None;
-            } else if cursor.is_final() || fetch.audit.age(&net.cx) >= MAX_AWAITED_AGE {
+            } else if cursor.is_final() || fetch.audit.age(&net.cx) >= expected_time(&net.cx) {
                 self.report_missed(number, None, base, net);
                 return None;
             }

@@ -2,7 +2,7 @@
 //! first matching event.
 //!
 //! 1. An unreachable source is asked when it returns, if this broker has read from it since the outage began.
-//!    If it will not serve those events again, or [`MAX_AWAITED_AGE`] has passed, they are a gap unless the leaf has them.
+//!    If it will not serve those events again, or is no longer expected, they are a gap unless the leaf has them.
 //! 2. If the outage began before this broker's start, each source that it meets later is asked too.
 //! 3. A gap that this broker has had since the outage began is a gap for the leaf, whatever the source answers.
 //! 4. A source that the archive covers is asked only if the archive has a matching event or a gap of it.
@@ -49,10 +49,6 @@ use partition::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// An audit waits for an absent source until the outage's start is this old. While it waits, each reconnection of the
-/// leaf audits all sources from that start again.
-pub(super) const MAX_AWAITED_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// An audit stays open for up to this long after this broker's start, until that has met the known core brokers. If it
 /// fails meanwhile, the leaf repeats the request elsewhere.

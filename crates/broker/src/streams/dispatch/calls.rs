@@ -159,7 +159,11 @@ impl Streams {
     /// Runs the retrieval if it is active. Returns whether it has done anything.
     #[inline]
     pub(crate) fn run_retrieval(&mut self, local: &mut Recipients, net: &mut Network) -> bool {
-        self.retrieval.is_active(&net.cx) && self.retrieval.run(&mut local.clients, &mut self.replays, base!(self), net)
+        if !self.retrieval.is_active(&net.cx) {
+            return false;
+        }
+        let awaits_audit = self.leaf_streams.unaudited_since(net).is_some();
+        self.retrieval.run(awaits_audit, &mut local.clients, &mut self.replays, base!(self), net)
     }
 
     pub(crate) fn release_feed_requests(&mut self, net: &mut Network) {

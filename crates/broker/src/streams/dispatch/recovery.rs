@@ -204,6 +204,10 @@ impl Streams {
         if local.clients.has_subscriptions(client) || replays.is_empty() && consumed.is_empty() {
             supply = self.supply_of_stream(origin, net);
         }
+        let retrieves = || local.clients.retrieving().any(|(other, ..)| other == client);
+        if self.retrieval.is_active(&net.cx) && self.retrieval.may_bring(origin.0) && retrieves() {
+            supply = supply.max(Supply::Delayed);
+        }
         for key in &replays {
             supply = supply.max(self.supply_of_replay(key, origin.0, net));
         }

@@ -4,11 +4,11 @@ use super::{CHECK_INTERVAL, Finding, Phase, RECOVERY_TIME, Retrieval, is_retriev
 use crate::capabilities::Capability;
 use crate::common::{MAX_COVER_BYTES, cover};
 use crate::context::{Context, Received, Receiver, Subsystem, Timer};
+use crate::envelope::Stream;
 use crate::interest::Network;
-use crate::streams::auditor::MAX_AWAITED_AGE;
 use crate::streams::base::Base;
 use crate::streams::gaps::{Audience, Cause, report};
-use crate::streams::journal::{Journal, before, stated_time};
+use crate::streams::journal::{Journal, before, expected_time, stated_time};
 use crate::streams::replay::{AsksLeaves, Relay, RelayState, ReplayOptions, ReplayRequest, Replays, Selection};
 use crate::streams::shared::{core_of, event_id};
 use crate::subscribers::Clients;
@@ -50,15 +50,22 @@ impl Retrieval {
     /// Takes the replay's results, and starts or ends it. Returns whether it has done anything.
     pub(in crate::streams) fn run(
         &mut self,
+        awaits_audit: bool,
         clients: &mut Clients,
         replays: &mut Replays,
         base: &mut Base,
         net: &mut Network,
     ) -> bool {
-        if self.take_results(clients, replays, base, net) {
+        if self.take_results(awaits_audit, clients, replays, base, net) {
             return true;
         }
         match (self.phase, replays.relay_of(&key()).map(Relay::state)) {
+            (Phase::Due, _)
+                if self.path.unplaced.is_some_and(|it| self.awaits_finding(it, awaits_audit, net.cx.now)) =>
+            {
+                net.cx.timers.start(Timer::CheckRetrieval, self.path.recovers_until);
+                return false;
+            }
             (Phase::Due, _)
                 if net.interest.has_path_to_core() && net.interest.parent_has_acked(self.path.interest_version) =>
             {
@@ -86,8 +93,28 @@ impl Retrieval {
         true
     }
 
+    /// Whether the audit is about to name the first missed message of a source.
+    fn awaits_finding(&self, source: BrokerId, awaits_audit: bool, now: Time) -> bool {
+        awaits_audit && now < self.path.recovers_until && !self.findings.contains_key(&source)
+    }
+
+    /// Whether the first message that the replay has found by time may overtake older ones that have passed late, as the
+    /// backlog of a source does. A finding starts the replay at a position instead.
+    fn may_skip_backlog(&self, id: EventId, awaits_audit: bool, cx: &Context) -> bool {
+        let continued = self.path.request.as_ref().and_then(|it| it.continued.as_ref());
+        let is_missed =
+            || self.inbox.arrival_of(id).is_none() && !self.inbox.has_passed(id) && !self.inbox.remembers(id);
+        let was_away = cx.delays.outages.contains_key(&(id.origin, Stream::Durable));
+        continued.is_some_and(|it| !it.contains(&id.origin))
+            && match self.findings.get(&id.origin) {
+                Some(finding) => !finding.is_requested && finding.first < id.into(),
+                None => self.awaits_finding(id.origin, awaits_audit, cx.now) && (is_missed() || was_away),
+            }
+    }
+
     fn take_results(
         &mut self,
+        awaits_audit: bool,
         clients: &mut Clients,
         replays: &mut Replays,
         base: &mut Base,
@@ -99,7 +126,12 @@ impl Retrieval {
             match received {
                 Received::Event { at, id, event, is_durable: true, age } => {
                     upto = Some(at);
-                    if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                    if self.is_replaying()
+                        && id.origin != net.cx.identity.id
+                        && self.may_skip_backlog(id, awaits_audit, &net.cx)
+                    {
+                        (self.phase, self.path.unplaced) = (Phase::Due, Some(id.origin));
+                    } else if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
                         self.on_replayed(id, &event, age, clients, &mut net.cx);
                     }
                 }
@@ -160,7 +192,7 @@ impl Retrieval {
             continued,
             active_at: now,
         });
-        self.phase = Phase::Fetching;
+        (self.phase, self.path.unplaced) = (Phase::Fetching, None);
         let selection = Selection { filter, since: now.since(start), after: after.into_iter().collect() };
         let options = ReplayOptions {
             asks_leaves: AsksLeaves::until_caught_up_if(asks_leaves),
@@ -259,7 +291,7 @@ impl Retrieval {
             if has_first && self.path.joined.contains(&source) {
                 false
             } else if relay.is_absent(source) {
-                let is_awaited = cx.now.since(finding.found_at.max(self.path.found_at)) < MAX_AWAITED_AGE;
+                let is_awaited = cx.now.since(finding.found_at.max(self.path.found_at)) < expected_time(cx);
                 has_loss |= !is_awaited;
                 is_awaited
             } else if relay.has_reported(source) || !finding.is_requested && !has_first {

@@ -191,9 +191,10 @@ fn a_message_that_is_overtaken_during_a_brief_return_is_reported() {
 }
 
 #[test]
-fn an_audit_waits_one_day_for_an_absent_site() {
+fn an_audit_waits_for_an_absent_site_while_that_is_expected() {
     let (mut world, hub, leaf, _) = site_and_absent_van();
-    for (hours, gaps) in [(23, 0), (2, 1), (0, 1)] {
+    // One gap is for the events that the hub has never had, and one for those that the audit cannot search.
+    for (hours, gaps) in [(7 * 24 - 1, 0), (2, 2), (0, 2)] {
         world.advance(hours * HOUR);
         world.cut(leaf, hub);
         world.attach(leaf, hub);

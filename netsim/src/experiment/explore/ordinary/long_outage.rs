@@ -47,10 +47,12 @@ impl LongOutage {
         let dispensable: Vec<_> = ends.filter(|it| leaves.iter().all(|leaf| leaf.uplinks != [(*it).clone()])).collect();
         let retired = pick(random, &dispensable).filter(|_| random.random_bool(RETIREMENT_SHARE));
         if retired.is_some() {
-            // Their oracles need all brokers, and a legacy broker has no roster.
-            let unsuited = [Feature::Sets, Feature::Sessions, Feature::Retained, Feature::LegacyBrokers];
+            // Their oracles need all brokers.
+            let unsuited = [Feature::Sets, Feature::Sessions, Feature::Retained];
             features.retain(|it| !unsuited.contains(it));
         }
+        // A legacy broker has no roster, so it takes a long absence for a loss.
+        features.retain(|it| *it != Feature::LegacyBrokers);
         let (broker, action) =
             (retired.or_else(|| pick(random, &brokers))?.clone(), random.random_range(4..ACTIONS - 4));
         Some(LongOutage {
