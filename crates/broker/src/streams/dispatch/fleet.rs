@@ -62,7 +62,7 @@ impl Streams {
 
     pub(crate) fn on_leaf_attached(&mut self, link: LinkId, net: &mut Network) {
         if !net.cx.config.leaf {
-            self.readers.note_leaf();
+            self.readers.note_leaf(&mut self.journal, &mut net.cx);
         }
         if let Some(leaf) = net.interest.leaves.incarnation_on(link) {
             self.roster.on_leaf_path(leaf, net.interest.leaves.link_to_source(leaf.0), &mut self.journal, net);

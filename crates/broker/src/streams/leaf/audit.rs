@@ -252,7 +252,11 @@ impl LeafStreams {
             outage.phase = Phase::Requested(self.audits.last_request);
             let start = outage.audited_from(stream, net);
             let arrivals = self.audits.arrivals.iter().filter(|(origin, _)| origin.1 == stream);
-            let after = arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))).collect();
+            // The events that a delay has held up can be far older than the outage.
+            let mut after =
+                net.cx.delays.starts(|client| stream == Stream::Durable && local.clients.has_subscriptions(client));
+            after.extend(arrivals.filter_map(|(origin, it)| Some((origin.0, it.audit_position(start)?))));
+            let after = after.into_iter().collect();
             // The source measures from the arrival of its fetch.
             let feed = net.cx.own_position(self.audits.last_request);
             let since = net.cx.now.since(start.max(oldest));

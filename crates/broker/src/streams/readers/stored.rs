@@ -48,8 +48,14 @@ impl Readers {
         self.hub = Hub::recover(journal, downtime, cx);
     }
 
-    pub(crate) fn note_leaf(&mut self) {
-        self.hub.get_or_insert_default();
+    /// Makes this broker a hub. It has then passed nothing on of the streams in which it has no position.
+    pub(crate) fn note_leaf(&mut self, journal: &mut Journal, cx: &mut Context) {
+        if self.hub.is_none() {
+            self.hub = Some(Hub::default());
+            for (origin, at) in self.offsets().filter(|(origin, at)| origin.1 == Stream::Durable && at.is_unset()) {
+                journal.store_new_stream(origin, at, cx);
+            }
+        }
     }
 
     /// The time before this run's start in which a stream without a position may have events for the leaves.
