@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    /// Limits the open gap of a restore to the ids that exist now, so that it excuses no later loss.
+    /// Limits the open gap of a restore or a dismissal to the ids that exist now, so that it excuses no later loss.
     fn bounded(&self, gap: Gap) -> Vec<Gap> {
         if gap.until.incarnation != Gap::OPEN_INCARNATION {
             return vec![gap];
@@ -213,7 +213,10 @@ impl World {
         let copies = self.hosts.iter().filter(|host| host.id == gap.until.origin);
         let earlier = copies
             .flat_map(|host| host.disk.losses.after(gap.after.into()).chain(host.disk.log.entries().map(|it| it.at)));
-        earlier.filter(|at| Position::from(gap.after) < *at).map(single).collect()
+        // No log has the reliable events of a dismissed source.
+        let volatile = self.oracle.reliable.publications.values().filter(|it| gap.is_dismissed() && !it.is_durable);
+        let volatile = volatile.filter_map(|it| it.id.filter(|id| id.origin == gap.until.origin));
+        earlier.chain(volatile.map(Position::from)).filter(|at| Position::from(gap.after) < *at).map(single).collect()
     }
 
     /// Checks that a broker which reports a gap also counts it. The counters start at 0 after a restart, but a durable

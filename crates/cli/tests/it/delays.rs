@@ -68,3 +68,25 @@ fn tables_streams_and_health_recover_when_the_events_have_arrived() {
     }
     until("no gap", || hub.status()["health"]["problems"].to_string(), |problems| !problems.contains(r#""gap""#));
 }
+
+#[test]
+fn a_retirement_is_a_loss_and_a_stored_table_recovers_if_the_site_returns() {
+    let scratch = TempDir::new("retired");
+    let config = scratch.write("hub.toml", TABLES);
+    let hub = Broker::start(&["--config", &config, "--data-dir", &scratch.path("hub")]);
+    let config = scratch.write("site.toml", "name = 'van'");
+    let start_site =
+        || Broker::start(&["--config", &config, "--leaf", hub.plain_address(), "--data-dir", &scratch.path("site")]);
+    let (site, mut subscriber) = (start_site(), hub.subscriber(&["n > 0"]));
+    site.run(&["pub", "--durable"], lines(1..=1)).succeeds();
+    subscriber.line();
+    site.running.kill();
+    until("an absent site", || hub.run(&["fleet", "list"], "").stdout, |list| list.contains("overdue"));
+    hub.run(&["fleet", "retire", "van"], "").succeeds();
+    subscriber.wait_for_message("no longer expected");
+    let snapshot = || hub.run(&["live", "--table", "stored", "--exit-when-ready"], "").stdout;
+    until("an incomplete table", snapshot, |output| output.contains("lost"));
+
+    let _site = start_site();
+    until("a complete table", snapshot, |output| output.contains("attributes") && !output.contains("lost"));
+}

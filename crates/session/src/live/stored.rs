@@ -32,6 +32,8 @@ const SAVE_EVENTS: u64 = 1_024;
 const SAVE_BYTES: usize = 256 << 10;
 /// The part of a block that fits into one request.
 const PART_BYTES: usize = 512 << 10;
+/// A table with gaps asks at this interval whether the broker has withdrawn them.
+const GAPS_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A table that cannot save for this long stops answering, because the broker soon withholds its events.
 const STUCK_TIME: Duration = Duration::from_secs(15);
@@ -120,6 +122,8 @@ pub(super) struct StoredFeed {
     /// The session's gaps, and that number when the last save began. The subscription counts each of them only once.
     session_gaps: u64,
     counted_gaps: u64,
+    /// The gaps of the subscription.
+    gaps: u64,
     /// The number of sources whose events the table waits for.
     delays: u64,
     /// Set once the broker has the events of some of them.
@@ -184,6 +188,7 @@ impl StoredFeed {
             max_bytes: options.max_bytes,
             session_gaps: 0,
             counted_gaps: 0,
+            gaps: 0,
             delays: 0,
             recovery: None,
             lag: None,
@@ -256,8 +261,11 @@ impl StoredFeed {
         let is_urgent = self.unacked_events >= SAVE_EVENTS || self.unacked_bytes >= SAVE_BYTES;
         let needs_info =
             !self.is_caught_up || self.consumer.is_none() || self.session_gaps != self.counted_gaps || self.delays > 0;
-        (self.saving.is_none() && (self.unacked.is_some() || needs_info || table.has_blocks()))
-            .then(|| if is_urgent { Duration::ZERO } else { SAVE_INTERVAL.saturating_sub(self.last_save.elapsed()) })
+        let interval = match self.unacked.is_some() || needs_info || table.has_blocks() {
+            true => Some(if is_urgent { Duration::ZERO } else { SAVE_INTERVAL }),
+            false => (self.gaps > 0).then_some(GAPS_INTERVAL),
+        };
+        interval.filter(|_| self.saving.is_none()).map(|it| it.saturating_sub(self.last_save.elapsed()))
     }
 
     pub(super) fn save(&mut self, table: &mut Table) {
@@ -295,7 +303,7 @@ impl StoredFeed {
     }
 
     fn on_saved(&mut self, Saved { info, is_full, consumer }: Saved, table: &mut Table) {
-        self.saving = None;
+        (self.saving, self.gaps) = (None, info.gaps);
         self.consumer = consumer.or(self.consumer.take());
         self.update_delays(&info);
         self.update_lag(&info);

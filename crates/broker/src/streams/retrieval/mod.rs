@@ -7,7 +7,7 @@
 //! 1. One [replay] serves all those subscriptions. It starts when the [audit](super::leaf) finds a missed event, or
 //!    when a copy arrives that may overtake one. A subscription that the replay does not cover restarts it only
 //!    when the replay brings a younger message, which could overtake those that the replay omits. So does
-//!    a missed message of a source without a position, whose finding may name an older one.
+//!    a missed message of a source without a position, whose finding or first copy may be an older one.
 //! 2. Such a copy is held back from those clients until the replay has reached it. Its source is then **joined**, and
 //!    the further copies pass. Other events and other clients do not wait.
 //! 3. A lower leaf can push a message before the core has fetched its earlier ones. Such a **hole** is treated like a
@@ -91,7 +91,7 @@ struct Path {
     joined: BTreeSet<BrokerId>,
     /// The request of the latest replay.
     request: Option<Request>,
-    /// The source whose finding the next replay waits for.
+    /// The source whose position the next replay waits for.
     unplaced: Option<BrokerId>,
     next_check: Time,
 }

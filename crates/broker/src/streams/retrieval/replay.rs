@@ -56,13 +56,11 @@ impl Retrieval {
         base: &mut Base,
         net: &mut Network,
     ) -> bool {
-        if self.take_results(awaits_audit, clients, replays, base, net) {
+        if self.take_results(clients, replays, base, net) {
             return true;
         }
         match (self.phase, replays.relay_of(&key()).map(Relay::state)) {
-            (Phase::Due, _)
-                if self.path.unplaced.is_some_and(|it| self.awaits_finding(it, awaits_audit, net.cx.now)) =>
-            {
+            (Phase::Due, _) if self.path.unplaced.is_some_and(|it| self.lacks_start(it, awaits_audit, net.cx.now)) => {
                 net.cx.timers.start(Timer::CheckRetrieval, self.path.recovers_until);
                 return false;
             }
@@ -93,28 +91,33 @@ impl Retrieval {
         true
     }
 
-    /// Whether the audit is about to name the first missed message of a source.
-    fn awaits_finding(&self, source: BrokerId, awaits_audit: bool, now: Time) -> bool {
-        awaits_audit && now < self.path.recovers_until && !self.findings.contains_key(&source)
+    /// Whether the position is still unknown at which the messages of a source continue. The audit names the first one
+    /// that has passed the core broker. If it finds none, the first copy is that message.
+    fn lacks_start(&self, source: BrokerId, awaits_audit: bool, now: Time) -> bool {
+        now < self.path.recovers_until
+            && !self.findings.contains_key(&source)
+            && (awaits_audit || !self.inbox.is_holding(source))
     }
 
-    /// Whether the first message that the replay has found by time may overtake older ones that have passed late, as the
-    /// backlog of a source does. A finding starts the replay at a position instead.
-    fn may_skip_backlog(&self, id: EventId, awaits_audit: bool, cx: &Context) -> bool {
+    /// Whether the first message that the replay has found by time may overtake older ones that pass late, as the backlog
+    /// of a source does. The next replay then starts at a position.
+    fn may_skip_backlog(&self, id: EventId, is_wanted: impl FnOnce() -> bool, cx: &Context) -> bool {
         let continued = self.path.request.as_ref().and_then(|it| it.continued.as_ref());
-        let is_missed =
-            || self.inbox.arrival_of(id).is_none() && !self.inbox.has_passed(id) && !self.inbox.remembers(id);
+        if !self.is_replaying() || id.origin == cx.identity.id || continued.is_none_or(|it| it.contains(&id.origin)) {
+            return false;
+        } else if let Some(finding) = self.findings.get(&id.origin) {
+            return !finding.is_requested && finding.first < id.into();
+        }
+        let is_missed = self.inbox.arrival_of(id).is_none() && !self.inbox.has_passed(id) && !self.inbox.remembers(id);
         let was_away = cx.delays.outages.contains_key(&(id.origin, Stream::Durable));
-        continued.is_some_and(|it| !it.contains(&id.origin))
-            && match self.findings.get(&id.origin) {
-                Some(finding) => !finding.is_requested && finding.first < id.into(),
-                None => self.awaits_finding(id.origin, awaits_audit, cx.now) && (is_missed() || was_away),
-            }
+        cx.now < self.path.recovers_until
+            && !self.path.joined.contains(&id.origin)
+            && (is_missed || was_away)
+            && is_wanted()
     }
 
     fn take_results(
         &mut self,
-        awaits_audit: bool,
         clients: &mut Clients,
         replays: &mut Replays,
         base: &mut Base,
@@ -126,12 +129,12 @@ impl Retrieval {
             match received {
                 Received::Event { at, id, event, is_durable: true, age } => {
                     upto = Some(at);
-                    if self.is_replaying()
-                        && id.origin != net.cx.identity.id
-                        && self.may_skip_backlog(id, awaits_audit, &net.cx)
-                    {
+                    let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) else { continue };
+                    let latest = net.cx.latest_publish_time(age);
+                    let is_wanted = || is_retrievable(&event) && !clients.retrieving_for(&event, latest).is_empty();
+                    if self.may_skip_backlog(id, is_wanted, &net.cx) {
                         (self.phase, self.path.unplaced) = (Phase::Due, Some(id.origin));
-                    } else if let Ok(event) = Event::from_bytes(event, &net.cx.config.limits) {
+                    } else {
                         self.on_replayed(id, &event, age, clients, &mut net.cx);
                     }
                 }
@@ -177,6 +180,11 @@ impl Retrieval {
             if self.inbox.is_overtaken(event_id(source, *first)) || is_earliest && !after.contains_key(&source) {
                 after.insert(source, before(*first));
             }
+        }
+        if let Some(source) = self.path.unplaced
+            && let Some((first, _)) = self.inbox.first_held(source)
+        {
+            after.entry(source).or_insert(before(first));
         }
         let continued = (oldest < start).then(|| after.keys().copied().collect());
         // A core broker reports a source that it has never met only if the request names it.
