@@ -57,8 +57,12 @@ tests:
   - name: EnrouteEventsLost
     interval: 1m
     input_series:
-      - {series: 'enroute_problem{instance="a", kind="events_evicted"}', values: 0 1}
+      - {series: 'enroute_problem{instance="a", kind="events_evicted"}', values: 0 1 0}
       - {series: 'enroute_problem{instance="a", kind="starting"}', values: 1 1}
+      # A delay, a loss, and another delay more than an hour later.
+      - {series: 'enroute_problem{instance="b", kind="gap"}', values: 1x60 0x7 1}
+      - {series: 'enroute_gaps_total{instance="b"}', values: 1 2x67 3}
+      - {series: 'enroute_source_outages_total{instance="b"}', values: 1x68 2}
     alert_rule_test:
       - {alertname: EnrouteEventsLost, eval_time: 0m}
       - alertname: EnrouteEventsLost
@@ -66,21 +70,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: a, kind: events_evicted}
             exp_annotations: {summary: "a has lost events within the last hour: events_evicted."}
-
-  - name: A gap is critical only if it is a loss
-    interval: 1m
-    input_series:
-      - {series: 'enroute_problem{instance="a", kind="gap"}', values: 1x60 0x7 1}
-      - {series: 'enroute_gaps_total{instance="a"}', values: 1 2x67 3}
-      - {series: 'enroute_source_outages_total{instance="a"}', values: 1x68 2}
-    alert_rule_test:
-      - {alertname: EnrouteEventsLost, eval_time: 0m}
+          - exp_labels: {severity: critical, instance: b, kind: gap}
+            exp_annotations: {summary: "b has lost events within the last hour: gap."}
       - {alertname: EnrouteEventsLost, eval_time: 69m}
-      - alertname: EnrouteEventsLost
-        eval_time: 1m
-        exp_alerts:
-          - exp_labels: {severity: critical, instance: a, kind: gap}
-            exp_annotations: {summary: "a has lost events within the last hour: gap."}
 
   - name: EnrouteEventsDelayed
     interval: 1m
