@@ -1,7 +1,7 @@
 //! Stored sessions, retained messages and idempotency keys.
 
 use crate::{read_scenario, run_text};
-use enroute_netsim::{Explore, Run, Scenario};
+use enroute_netsim::{Explore, Run, Scenario, ScheduleKind};
 use enroute_testkit::size;
 use serde_json::{Value, json};
 
@@ -79,7 +79,7 @@ fn an_invalid_step_is_refused_with_its_line() {
 #[test]
 fn random_schedules_exercise_every_operation() {
     let explore = Explore { seeds: size(4, 12), first_seed: 1, brokers: 4, failures: 1, shrink_runs: 0 };
-    let explored = explore.run_extended(|_, _| {}).expect("a good size");
+    let explored = explore.run_only(Some(ScheduleKind::Mqtt), |_, _| {}).expect("a good size");
     assert!(explored.report.is_good(), "{explored}");
     for name in [
         "keys_refused",
