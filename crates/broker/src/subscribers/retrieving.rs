@@ -44,6 +44,11 @@ impl Clients {
         })
     }
 
+    /// Whether a client has such a subscription.
+    pub(crate) fn retrieves(&self, id: ClientId) -> bool {
+        self.clients.get(&id).is_some_and(|client| !client.retrieving.is_empty())
+    }
+
     /// Whether a client has only such subscriptions.
     pub(crate) fn retrieves_all(&self, id: ClientId) -> bool {
         self.clients.get(&id).is_some_and(|client| client.retrieving.len() == client.subscriptions.len())

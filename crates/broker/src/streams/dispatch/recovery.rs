@@ -204,8 +204,7 @@ impl Streams {
         if local.clients.has_subscriptions(client) || replays.is_empty() && consumed.is_empty() {
             supply = self.supply_of_stream(origin, net);
         }
-        let retrieves = || local.clients.retrieving().any(|(other, ..)| other == client);
-        if self.retrieval.is_active(&net.cx) && self.retrieval.may_bring(origin.0) && retrieves() {
+        if self.retrieval.is_active(&net.cx) && self.retrieval.may_bring(origin.0) && local.clients.retrieves(client) {
             supply = supply.max(Supply::Delayed);
         }
         for key in &replays {
