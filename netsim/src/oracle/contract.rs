@@ -8,7 +8,7 @@
 //! 5. A plain subscription gets each reliable and durable event or a gap, while it stays connected.
 //! 6. A broker counts a loss only if a reader may lack an event.
 //! 7. The notice that a source is complete follows the events that its delay has held up.
-//! 8. A consumer is not told of a delay that has ended, and is told of a loss until a later event is acknowledged.
+//! 8. A consumer gets no gap for a delay that has ended, and gets that of a loss until a later event is acknowledged.
 //!
 //! A retirement is the one other fault that it knows. Each event of the retired broker that a reader lacks needs the
 //! gap of a loss, and that of a delay does not suffice.

@@ -118,7 +118,7 @@ impl Delays {
         Gap::dismissed(after)
     }
 
-    /// The streams for which some reader waits that has been told so.
+    /// The streams whose delay has been reported to a reader that still waits.
     fn awaited(&self) -> BTreeSet<Origin> {
         let told = self.open.iter().filter(|(waiter, _)| !matches!(waiter, Waiter::Later | Waiter::Selected));
         told.flat_map(|(_, open)| open.keys()).copied().collect()

@@ -44,10 +44,10 @@ struct State {
     late: Backlog,
 }
 
-/// What a frame counts as when it is written.
+/// The class of a frame in the counts of written events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Class {
-    /// It is no event.
+    /// It carries a control message instead of an event.
     Housekeeping,
     /// Its source repeats it if it is lost.
     Recoverable,
@@ -251,7 +251,7 @@ impl EventQueue {
         events
     }
 
-    /// The number of written events that nobody repeats if the link loses them.
+    /// The number of written best-effort events, which are not repeated if the link loses them.
     pub(crate) fn best_effort_written(&self) -> u64 {
         self.state.lock().best_effort_written
     }
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn only_written_events_that_nobody_repeats_count_as_best_effort() {
+    fn the_count_of_best_effort_events_omits_unwritten_and_durable_ones() {
         let queue = queue(100, usize::MAX);
         let write = || {
             queue.written(queue.take(usize::MAX, false).unwrap().len());

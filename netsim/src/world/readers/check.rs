@@ -52,9 +52,9 @@ impl World {
             self.run_for(JOB_TIME);
             let reader @ Reader { connection, has_unsettled_loss, .. } = &self.readers.by_name[&name];
             let is_delayed = connection.gaps.iter().any(|gap| gap.is_unreachable());
-            let checked = require(!is_delayed, "is told of a delay that has ended").and(require(
+            let checked = require(!is_delayed, "gets the gap of a delay that has ended").and(require(
                 !has_unsettled_loss || !connection.gaps.is_empty(),
-                "is not told of its predecessor's loss",
+                "gets no gap for its predecessor's loss",
             ));
             self.report(reader.describe(&self.hosts), checked);
         }
@@ -85,8 +85,11 @@ impl World {
             Some((number, event)) => Err(format!("{} publication {number}", event.kind())),
             None => Ok(()),
         };
-        let subject =
-            format!("{} is told that {} is complete without", reader.describe(&self.hosts), self.hosts[source].name);
+        let subject = format!(
+            "{} gets the notice that {} is complete without",
+            reader.describe(&self.hosts),
+            self.hosts[source].name
+        );
         self.oracle.history.count("completions_checked");
         self.report(subject, checked);
     }

@@ -54,7 +54,7 @@ impl Readers {
         self.connections.get(&client).is_some_and(|name| self.by_name[name].plan.kind == ReaderKind::Plain)
     }
 
-    /// Whether a reader has been told of a source's delay on a subscription that has ended.
+    /// Whether a reader has had a source's delay on a subscription that has ended.
     pub(crate) fn has_orphaned_delay(&self, client: ClientId, source: BrokerId) -> bool {
         let delay = self.connections.get(&client).and_then(|name| self.by_name[name].delays.get(&source));
         delay.is_some_and(|it| it.is_orphaned)

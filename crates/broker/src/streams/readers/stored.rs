@@ -15,7 +15,7 @@ use crate::{BrokerId, Position};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What a hub knows of its earlier runs.
+/// The state that a hub recovers from its earlier runs.
 #[derive(Debug, Default)]
 pub(super) struct Hub {
     /// The time from the start of its first run until that of this one.

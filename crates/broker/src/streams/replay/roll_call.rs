@@ -32,7 +32,7 @@ impl Replays {
             self.roll_calls.insert(only, call.created);
             self.end_replay(&key, base, net);
             if let Some(leaf) = only {
-                // The cursor may not have been told yet that it has to fetch the last events.
+                // The prompt to fetch the last events may not have reached the cursor yet.
                 base.readers.confirm_proxy((leaf, Stream::Durable), base.pacer, base.journal, net);
             }
         }

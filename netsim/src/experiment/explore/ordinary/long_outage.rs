@@ -83,7 +83,7 @@ impl Draft {
         let links: Vec<_> = self.links.iter().filter(|link| link.contains(&broker)).cloned().collect();
         match self.random.random_range(0..6) {
             _ if is_final => {
-                // Nobody could know of a run that follows a goodbye and never connects.
+                // A run that follows a goodbye and never connects would be an undetectable loss.
                 let wait = Step::Wait { ms: RECOVERY_MS, us: 0 };
                 self.push(wait.clone());
                 if is_core {
