@@ -11,7 +11,7 @@
 //! 2. Such a copy is held back from those clients until the replay has reached it. Its source is then **joined**, and
 //!    the further copies pass. Other events and other clients do not wait.
 //! 3. A lower leaf can push a message before the core has fetched its earlier ones. Such a **hole** is treated like a
-//!    new path for that source.
+//!    new path for that source. If the source has no position, the replay reaches back to the oldest subscription.
 //! 4. If the map has a newer retained message for a retrieved topic, that message follows at the end.
 //! 5. If messages cannot be retrieved, the clients get a gap that names this leaf, after all the other messages.
 
@@ -311,7 +311,15 @@ impl Retrieval {
             self.inbox.topics.clear();
         }
         self.inbox.hold(id, event, cx.now);
+        if self.holes.contains_key(&id.origin) && self.may_start_late(id.origin) {
+            self.phase = Phase::Due;
+        }
         self.wake(cx);
+    }
+
+    /// Whether a copy waits for a hole that no delivered message precedes. The backlog in that hole can have any age.
+    fn has_unbounded_hole(&self, source: BrokerId) -> bool {
+        self.holes.contains_key(&source) && self.inbox.is_holding(source) && self.inbox.last(source).is_none()
     }
 
     /// Joins a source whose copy the replay has brought too, if the later copies are known to be complete.

@@ -99,11 +99,21 @@ impl Retrieval {
             && (awaits_audit || !self.inbox.is_holding(source))
     }
 
+    /// Whether the running replay reads a source by time, in a window that is younger than a subscription.
+    pub(super) fn may_start_late(&self, source: BrokerId) -> bool {
+        let continued = self.path.request.as_ref().and_then(|it| it.continued.as_ref());
+        self.is_replaying() && continued.is_some_and(|it| !it.contains(&source))
+    }
+
+    /// Whether this leaf can lack messages of a source. Without an outage of its own, it lacks only those of lower leaves.
+    fn may_lack(&self, source: BrokerId) -> bool {
+        self.start < self.path.found_at || self.holes.contains_key(&source) || self.findings.contains_key(&source)
+    }
+
     /// Whether the first message that the replay has found by time may overtake older ones that pass late, as the backlog
     /// of a source does. The next replay then starts at a position.
     fn may_skip_backlog(&self, id: EventId, is_wanted: impl FnOnce() -> bool, cx: &Context) -> bool {
-        let continued = self.path.request.as_ref().and_then(|it| it.continued.as_ref());
-        if !self.is_replaying() || id.origin == cx.identity.id || continued.is_none_or(|it| it.contains(&id.origin)) {
+        if id.origin == cx.identity.id || !self.may_start_late(id.origin) {
             return false;
         } else if let Some(finding) = self.findings.get(&id.origin) {
             return !finding.is_requested && finding.first < id.into();
@@ -138,7 +148,11 @@ impl Retrieval {
                         self.on_replayed(id, &event, age, clients, &mut net.cx);
                     }
                 }
-                Received::Gap(gap, _) if !gap.is_unreachable() && gap.until.origin != net.cx.identity.id => {
+                Received::Gap(gap, _)
+                    if !gap.is_unreachable()
+                        && gap.until.origin != net.cx.identity.id
+                        && self.may_lack(gap.until.origin) =>
+                {
                     self.note_loss(&mut net.cx)
                 }
                 Received::Event { .. }
@@ -169,7 +183,8 @@ impl Retrieval {
         };
         let wanted = cover(clients.retrieving().flat_map(|(.., filter)| filter.conjunctions()), MAX_COVER_BYTES);
         let filter = wanted.and(&retrievable(), &Limits::default()).unwrap_or_else(|_| wanted.clone());
-        let (start, now) = (self.start.max(oldest), net.cx.now);
+        let is_unbounded = self.inbox.stalled().any(|(source, _)| self.has_unbounded_hole(source));
+        let (start, now) = (if is_unbounded { oldest } else { self.start.max(oldest) }, net.cx.now);
         // Retention may have passed an older position without deleting any message of the outage.
         let mut after = self.inbox.positions_since(start);
         after.extend(self.holes.keys().filter_map(|&source| Some((source, self.inbox.last(source)?))));
