@@ -5,6 +5,7 @@ use crate::compat::OutputAdapter;
 use crate::context::Context;
 use crate::envelope::reserved::PARENT;
 use crate::interest::{Network, PrivateFilters, RemoteFilters, WatchId};
+use crate::mesh::Member;
 use crate::output::Output;
 use crate::pipeline::Publisher;
 use crate::recipients::Recipients;
@@ -16,6 +17,7 @@ use crate::{
 };
 use enroute_filter::{Event, Filter};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,6 +72,13 @@ impl Broker {
     /// reachable. A driver that selects neighbours automatically selects them from this list.
     pub fn members(&self) -> impl Iterator<Item = (&Arc<LinkState>, bool)> {
         self.net.router.topology().link_states()
+    }
+
+    /// The same brokers, as the [rules for links](crate::mesh) see them. Only this project's drivers use it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub fn mesh_members(&self) -> BTreeMap<BrokerId, Member> {
+        Member::all(&self.net.router, &self.net.cx)
     }
 
     /// The latest known link state of a broker.

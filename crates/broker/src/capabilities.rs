@@ -50,6 +50,8 @@ pub(crate) enum Capability {
     /// accepts its parent's refusal of a relay and its notice of a partition, and
     /// forwards a forbidden event's position without the event.
     Inquiries = 19,
+    /// New events that list a predecessor for each of their readers.
+    ListedPredecessors = 20,
 }
 
 /// A set of capabilities.

@@ -142,6 +142,10 @@ impl Broker {
         status.ready = self.net.interest.is_synchronized(&self.net.router, &self.net.cx);
         status.scanned_filters = self.net.interest.local().scanned as u64;
         status.widened_filters = (self.net.interest.widened_count() + self.streams.widened_count(&self.net)) as u64;
+        status.remote_filter_bytes = self.net.interest.remote().bytes as u64;
+        status.summarised_brokers = self.net.interest.remote().summarised.len() as u64;
+        status.unmerged_filters = self.net.interest.local().unmerged(&self.net.cx) as u64;
+        status.regions = self.net.router.regions(&self.net.cx);
         let (clients, groups) = (&self.local.clients.index, &self.local.groups);
         status.counters.forwarded_untested = self.net.interest.untested() + groups.untested();
         let expenses = [clients.most_expensive(), groups.most_expensive()].into_iter().flatten();

@@ -16,7 +16,7 @@ use crate::routing::{ChannelEvent, RecordUpdate, RouteChange, ScopeView};
 use crate::sessions::{Layers, PeerKind, Sessions};
 use crate::{
     BrokerId, CloseReason, CommandExt, EventFrame, Input, InputExt, LinkId, LinkState, Message, Neighbour, Payload,
-    Purpose, Role, ScopeRecord,
+    Placement, Purpose, Role, ScopeRecord,
 };
 use enroute_filter::Event;
 use std::sync::Arc;
@@ -121,6 +121,7 @@ impl Broker {
         match timer {
             Timer::StartPhaseEnd => self.end_start(),
             Timer::ListLinks | Timer::ListCosts => net.router.update_link_state(&mut net.cx),
+            Timer::CheckDeparture => self.check_departure(),
             Timer::FloodLinkState => net.router.flood_link_state(&mut net.cx),
             Timer::JumpIncarnation => {
                 if let Some(incarnation) = net.router.take_delayed_jump(&net.cx) {
@@ -243,7 +244,16 @@ impl Broker {
         self.on_timers();
         let Broker { net, local, streams, retained, .. } = self;
         match input {
-            InputExt::Stopping => streams.on_stopping(net),
+            InputExt::Leaving => self.on_leaving(),
+            InputExt::Stopping => self.on_stopping(),
+            InputExt::FixedCosts(costs) => net.router.set_fixed_costs(costs),
+            InputExt::PlacedLinkState { link, record, placement } => {
+                if net.router.count_control_received(link)
+                    && let Err(reason) = self.on_link_state(link, record, placement)
+                {
+                    self.close(link, reason);
+                }
+            }
             InputExt::Command { client, request, command: CommandExt::KeepRetained, .. } => {
                 retained.activate(streams, local, net);
                 retained.reply_when_caught_up(client, request);
@@ -442,7 +452,7 @@ impl Broker {
             Message::Offer { held, last } => self.net.router.on_offer(link, held, last, &mut self.net.cx)?,
             Message::Synced => self.net.router.on_synced(link, &mut self.net.cx),
             Message::SyncedAck => self.net.router.on_synced_ack(link),
-            Message::LinkState(record) => self.on_link_state(link, record)?,
+            Message::LinkState(record) => self.on_link_state(link, record, Placement::default())?,
             Message::Scope(record) => self.on_scope(link, record),
             Message::Routed(batch) => {
                 for message in batch.0 {
@@ -459,12 +469,13 @@ impl Broker {
         Ok(())
     }
 
-    fn on_link_state(&mut self, link: LinkId, record: Arc<LinkState>) -> Result<(), CloseReason> {
+    fn on_link_state(&mut self, link: LinkId, record: Arc<LinkState>, placement: Placement) -> Result<(), CloseReason> {
         let origin = record.origin;
         match self.net.router.accept_link_state(link, &record, &mut self.net.cx)? {
             RecordUpdate::Ignored => {}
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { has_restarted } => {
+                self.net.router.place(origin, placement, &self.net.cx);
                 if has_restarted {
                     self.drop_peer_state(origin);
                     self.streams.expect_prompt(origin, &mut self.net);
@@ -488,12 +499,13 @@ impl Broker {
 
     fn on_scope(&mut self, link: LinkId, record: Arc<ScopeRecord>) {
         let origin = record.origin;
+        let earlier = self.net.router.topology().scope_record(origin).cloned();
         match self.net.router.accept_scope(link, record, &mut self.net.cx) {
             RecordUpdate::Ignored => {}
             RecordUpdate::Impersonated(incarnation) => self.on_impersonated(incarnation),
             RecordUpdate::Accepted { .. } => {
                 self.net.interest.scopes_changed();
-                self.net.interest.sync_if_scope_changed(origin, &mut self.net.router, &mut self.net.cx);
+                self.net.interest.answer_scope(origin, earlier.as_deref(), &mut self.net.router, &mut self.net.cx);
                 // An empty scope gets no filters, whose acknowledgement would release the fetches.
                 if *self.net.router.topology().scope(origin) == ScopeView::Nobody {
                     self.streams.fetch_pending_streams(origin, &mut self.net);

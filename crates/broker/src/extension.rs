@@ -2,9 +2,10 @@
 //! therefore frozen. A driver passes them to [`process_ext`](crate::Broker::process_ext) and
 //! [`configure`](crate::Broker::configure).
 
-use crate::{Bound, ClientId, CommandExt, LinkId, Position, RequestId};
+use crate::{Bound, BrokerId, ClientId, CommandExt, LinkId, LinkState, Placement, Position, RequestId};
 use enroute_filter::Filter;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +54,14 @@ pub struct ConfigExt {
     /// may change.
     #[doc(hidden)]
     pub durable_cache_bytes: Option<usize>,
+    /// The estimated memory that the filters of other brokers may take. Only this project's drivers set it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub remote_filter_bytes: Option<usize>,
+    /// The placement that the driver adds to this broker's link state. Only this project's drivers set it, and it may
+    /// change.
+    #[doc(hidden)]
+    pub placement: Placement,
 }
 
 /// The estimated memory of a broker's stored state, in bytes. Only this project's driver uses it, and it may change.
@@ -237,6 +246,16 @@ pub enum InputExt {
     /// A fact for the roster. Only this project's drivers send it, and it may change.
     #[doc(hidden)]
     Membership(Box<Membership>),
+    /// A message with a link state whose origin has a placement. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    PlacedLinkState { link: LinkId, record: Arc<LinkState>, placement: Placement },
+    /// Replaces the fixed costs of the links to neighbours. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    FixedCosts(BTreeMap<BrokerId, u32>),
+    /// The driver has disconnected the clients and is closing the links to leaves. It sends [`InputExt::Stopping`] when
+    /// the broker has left. Only this project's drivers send it, and it may change.
+    #[doc(hidden)]
+    Leaving,
 }
 
 /// A decision of the driver's admission control. Times are seconds since 1970. Only this project's drivers use it, and

@@ -102,6 +102,9 @@ mod groups;
 mod interest;
 mod io;
 mod jumps;
+mod leaving;
+#[doc(hidden)]
+pub mod mesh;
 pub mod output;
 mod pipeline;
 mod recipients;
@@ -134,6 +137,8 @@ pub use interest::{Changes, RemoteFilters, WatchId};
 pub use io::{After, Fetched, Input, Interested, LogEntry, Neighbour, Notice, Recovered};
 pub use output::ReadFilter;
 
+#[doc(hidden)]
+pub use routing::MAX_FIXED_COST;
 pub use routing::{LONG_WAY, Members, cost_of};
 
 pub use streams::{BlockFilter, LOG_FORMAT, SummaryBuilder};

@@ -285,6 +285,7 @@ impl Broker {
         match frame.hop_limit.checked_sub(1) {
             Some(hop_limit) => {
                 frame.hop_limit = hop_limit;
+                self.net.router.note_transit(&frame, &self.net.cx);
                 self.net.router.split(frame, from, &mut self.net.cx);
             }
             None => crate::routing::count_drop(&frame, |it| &mut it.lost_hop_limit, &mut self.net.cx),

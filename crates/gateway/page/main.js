@@ -26,6 +26,7 @@ function show(status, now) {
   showBacklogs(status);
   showResources(status.resources, now);
   showReplicas(status.replicas);
+  showRegions(status.extension?.regions);
   showFleet(status.extension?.fleet);
   shownAt = now;
   isMeasuring = true;

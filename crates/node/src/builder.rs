@@ -100,6 +100,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets the [region](Settings::region) of a core broker.
+    #[must_use]
+    pub fn region(mut self, name: impl Into<String>) -> NodeBuilder {
+        self.settings.region = Some(name.into());
+        self
+    }
+
     /// Makes this a leaf broker, and adds possible parents in order of preference. It connects to one at a time, and
     /// fails over to the next.
     #[must_use]
@@ -249,6 +256,7 @@ impl NodeBuilder {
             return Err(NodeError::Config(reason.into()));
         }
         settings.check_site(&config)?;
+        settings.check_links(&config)?;
         if settings.archive && (core.leaf || config.data_dir.is_none() && replicated.is_none()) {
             let reason = "archive applies only to a core broker with a log: set `data_dir` and no `leaf`, or remove it";
             return Err(NodeError::Config(reason.into()));
@@ -326,7 +334,7 @@ impl NodeBuilder {
         if FULL_FEATURED && let (Some(dir), Some(file_writer)) = (&local.config.data_dir, &file_writer) {
             membership.store(dir, replicated_files.as_ref(), file_writer);
         }
-        let keys = (Signer::new(keypair), MacKeys::new(local.clone(), mac_secret));
+        let keys = (Signer::new(keypair, local.placement.clone()), MacKeys::new(local.clone(), mac_secret));
         let event_loop = EventLoop::new(handles.for_event_loop(), keys, broker, clock, run, file_writer.clone(), log);
         tasks.spawn_critical("the core's task", event_loop.run(control_inputs, traffic_items).boxed());
         tasks.spawn_until_stopped(event_loop::forward_rule_changes(handles.access.subscribe(), handles.core.clone()));
@@ -412,10 +420,6 @@ fn admission_of(
     // Not collected, which would add a sort to the code of small nodes.
     let mut allowed = BTreeSet::new();
     allowed.extend(&config.allow);
-    if !allowed.is_empty() || network.is_some() {
-        // Configured peers and uplinks are implicitly allowed.
-        allowed.extend(config.peers.iter().chain(&config.leaf).filter_map(peers::peer_id_in));
-    }
     if let Some((invitation, _)) = invitation.as_ref().filter(|(invitation, _)| invitation.peer != own) {
         let invited = invitation.peer;
         return Err(NodeError::Config(format!(
@@ -423,6 +427,7 @@ fn admission_of(
         )));
     }
     let admission = Admission::new(network, allowed).trusting(settings.trusted_networks.clone());
+    admission.set_configured(config.peers.iter().chain(&config.leaf).filter_map(peers::peer_id_in));
     Ok((admission, invitation.map(SignedInvitation::from)))
 }
 

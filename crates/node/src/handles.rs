@@ -113,6 +113,7 @@ impl Handles {
             memory: self.status.memory.clone(),
             lost_at_shutdown: self.lost_at_shutdown.clone(),
             stopping: self.tasks.stopping.clone(),
+            closing: self.tasks.closing.clone(),
         }
     }
 
@@ -131,6 +132,7 @@ impl Handles {
             renewals: self.renewals.clone(),
             records: RecordVerifier::new(self.local.clone(), self.admission.clone(), self.refusals.clone()),
             core_links: AtomicUsize::new(0),
+            uncounted_links: AtomicUsize::new(0),
         })
     }
 

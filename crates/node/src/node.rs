@@ -3,7 +3,9 @@
 use crate::channels::event_loop::ControlInput;
 use crate::channels::swarm::SwarmCommand;
 use crate::clients::{self, ClientContext};
+use crate::config::peers::with_costs;
 use crate::handles::Handles;
+use crate::neighbours::peers::peer_id_in;
 use crate::security::access::Principal;
 use crate::{NodeBuilder, NodeError};
 use enroute_broker::{BrokerId, Problem, RevocationInfo, StatusExt};
@@ -16,6 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::watch;
 
 /// The buffer size of the pipe for an in-process client's requests.
@@ -219,6 +222,22 @@ impl Node {
         self.handles.swarm.send(command).await.map_err(|_| NodeError::Stopped)
     }
 
+    /// Replaces the configured peers of a core broker, and their costs. Only the `enroute` program uses it, and it may
+    /// change.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] if a cost is invalid. The old peers then stay in effect.
+    #[doc(hidden)]
+    pub fn set_peers(&self, peers: &[Multiaddr], costs: &BTreeMap<String, u32>) -> Result<(), NodeError> {
+        let configured = with_costs(peers, costs)?;
+        self.handles.admission.set_configured(peers.iter().filter_map(peer_id_in));
+        let swarm = self.handles.swarm.clone();
+        if let Err(TrySendError::Full(command)) = swarm.try_send(SwarmCommand::SetPeers(configured)) {
+            self.handles.tasks.spawn_until_stopped(async move { _ = swarm.send(command).await });
+        }
+        Ok(())
+    }
+
     /// Waits until this many other brokers are reachable, so that later subscriptions and events reach them. A leaf
     /// broker counts the brokers on its path to the core, starting with its parent.
     ///
@@ -240,8 +259,9 @@ impl Node {
         self.handles.core.query(|joined| ControlInput::Joined { others, joined }).await.ok_or(NodeError::Stopped)
     }
 
-    /// Shuts down gracefully: handles the pending requests of in-process clients, drains the queues, and closes links
-    /// and connections. Returns when every task has ended, which takes at most about ten seconds, or longer while a
+    /// Shuts down gracefully: handles the pending requests of in-process clients, ends the clients, forwards events until
+    /// the other brokers have changed their routes, and drains and closes the links. Returns when every task has ended,
+    /// which takes at most about fifteen seconds, or longer while a
     /// link drains a backlog within [`Settings::shutdown_timeout`](crate::Settings::shutdown_timeout).
     pub async fn shutdown(&self) {
         let pending = std::mem::take(&mut *self.pending.lock());
@@ -252,8 +272,9 @@ impl Node {
     }
 
     /// The number of events that a completed shutdown has lost because it could not send them: the best-effort and
-    /// reliable events in the queues of links, and the unsent reliable events of a leaf broker. Events in transit and
-    /// the best-effort events that an offline leaf buffers are not counted.
+    /// reliable events in the queues of links, the best-effort events that were still passing through, and the unsent
+    /// reliable events of a leaf broker. Events on the wire and the best-effort events that an offline leaf buffers are
+    /// not counted.
     pub fn lost_at_shutdown(&self) -> u64 {
         self.handles.lost_at_shutdown.load(std::sync::atomic::Ordering::Relaxed)
     }

@@ -16,6 +16,8 @@ pub(crate) struct Tasks {
     pub(crate) open_links: TaskTracker,
     /// Starts a graceful shutdown: accept nothing new, say goodbye, and drain the queues.
     pub(crate) stopping: CancellationToken,
+    /// The broker has left, so no other link takes the events of one that ends.
+    pub(crate) closing: CancellationToken,
     /// Ends the tasks that are still draining.
     pub(crate) halt: CancellationToken,
     /// The internal error that stopped the node, if one did.

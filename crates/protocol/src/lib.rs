@@ -16,6 +16,7 @@ mod handles;
 mod leaf_message;
 mod live;
 mod message;
+mod placement;
 #[doc(hidden)]
 pub mod rights;
 #[doc(hidden)]
@@ -37,8 +38,8 @@ pub use extension::KeyedEvent;
 pub use extension::RevocationInfo;
 pub use extension::{
     Attachment, CommandExt, CountersExt, DurableCommand, DurableInfo, DurableOptions, DurablePage,
-    ExpensiveSubscription, FilterChange, PeekedEvent, Problem, ProducerClaim, ProducerInfo, Rejection, RejectionKind,
-    ReplyExt, StartPosition, StatusExt, chain_digest,
+    ExpensiveSubscription, FilterChange, PeekedEvent, Problem, ProducerClaim, ProducerInfo, RegionStatus, Rejection,
+    RejectionKind, ReplyExt, StartPosition, StatusExt, chain_digest,
 };
 pub use extension::{DeviceConnection, DeviceInfo, DevicePage, DeviceSubscription, MqttStatus};
 pub use extension::{FilterBatch, FilterPage, NameHash, NamedFilter, RefusedFilter, SetCommand};
@@ -61,6 +62,8 @@ pub use message::{
     MAX_INVITATION, Message, Payload, RecordVersions, Routed, RoutedBody, Scope, ScopeRecord, extended_start_nonce,
     is_extended, is_reliable, is_replicated, replicated_start_nonce, start_nonce,
 };
+#[doc(hidden)]
+pub use placement::Placement;
 pub use status::{
     BrokerStatus, Counters, DurableStatus, DurableSubscriptionStatus, GroupStatus, ImperfectStatus, LeafStatus,
     LinkStatus, MergingStatus, NO_PUBLISHERS, PredicateStatus, ReliableStatus, RootStatus, Status, UplinkStatus,

@@ -80,6 +80,8 @@ pub use mac::{hash_of_part, mac_input, verify_mac};
 pub use names::Names;
 pub use replicas::ReplicaHello;
 pub use signed::{Claim, SIGNATURE, VerifyError, check_record, seal_link_state, seal_scope};
+#[doc(hidden)]
+pub use signed::{placement_of, seal_placed_link_state};
 pub use text::{MAX_TEXT, ShortText};
 pub use versions::{
     BROKER_VERSIONS, CLIENT_VERSIONS, supports_extensions, supports_handles, supports_keepalive, supports_loss_reports,

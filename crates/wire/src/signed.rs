@@ -11,7 +11,7 @@
 use crate::layout::{Reader, put_varint, varint_size};
 use crate::{Frame, Kind, MAX_CONTROL, WireError, codec, mac};
 use bytes::{BufMut, Bytes, BytesMut};
-use enroute_protocol::{AnnouncedFilter, BrokerId, LinkState, Message, Scope, ScopeRecord, Version};
+use enroute_protocol::{AnnouncedFilter, BrokerId, LinkState, Message, Placement, Scope, ScopeRecord, Version};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
@@ -115,11 +115,36 @@ pub fn seal_link_state(
     record: &LinkState,
     sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE],
 ) -> Result<LinkState, WireError> {
+    seal_placed_link_state(record, &Placement::default(), sign)
+}
+
+/// As [`seal_link_state`], with the broker's placement. Only this project's node uses it, and it may change.
+///
+/// # Errors
+/// The record exceeds the limits.
+#[doc(hidden)]
+pub fn seal_placed_link_state(
+    record: &LinkState,
+    placement: &Placement,
+    sign: impl FnOnce(&[u8]) -> [u8; SIGNATURE],
+) -> Result<LinkState, WireError> {
     let mut body = BytesMut::new();
     codec::put(&mut body, Kind::Signed, record)?;
     codec::put(&mut body, Kind::Signed, &record.invitation)?;
     codec::put(&mut body, Kind::Signed, &record.letter_key)?;
+    if *placement != Placement::default() {
+        codec::put(&mut body, Kind::Signed, &Some(placement))?;
+    }
     Ok(LinkState { seal: Some(seal(LINK_STATE, &body, sign)), ..record.clone() })
+}
+
+/// The placement in a signed link state, if it has a valid one. Only this project's node uses it, and it may change.
+#[doc(hidden)]
+pub fn placement_of(record: &LinkState) -> Option<Placement> {
+    let (_, rest) = read_released_fields(body(record.seal.as_ref()?).ok()?).ok()?;
+    // Later releases may append further fields.
+    let (placement, _) = read_optional::<Placement>(rest).ok()?;
+    placement.filter(|it| it.region.as_deref().is_none_or(Placement::is_region_name))
 }
 
 /// Signs the scope of the broker with this peer id.
@@ -220,11 +245,16 @@ fn body(seal: &Bytes) -> Result<&[u8], WireError> {
 }
 
 fn read_link_state(seal: Bytes) -> Result<Message, WireError> {
-    let (record, rest) = codec::read_first::<LinkState>(Kind::Signed, body(&seal)?)?;
+    let (record, _) = read_released_fields(body(&seal)?)?;
+    Ok(Message::LinkState(Arc::new(LinkState { seal: Some(seal), ..record })))
+}
+
+/// Reads the part of a body that [`LinkState`] has fields for, and returns the rest too.
+fn read_released_fields(body: &[u8]) -> Result<(LinkState, &[u8]), WireError> {
+    let (record, rest) = codec::read_first::<LinkState>(Kind::Signed, body)?;
     let (invitation, rest) = read_optional(rest)?;
-    // Later releases may append further fields.
-    let (letter_key, _) = read_optional(rest)?;
-    Ok(Message::LinkState(Arc::new(LinkState { invitation, letter_key, seal: Some(seal), ..record })))
+    let (letter_key, rest) = read_optional(rest)?;
+    Ok((LinkState { invitation, letter_key, ..record }, rest))
 }
 
 /// Reads a field that earlier releases do not write.

@@ -133,6 +133,7 @@ impl Context {
                 .with(Capability::PrunedFeeds)
                 .with(Capability::Bookmarks)
                 .with(Capability::BriefFeeds)
+                .with(Capability::ListedPredecessors)
         } else {
             own
         }

@@ -15,6 +15,8 @@ pub(crate) enum Timer {
     ListLinks,
     /// So are the corrected costs of its links.
     ListCosts,
+    /// A leaving broker checks whether it can stop.
+    CheckDeparture,
     /// The delay before this broker supersedes an impersonator again has passed.
     JumpIncarnation,
     /// A neighbour is asked for its records again, because some had an implausible incarnation.

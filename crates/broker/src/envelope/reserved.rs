@@ -10,7 +10,7 @@
 //!
 //! | kinds | protocol |
 //! | --- | --- |
-//! | 0 to 14; also with 16, 32 or 48 added | [streams](stream_kind) |
+//! | 0 to 15; also with 16, 32 or 48 added | [streams](stream_kind) |
 //! | 64 to 72 | [groups](group_kind) |
 //! | 80, 81 | [lookups](lookup_kind) |
 //! | 192 to 200 | [retained messages](retained_kind), only to brokers of release 0.1.2 or later; from 197 only where a summary allows it |
@@ -67,6 +67,7 @@ pub(super) mod stream_kind {
     pub(crate) const REPLAY_RESPONSE: u8 = 9;
     pub(crate) const OFFER: u8 = 13;
     pub(crate) const PROXY_ENDED: u8 = 14;
+    pub(crate) const SHARED_LIVE: u8 = 15;
     pub(crate) const FEED: u8 = 72;
     pub(crate) const FEED_EVENT: u8 = 73;
     pub(crate) const FEED_GAP: u8 = 74;

@@ -10,6 +10,7 @@
 //! | prompt, proxy ended | prompt |
 //! | fetch | prompt, fetch id, after, microseconds |
 //! | live | previous |
+//! | shared live | previous, number of other readers; for each, its id in eight bytes and its own XOR `previous` |
 //! | fetch response, replay response | fetch id, previous, at, microseconds |
 //! | ack | upto |
 //! | replay fetch | fetch id, after, microseconds; then the filter |
@@ -37,6 +38,10 @@
 //! Position 0.0 names no event. Messages at that position carry information that release 0.1.1 ignores: a response
 //! [announces downtime](FetchResponse::downtime), and a feed has its [further items](super::FeedItem).
 
+mod fields;
+
+pub(super) use fields::Numbers;
+
 use super::reserved::CONTROL_MARKER;
 use super::reserved::stream_kind::*;
 use super::{ArchiveMessage, content};
@@ -45,6 +50,7 @@ use crate::capabilities::Capabilities;
 use crate::{BrokerId, EventFrame, Position};
 use bytes::{Buf, Bytes};
 use enroute_filter::{Event, Filter, Limit};
+use fields::Header;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -318,6 +324,12 @@ pub(crate) enum StreamMessage {
         previous: Position,
         event: Bytes,
     },
+    /// A new event for several readers. Those in `others` have a predecessor of their own.
+    SharedLive {
+        previous: Position,
+        others: Vec<(BrokerId, Position)>,
+        event: Bytes,
+    },
     /// One message of a response, or a reminder.
     FetchResponse(FetchResponse),
     /// The reader has all its events up to a position.
@@ -391,6 +403,7 @@ impl StreamMessage {
     pub(crate) fn event_mut(&mut self) -> Option<&mut Bytes> {
         match self {
             StreamMessage::Live { event, .. }
+            | StreamMessage::SharedLive { event, .. }
             | StreamMessage::FeedEvent { event, .. }
             | StreamMessage::SharedFeedEvent { event, .. } => Some(event),
             StreamMessage::FetchResponse(part) | StreamMessage::ReplayResponse(part) => Some(&mut part.event),
@@ -438,6 +451,7 @@ impl StreamMessage {
                 head.write(FETCH, &[*prompt, *fetch_id, *after], more, &[])
             }
             StreamMessage::Live { previous, event } => head.write(LIVE, &[*previous], [], event),
+            StreamMessage::SharedLive { previous, others, event } => head.write_shared_live(*previous, others, event),
             StreamMessage::FetchResponse(part) => head.write_response(FETCH_RESPONSE, part),
             StreamMessage::Ack { upto } => head.write(ACK, &[*upto], [], &[]),
             StreamMessage::ReplayFetch { fetch_id, after, since, filter } => {
@@ -505,6 +519,10 @@ impl StreamMessage {
                 stated: numbers.capabilities(),
             },
             LIVE => StreamMessage::Live { previous: numbers.position()?, event: numbers.rest },
+            SHARED_LIVE => {
+                let previous = numbers.position()?;
+                StreamMessage::SharedLive { previous, others: numbers.predecessors(previous)?, event: numbers.rest }
+            }
             kind @ FETCH_RESPONSE..ACK => StreamMessage::FetchResponse(numbers.response(kind - FETCH_RESPONSE)?),
             kind @ REPLAY_RESPONSE..OFFER => StreamMessage::ReplayResponse(numbers.response(kind - REPLAY_RESPONSE)?),
             ACK => StreamMessage::Ack { upto: numbers.position()? },
@@ -549,112 +567,6 @@ impl StreamMessage {
             _ => return None,
         };
         Some(StreamEnvelope { stream, named, message })
-    }
-}
-
-/// Reads the numbers of a message.
-pub(super) struct Numbers {
-    pub(super) rest: Bytes,
-    is_packed: bool,
-}
-
-impl Numbers {
-    fn fixed(&mut self) -> Option<u64> {
-        self.rest.try_get_u64_le().ok()
-    }
-
-    pub(super) fn number(&mut self) -> Option<u64> {
-        if !self.is_packed {
-            return self.fixed();
-        }
-        let length = 1 + self.rest.iter().take(10).position(|byte| *byte < 0x80)?;
-        let number = self.rest[..length].iter().rfold(0, |number, byte| number << 7 | u64::from(byte & 0x7f));
-        self.rest.advance(length);
-        Some(number)
-    }
-
-    pub(super) fn position(&mut self) -> Option<Position> {
-        Some(Position { incarnation: self.number()?, number: self.number()? })
-    }
-
-    /// Reads a position for which 0.0 stands for none.
-    pub(super) fn optional_position(&mut self) -> Option<Option<Position>> {
-        self.position().map(|at| (at != Position::default()).then_some(at))
-    }
-
-    pub(super) fn duration(&mut self) -> Option<Duration> {
-        self.number().map(Duration::from_micros)
-    }
-
-    /// Reads a statement, which the sender may have omitted.
-    pub(super) fn capabilities(&mut self) -> Capabilities {
-        Capabilities::from_bits(self.number().unwrap_or(0))
-    }
-
-    fn response(mut self, status: u8) -> Option<FetchResponse> {
-        let (fetch_id, previous, mut at, age) =
-            (self.position()?, self.position()?, self.position()?, self.duration()?);
-        if self.is_packed {
-            at.incarnation = at.incarnation.wrapping_add(previous.incarnation);
-            at.number = at.number.wrapping_add(previous.number);
-        }
-        let status = FetchStatus::ALL[usize::from(status)];
-        let lost = if status == FetchStatus::Gap { LostRange::read(&mut self) } else { None };
-        Some(FetchResponse { fetch_id, previous, at, age, status, event: self.rest, lost })
-    }
-}
-
-/// The part of the header that all kinds share.
-struct Header {
-    named: Option<BrokerId>,
-    stream: Stream,
-    is_packed: bool,
-}
-
-impl Header {
-    /// Encodes a message from its positions, further numbers and trailing bytes.
-    fn write(&self, kind: u8, positions: &[Position], more: impl IntoIterator<Item = u64>, rest: &[u8]) -> Bytes {
-        let (packed, stream_flag) = match self.stream {
-            Stream::Reliable => (PACKED_RELIABLE, 0),
-            Stream::Durable => (PACKED_DURABLE, DURABLE_FLAG),
-        };
-        let mut bytes = Vec::with_capacity(MAX_HEADER_BYTES + rest.len());
-        bytes.push(CONTROL_MARKER);
-        bytes.extend(self.is_packed.then_some(packed));
-        bytes.push(kind + stream_flag + if self.named.is_some() { NAMED_FLAG } else { 0 });
-        if let Some(broker) = self.named {
-            bytes.extend(broker.0.to_le_bytes());
-        }
-        let numbers = positions.iter().flat_map(|position| [position.incarnation, position.number]);
-        for mut number in numbers.chain(more) {
-            if !self.is_packed {
-                bytes.extend(number.to_le_bytes());
-                continue;
-            }
-            while number >= 0x80 {
-                bytes.push(number as u8 | 0x80);
-                number >>= 7;
-            }
-            bytes.push(number as u8);
-        }
-        bytes.extend(rest);
-        bytes.into()
-    }
-
-    fn write_request(&self, kind: u8, request: &FeedRequest) -> Bytes {
-        let mut filters = FeedStart::write_all(&request.starts);
-        filters.extend_from_slice(&for_request(&request.filter).to_bytes());
-        self.write(kind, &[], request.numbers(), &filters)
-    }
-
-    fn write_response(&self, kind: u8, part: &FetchResponse) -> Bytes {
-        let FetchResponse { fetch_id, previous, mut at, age, status, ref event, lost } = *part;
-        if self.is_packed {
-            at.incarnation = at.incarnation.wrapping_sub(previous.incarnation);
-            at.number = at.number.wrapping_sub(previous.number);
-        }
-        let more = [micros(age)].into_iter().chain(lost.into_iter().flat_map(LostRange::numbers));
-        self.write(kind + status as u8, &[fetch_id, previous, at], more, event)
     }
 }
 

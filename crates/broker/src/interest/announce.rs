@@ -1,8 +1,8 @@
 //! Announces this broker's interest to the core brokers that publish.
 //!
 //! The interest is the set of roots of the covering forest over all local subscriptions, after merging. A publishing
-//! broker receives the part that overlaps its scope: a full sync for each version of that scope, and then incremental
-//! steps. See [`InterestSender`].
+//! broker receives the part that overlaps its scope: a full sync, and then incremental steps. A change of that scope is
+//! one more step, unless a full sync is smaller. See [`InterestSender`].
 
 use super::Interests;
 use super::local::LocalInterest;
@@ -13,7 +13,7 @@ use crate::capabilities::{Capabilities, Statements};
 use crate::context::Context;
 use crate::envelope::has_tests;
 use crate::routing::{CHANNEL_WINDOW, Router, ScopeView};
-use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, Version};
+use crate::{AnnouncedFilter, BrokerId, Interest, InterestPart, Payload, ScopeRecord, Version};
 use enroute_covering::RootChange;
 use enroute_filter::{Conjunction, Filter};
 use enroute_tables::Order;
@@ -269,7 +269,7 @@ impl Interests {
         }
         let Some(step) = senders.next_step(*version, false, || whole) else { return false };
         let scope_version = senders.scope_version;
-        *full_sync_version = (wants_all && step.since == 0 && senders.marks.widened() == 0).then_some(*version);
+        *full_sync_version = (wants_all && step.parts[0].whole && senders.marks.widened() == 0).then_some(*version);
         let mut last_sequence = 0;
         for part in self.announcements.share(step.parts) {
             last_sequence = router.send_reliably(to, Payload::Interest(Interest { scope_version, part }), cx);
@@ -328,10 +328,57 @@ impl Interests {
         publishes_nothing || self.announcements.has_acked(broker, version, scope_version.sequence)
     }
 
-    /// Starts a full sync with a broker unless its current scope has had one.
+    /// Answers a broker's new scope, which replaces the `earlier` one.
+    pub(crate) fn answer_scope(
+        &mut self,
+        of: BrokerId,
+        earlier: Option<&ScopeRecord>,
+        router: &mut Router,
+        cx: &mut Context,
+    ) {
+        let (topology, Announcements { version, marked, senders, .. }) = (router.topology(), &mut self.announcements);
+        let (scope, current) = (topology.scope(of), topology.scope_version(of));
+        let earlier = earlier.filter(|it| it.version.incarnation == current.incarnation && *scope != ScopeView::Nobody);
+        let sender = senders.get_mut(&of).filter(|_| topology.incarnation(of) == Some(current.incarnation));
+        let Some((sender, earlier)) = sender.zip(earlier).filter(|(it, earlier)| it.follows(earlier.version.sequence))
+        else {
+            return self.sync_if_scope_changed(of, router, cx);
+        };
+        let (before, mut changes, mut kept) = (ScopeView::read(&earlier.scope), Vec::new(), 0);
+        for conjunction in overlapping(&self.local, marked, &ScopeView::Anything) {
+            match (before.overlaps(conjunction), scope.overlaps(conjunction)) {
+                (true, true) => kept += 1,
+                (false, false) => {}
+                (_, is_added) => changes.push((conjunction, is_added)),
+            }
+        }
+        // A signed copy of a record can replace one that another broker has widened, under the same version.
+        if changes.len() > kept || earlier.version == current && !changes.is_empty() {
+            self.start_full_sync(of, router, cx);
+        } else if earlier.version != current {
+            for (conjunction, is_added) in changes {
+                sender.queue_change(&AnnouncedFilter::of(conjunction), is_added, *version);
+            }
+            sender.change_scope(current.sequence);
+            self.announce_next(of, router, cx);
+        }
+    }
+
+    /// Hastens the withdrawals of a leaving broker. Returns whether all reachable publishers have acknowledged them.
+    pub(crate) fn finish_withdrawal(&mut self, router: &mut Router, cx: &mut Context) -> bool {
+        let (remaining, senders) = (self.announced_count(), &self.announcements.senders);
+        let behind = senders.iter().filter(|(_, sender)| sender.queued_removals() > remaining);
+        for broker in Vec::from_iter(behind.map(|(broker, _)| *broker)) {
+            self.start_full_sync(broker, router, cx);
+        }
+        let Announcements { senders, version, .. } = &self.announcements;
+        senders.iter().all(|(broker, sender)| sender.has_acked(*version) || router.topology().route(*broker).is_none())
+    }
+
+    /// Starts a full sync with a broker unless its current scope has been answered, or is about to be.
     pub(crate) fn sync_if_scope_changed(&mut self, of: BrokerId, router: &mut Router, cx: &mut Context) {
         let version = router.topology().scope_version(of).sequence;
-        let answered = self.announcements.senders.get(&of).is_some_and(|senders| senders.scope_version == version);
+        let answered = self.announcements.senders.get(&of).is_some_and(|sender| sender.answers(version));
         let known = router.topology().incarnation(of) == Some(router.topology().scope_version(of).incarnation);
         if !answered && known && of != cx.identity.id {
             self.start_full_sync(of, router, cx);

@@ -287,11 +287,11 @@ impl Interests {
         }
     }
 
-    /// The brokers whose scope overlaps a filter, except those that have long been unreachable.
+    /// The brokers whose scope overlaps a filter, except those that have left or have long been unreachable.
     fn overlapping_publishers(&self, filter: &Filter, router: &Router, cx: &Context) -> impl Iterator<Item = BrokerId> {
         let is_reachable = |broker: BrokerId| match router.topology().unreachable_since(broker) {
             None => true,
-            Some(since) => cx.now < since + cx.config.unreachable,
+            Some(since) => cx.now < since + cx.config.unreachable && !router.has_left(broker),
         };
         let concerned = move |&(broker, scope): &(BrokerId, &ScopeView)| {
             broker != cx.identity.id && is_reachable(broker) && scope.overlaps_any(filter)

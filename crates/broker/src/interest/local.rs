@@ -68,6 +68,11 @@ impl LocalInterest {
         self.merging.as_ref().map_or_else(|| self.forests.root_count(), |merging| merging.announced().len())
     }
 
+    /// The number of announced conjunctions beyond the budget of inexact merging.
+    pub(crate) fn unmerged(&self, cx: &Context) -> usize {
+        cx.config.merging.imperfect.map_or(0, |budget| self.announced_count().saturating_sub(budget.filters))
+    }
+
     /// A summary of the predicates of the joint roots, per attribute.
     pub(crate) fn predicates(&self) -> Vec<PredicateSummary> {
         self.forests.predicates().into_iter().filter(|summary| !is_mark(&summary.attribute)).collect()

@@ -13,6 +13,7 @@ mod members;
 mod network;
 mod remote;
 mod scope;
+mod summary;
 mod sync;
 mod uplink;
 mod view;
@@ -180,11 +181,6 @@ impl Interests {
     /// [`PARENT`](crate::envelope::reserved::PARENT) represents all other brokers.
     pub(crate) fn interested(&mut self, event: &Event) -> &[Owner] {
         self.remote.interested(event, &self.bounds)
-    }
-
-    /// The reachable brokers that have not announced their interest for the current scope.
-    pub(crate) fn silent(&self) -> impl Iterator<Item = BrokerId> {
-        self.view.silent()
     }
 }
 

@@ -3,7 +3,8 @@
 use super::Interests;
 use super::bounds::Bounds;
 use super::filters::RemoteFilters;
-use super::sync::receiver::{InterestReceiver, Progress, Step};
+use super::summary::{Summary, memory_of};
+use super::sync::receiver::{Changes, InterestReceiver, Progress, Step};
 use crate::common::CleanupBudget;
 use crate::context::{Context, Timer, stretch};
 use crate::envelope::is_core_owner;
@@ -25,8 +26,11 @@ const RESYNC_DELAY: Duration = Duration::from_secs(60);
 
 /// The state of the sync with one remote broker.
 #[derive(Debug, Default)]
-struct PeerSync {
-    interest: InterestReceiver,
+pub(super) struct PeerSync {
+    pub(super) interest: InterestReceiver,
+    /// The estimated memory of its stored filters.
+    pub(super) bytes: usize,
+    pub(super) summary: Option<Box<Summary>>,
     /// Whether a requested full sync is outstanding.
     is_resync_requested: bool,
     /// The number of consecutive full syncs that failed their digest.
@@ -37,8 +41,12 @@ struct PeerSync {
 
 /// The filters of all other brokers.
 pub(crate) struct RemoteInterest {
-    peers: BTreeMap<BrokerId, PeerSync>,
+    pub(super) peers: BTreeMap<BrokerId, PeerSync>,
     pub(crate) filters: Box<dyn RemoteFilters>,
+    /// The estimated memory of the filters.
+    pub(crate) bytes: usize,
+    /// The origins that have a [summary](super::summary).
+    pub(crate) summarised: BTreeSet<BrokerId>,
     /// The core brokers whose answer to a new scope has arrived only in part. A large answer can take longer than
     /// publications wait, so these brokers get every event meanwhile.
     pub(super) answering: BTreeSet<BrokerId>,
@@ -48,7 +56,21 @@ pub(crate) struct RemoteInterest {
 
 impl RemoteInterest {
     pub(super) fn new(filters: Box<dyn RemoteFilters>) -> RemoteInterest {
-        RemoteInterest { peers: BTreeMap::new(), filters, answering: BTreeSet::new(), interested: Vec::new() }
+        let (peers, summarised, answering, interested) = Default::default();
+        RemoteInterest { peers, filters, bytes: 0, summarised, answering, interested }
+    }
+
+    pub(super) fn count_memory(&mut self, of: BrokerId, changes: &Changes) {
+        let [added, removed] = [&changes.added, &changes.removed].map(|it| memory_of(it.iter().map(|it| &it.0)));
+        if let Some(peer) = self.peers.get_mut(&of) {
+            (peer.bytes, self.bytes) = (peer.bytes + added - removed, self.bytes + added - removed);
+        }
+    }
+
+    /// Discards a broker's filters. A later cleanup frees them.
+    pub(super) fn forget_filters_of(&mut self, broker: BrokerId) {
+        self.bytes -= self.peers.get_mut(&broker).map_or(0, |peer| std::mem::take(&mut peer.bytes));
+        self.filters.forget(broker);
     }
 
     /// The number of filters that a broker has announced.
@@ -69,6 +91,13 @@ impl RemoteInterest {
     pub(crate) fn answered(&self, by: BrokerId, scope_version: u64) -> bool {
         let answers = |interest: &InterestReceiver| interest.is_verified && interest.scope_version == scope_version;
         self.peers.get(&by).is_some_and(|peer| answers(&peer.interest))
+    }
+
+    /// Whether it has done so for this version or a later one.
+    pub(super) fn has_answered_since(&self, by: BrokerId, scope_version: u64) -> bool {
+        self.peers
+            .get(&by)
+            .is_some_and(|peer| peer.interest.is_verified && peer.interest.scope_version >= scope_version)
     }
 
     /// Whether a broker widens its filters, as it does until it knows this broker's capabilities.
@@ -98,6 +127,7 @@ impl RemoteInterest {
     pub(crate) fn discard_partial_step(&mut self, broker: BrokerId) {
         if let Some(peer) = self.peers.get_mut(&broker) {
             peer.interest.discard_partial_step();
+            peer.summary.iter_mut().for_each(|summary| summary.discard_partial_step());
         }
     }
 
@@ -125,13 +155,23 @@ impl Interests {
             return None;
         }
         let Interest { scope_version, part } = interest;
-        let RemoteInterest { peers, filters, .. } = &mut self.remote;
-        let PeerSync { interest: received, has_widened, .. } = peers.entry(from).or_default();
-        let (progress, changes) = received.apply(scope_version, part, limit, |Step { whole, added, removed }| {
-            *has_widened = (*has_widened && !whole) || added.iter().any(may_be_widened);
-            (filters.change(from, whole, added, removed), filters.count(from))
-        });
+        let summary = self.remote.peers.get(&from).and_then(|peer| peer.summary.as_ref());
+        let (progress, changes) = if summary.is_some_and(|summary| summary.continues_with(&part)) {
+            self.apply_summarised(from, scope_version, &part)
+        } else {
+            self.end_summary(from);
+            let RemoteInterest { peers, filters, .. } = &mut self.remote;
+            let PeerSync { interest: received, has_widened, .. } = peers.entry(from).or_default();
+            received.apply(scope_version, part, limit, |Step { whole, added, removed }| {
+                *has_widened = (*has_widened && !whole) || added.iter().any(may_be_widened);
+                (filters.change(from, whole, added, removed), filters.count(from))
+            })
+        };
+        self.remote.count_memory(from, &changes);
         self.remote_interest_changed(changes, router, cx);
+        if progress != Progress::TooMany {
+            self.review_filter_memory(router, cx);
+        }
         Some(progress)
     }
 
@@ -173,9 +213,10 @@ impl Interests {
 
     /// Discards a broker's interest.
     pub(crate) fn drop_remote_interest(&mut self, broker: BrokerId) {
+        self.remote.forget_filters_of(broker);
         self.remote.peers.remove(&broker);
+        self.remote.summarised.remove(&broker);
         self.remote.answering.remove(&broker);
-        self.remote.filters.forget(broker);
     }
 
     /// Frees discarded remote filters until the budget is spent.
@@ -183,6 +224,7 @@ impl Interests {
         let changes = self.remote.filters.forget_some(budget);
         if !changes.removed.is_empty() {
             self.remote_interest_changed(changes, router, cx);
+            self.review_filter_memory(router, cx);
         }
     }
 
@@ -190,6 +232,7 @@ impl Interests {
     /// has a scope.
     pub(crate) fn clear_remote_interest(&mut self, router: &Router, cx: &mut Context) {
         self.remote.peers.clear();
+        (self.remote.bytes, self.remote.summarised) = Default::default();
         self.remote.answering.clear();
         self.remote.filters.clear();
         self.changes.remote.clear();
@@ -213,7 +256,9 @@ impl Interests {
         let Some(peer) = self.remote.peers.get_mut(&from) else { return };
         if peer.interest.is_verified {
             (peer.is_resync_requested, peer.failures) = (false, 0);
-            cx.timers.set(Timer::Resync(from), None);
+            if !self.has_room_for(from, cx) {
+                cx.timers.set(Timer::Resync(from), None);
+            }
             return;
         }
         // Steps that were sent before the requested full sync cannot match their digest.
@@ -241,11 +286,9 @@ impl Interests {
         let everything = vec![AnnouncedFilter::of(&Conjunction::always())];
         let changes = self.remote.filters.change(from, true, everything, Vec::new());
         let interest = InterestReceiver::trusted(scope_version, &changes);
+        self.remote.peers.insert(from, PeerSync { interest, failures: MAX_FAILED_SYNCS, ..PeerSync::default() });
+        self.remote.count_memory(from, &changes);
         self.remote_interest_changed(changes, router, cx);
-        self.remote.peers.insert(
-            from,
-            PeerSync { interest, is_resync_requested: false, failures: MAX_FAILED_SYNCS, has_widened: false },
-        );
         cx.timers.start(Timer::Resync(from), cx.now + RESYNC_DELAY);
     }
 
@@ -257,11 +300,12 @@ impl Interests {
         }
     }
 
-    /// Requests a full sync after the delay for failed syncs, or if a broker's interest is still missing.
+    /// Requests a full sync after the delay for failed syncs, if a broker's interest is still missing, or if
+    /// there is room for its exact filters again.
     pub(crate) fn on_resync_due(&mut self, from: BrokerId, router: &mut Router, cx: &mut Context) {
         let had_failed = self.remote.peers.get_mut(&from).is_some_and(|peer| std::mem::take(&mut peer.failures) > 0);
         let answered = self.scope.is_nobody() || self.remote.answered(from, self.scope.version());
-        if had_failed || (!answered && router.topology().route(from).is_some()) {
+        if had_failed || (!answered || self.has_room_for(from, cx)) && router.topology().route(from).is_some() {
             router.send_reliably(from, Payload::Resync { version: 0 }, cx);
         }
     }

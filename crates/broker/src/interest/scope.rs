@@ -37,6 +37,13 @@ enum Part {
     Anything,
 }
 
+/// A part of the scope that all its versions since one have had. An answer to any of them has the filters for that part.
+#[derive(Debug, Default)]
+pub(super) struct Stable {
+    pub(super) part: ScopeView,
+    pub(super) since: u64,
+}
+
 /// This broker's scope and its parts.
 #[derive(Debug, Default)]
 pub(crate) struct OwnScope {
@@ -49,6 +56,7 @@ pub(crate) struct OwnScope {
     /// The scope that other brokers know.
     announced: Scope,
     sequence: u64,
+    pub(super) stable: Stable,
     /// The time of the last announcement.
     announced_at: Option<Time>,
     /// Whether a change is waiting to be announced.
@@ -69,7 +77,7 @@ impl OwnScope {
     }
 
     /// Whether the remote interest for a version of the scope has been dropped. Steps for that version are ignored,
-    /// because each later scope gets its own full sync.
+    /// because each later scope is answered too. If that answer is only a difference, it fails its digest.
     pub(crate) fn is_obsolete(&self, version: u64) -> bool {
         version < self.last_empty_version
     }
@@ -260,12 +268,17 @@ impl Interests {
 
     /// Sends the announced scope to all brokers under a new version.
     pub(crate) fn announce_new_scope_version(&mut self, router: &mut Router, cx: &mut Context) {
+        let earlier = router.topology().scope(cx.identity.id);
+        if self.view.has_all_answers() {
+            self.scope.stable = Stable { part: earlier.clone(), since: self.scope.sequence };
+        }
         self.scope.sequence += 1;
         self.scope.announced_at = Some(cx.now);
         let version = Version { incarnation: cx.identity.incarnation, sequence: self.scope.sequence };
         let scope = self.scope.announced.clone();
         let record = Arc::new(ScopeRecord { origin: cx.identity.id, version, scope, seal: None });
         router.set_own_scope(record.clone());
+        self.scope.stable.part = self.scope.stable.part.common_part(router.topology().scope(cx.identity.id));
         if self.scope.is_nobody() {
             self.scope.last_empty_version = self.scope.sequence;
             self.clear_remote_interest(router, cx);

@@ -2,7 +2,8 @@
 //!
 //! The view is complete when the current scope has been announced and every reachable broker has answered it. Also, no
 //! broker may be starting or joining. A broker is joining if a link to it is up, or is listed only by the other end.
-//! While a new scope is pending, the view can still be complete for an event within the announced scope.
+//! While a new scope is pending, the view can still be complete for an event within the announced scope. While its
+//! answers are missing, the view can be complete for the **stable** part, which the earlier scopes had too.
 //!
 //! Every publication checks the view, so the set of silent brokers is maintained incrementally. Publications wait for a
 //! silent broker until its [deadline](crate::interest::deadlines), and then go out without its answer. They do not wait
@@ -22,6 +23,8 @@ pub(super) struct View {
     /// The reachable brokers that have not answered the current scope or are still starting. It is empty at a leaf, and
     /// while the scope is empty.
     silent: BTreeSet<BrokerId>,
+    /// The silent brokers whose filters are not known for the stable part of the scope either.
+    unknown: BTreeSet<BrokerId>,
     /// Limits how long publications wait for each silent broker.
     pub(super) response_deadlines: ResponseDeadlines,
     /// A cached result, or `None` if it must be recomputed.
@@ -29,8 +32,9 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn silent(&self) -> impl Iterator<Item = BrokerId> {
-        self.silent.iter().copied()
+    /// Whether all reachable brokers have answered the current scope.
+    pub(super) fn has_all_answers(&self) -> bool {
+        self.silent.is_empty()
     }
 }
 
@@ -81,6 +85,25 @@ impl Interests {
         !starting && self.remote.answered(broker, self.scope.version())
     }
 
+    /// Whether a broker has answered one of the scopes that have had the stable part.
+    fn has_answered_stable_part(&self, broker: BrokerId, router: &Router) -> bool {
+        let starting = router.topology().link_state(broker).is_some_and(|record| record.starting);
+        !starting && self.remote.has_answered_since(broker, self.scope.stable.since)
+    }
+
+    /// The reachable brokers that have not announced their interest in an event of the announced scope.
+    pub(crate) fn silent_for(&self, event: &Event) -> impl Iterator<Item = BrokerId> {
+        let is_stable = !self.view.silent.is_empty() && self.scope.stable.part.contains(event);
+        if is_stable { &self.view.unknown } else { &self.view.silent }.iter().copied()
+    }
+
+    /// Whether the missing answers concern only new parts of the scope, and an event is in none of those.
+    #[cold]
+    fn needs_no_answer(&self, event: &Event, router: &Router) -> bool {
+        let is_settled = self.tracks_silent_brokers() && !router.is_starting() && self.view.unknown.is_empty();
+        is_settled && self.joining_brokers(router).next().is_none() && self.scope.stable.part.contains(event)
+    }
+
     /// The brokers that are about to become reachable, possibly with repetitions.
     fn joining_brokers(&self, router: &Router) -> impl Iterator<Item = BrokerId> {
         let linked = router.neighbours().filter(|&neighbour| router.topology().route(neighbour).is_none());
@@ -109,12 +132,14 @@ impl Interests {
 
     /// Whether every reachable broker has announced its interest for a scope that contains this event.
     pub(crate) fn view_is_complete_for(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
-        self.is_scope_announced_for(event, router, cx) && !self.missing_answers(router, cx).any
+        self.is_scope_announced_for(event, router, cx)
+            && (!self.missing_answers(router, cx).any || self.needs_no_answer(event, router))
     }
 
     /// Whether an event has to wait neither for a scope announcement nor for an answer.
     pub(crate) fn may_publish_now(&mut self, event: &Event, router: &Router, cx: &Context) -> bool {
-        self.is_scope_announced_for(event, router, cx) && !self.waits_for_answers(router, cx)
+        self.is_scope_announced_for(event, router, cx)
+            && (!self.waits_for_answers(router, cx) || self.needs_no_answer(event, router))
     }
 
     /// Whether a broker has announced its interest for the current scope. An empty scope needs no answer.
@@ -214,7 +239,11 @@ impl Interests {
         } else {
             self.view.silent.remove(&broker);
         }
-
+        if self.view.silent.contains(&broker) && !self.has_answered_stable_part(broker, router) {
+            self.view.unknown.insert(broker);
+        } else {
+            self.view.unknown.remove(&broker);
+        }
         self.view_changed();
     }
 
@@ -229,6 +258,8 @@ impl Interests {
                 self.view.response_deadlines.wait_for(broker, now, end);
             }
         }
+        let unknown = self.view.silent.iter().filter(|broker| !self.has_answered_stable_part(**broker, router));
+        self.view.unknown = unknown.copied().collect();
         self.view_changed();
     }
 

@@ -4,7 +4,8 @@
 //! their costs many times. This broker routes by its own link state too, so it agrees with the others meanwhile.
 //!
 //! 1. Nothing is deferred or omitted in a network of up to [`SMALL_NETWORK`] core brokers.
-//! 2. A further link to a reachable broker waits for [`LINK_DELAY`], and a corrected cost for [`COST_DELAY`].
+//! 2. A further link to a reachable broker waits for [`LINK_DELAY`], unless it replaces a path through a leaving broker
+//!    or another region. A corrected cost waits for [`COST_DELAY`].
 //! 3. Any other change is listed immediately, and takes the deferred ones with it.
 //! 4. A starting broker floods when its start phase ends, or after [`START_DELAY`]. A link state without links is
 //!    forwarded only if it ends a route, because a newer one follows the sync.
@@ -12,8 +13,10 @@
 //!    the origin floods a newer one without that link.
 
 use super::Router;
+use super::departure::LEAVING;
 use super::flood::announceable;
 use super::link_states::length;
+use super::surcharges::CROSSING;
 use crate::context::{Context, Timer};
 use crate::{BrokerId, LONG_WAY, LinkEnd, LinkState, Time};
 use std::time::Duration;
@@ -60,17 +63,23 @@ impl Router {
 
     fn has_only_improvements(&self, cx: &Context) -> bool {
         let Some(listed) = self.topology.link_state(cx.identity.id) else { return false };
-        let current = self.links.listed();
-        // Routes must avoid a restricted neighbour immediately.
-        let kind = |link: &LinkEnd| (link.nonce, link.cost >= LONG_WAY);
+        let current = self.listed_links();
+        // Routes must avoid a restricted neighbour or a leaving broker immediately.
+        let kind = |link: &LinkEnd| (link.nonce, link.cost / LONG_WAY);
         let has = |links: &[LinkEnd], link: &LinkEnd| {
             links
                 .binary_search_by_key(&link.neighbour, |it| it.neighbour)
                 .is_ok_and(|at| kind(&links[at]) == kind(link))
         };
+        // So must the routes within a region keep out of other regions.
+        let is_further = |link: &LinkEnd| {
+            let most =
+                if cx.config_ext.placement.region.is_some() { link.cost.saturating_add(CROSSING) } else { LEAVING };
+            self.topology.route(link.neighbour).is_some_and(|route| route.distance.cost < most.into())
+        };
         listed.starting == self.starting
             && listed.addresses == announceable(&cx.identity.addresses)
             && listed.links.iter().all(|link| has(&current, link))
-            && current.iter().all(|link| has(&listed.links, link) || self.topology.route(link.neighbour).is_some())
+            && current.iter().all(|link| has(&listed.links, link) || is_further(link))
     }
 }

@@ -34,13 +34,15 @@ impl Router {
             version,
             starting: self.starting,
             addresses: announceable(&cx.identity.addresses),
-            links: self.links.listed(),
+            links: self.listed_links(),
             invitation: cx.identity.invitation.clone(),
             letter_key: cx.identity.letter_key,
             seal: None,
         };
         self.topology.accept_link_state(Arc::new(record));
         self.unsettled.routes = true;
+        // This broker's links compete with each other too.
+        self.surcharges.mark_stale();
     }
 
     /// Floods a change of this broker's links or addresses. The first change goes out immediately, and those soon after
@@ -50,7 +52,7 @@ impl Router {
         cx.timers.set(Timer::ListCosts, None);
         let unchanged = self.topology.link_state(cx.identity.id).is_some_and(|told| {
             told.starting == self.starting
-                && told.links == self.links.listed()
+                && told.links == self.listed_links()
                 && told.addresses == announceable(&cx.identity.addresses)
         });
         if unchanged {

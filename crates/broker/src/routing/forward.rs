@@ -183,6 +183,11 @@ impl Router {
         u16::try_from(self.topology().len()).unwrap_or(u16::MAX).saturating_add(16)
     }
 
+    /// The number of parked events that their senders do not repeat.
+    pub(crate) fn unrepeatable_parked_events(&self) -> usize {
+        self.parked.events.iter().filter(|parked| !is_recoverable(&parked.frame)).count()
+    }
+
     /// The number of frames that wait for a next hop.
     pub(crate) fn parked_events(&self) -> usize {
         self.parked.events.len()

@@ -8,7 +8,9 @@
 use super::Router;
 use super::batch::PendingBatch;
 use super::cost::{COST_CHANGE_INTERVAL, Cost, CostChange};
+use super::departure::LEAVING;
 use super::incarnation::{accepts_authenticated, implausible_incarnation};
+use super::surcharges::Surcharge;
 use crate::context::Context;
 use crate::output::Output;
 use crate::{BrokerId, CloseReason, LinkEnd, LinkId, LinkStatus, Message, Neighbour, RecordVersions, Version};
@@ -30,6 +32,7 @@ pub(super) struct Link {
     pub(super) neighbour: Neighbour,
     nonce: u64,
     pub(super) cost: Cost,
+    pub(super) surcharge: Surcharge,
     /// Whether the neighbour has a [bound](crate::Bound).
     is_bound: bool,
     offered: BTreeMap<BrokerId, (Version, Version)>,
@@ -53,13 +56,8 @@ impl Link {
     fn new(neighbour: Neighbour, nonce: u64, in_sync: bool, is_bound: bool) -> Link {
         let (cost, offered) = (Cost::new(neighbour.cost), BTreeMap::new());
         let (they_synced, we_synced) = (in_sync, in_sync);
-        let (counts, batch) = (LinkCounts::default(), PendingBatch::default());
-        Link { neighbour, nonce, cost, is_bound, offered, they_synced, we_synced, counts, batch }
-    }
-
-    /// The cost that this end lists for the link.
-    fn announced_cost(&self) -> u32 {
-        self.cost.get().saturating_add(if self.is_bound { LONG_WAY } else { 0 })
+        let (surcharge, counts, batch) = Default::default();
+        Link { neighbour, nonce, cost, surcharge, is_bound, offered, they_synced, we_synced, counts, batch }
     }
 
     /// Whether both directions are in sync.
@@ -67,12 +65,12 @@ impl Link {
         self.they_synced && self.we_synced
     }
 
-    pub(super) fn status(&self, id: LinkId) -> LinkStatus {
+    pub(super) fn status(&self, id: LinkId, cost: u32) -> LinkStatus {
         LinkStatus {
             link: id.0,
             neighbour: self.neighbour.broker.to_string(),
             peer_id: self.neighbour.peer_id.to_string(),
-            cost: self.announced_cost(),
+            cost,
             round_trip_us: self.cost.round_trip(),
             in_sync: self.in_sync(),
             control_sent: self.counts.control_sent,
@@ -123,15 +121,6 @@ impl Links {
         }
         Some(link)
     }
-
-    /// The links to list in this broker's link state.
-    pub(super) fn listed(&self) -> Vec<LinkEnd> {
-        let end = |(&neighbour, id): (&BrokerId, &LinkId)| {
-            let link = self.links.get(id).filter(|link| link.in_sync())?;
-            Some(LinkEnd { neighbour, cost: link.announced_cost(), nonce: link.nonce })
-        };
-        self.by_neighbour.iter().filter_map(end).collect()
-    }
 }
 
 /// A hash that is equal at both ends of a link, and differs for each pair of incarnations.
@@ -164,6 +153,21 @@ fn clash(held_by: Arc<str>, refused: &Neighbour) -> CloseReason {
 }
 
 impl Router {
+    /// The cost that this end lists for a link with a surcharge.
+    pub(super) fn listed_cost(&self, link: &Link, surcharge: Surcharge) -> u32 {
+        let avoided = if link.is_bound { LONG_WAY } else { 0 } + if self.departure.is_some() { LEAVING } else { 0 };
+        surcharge.on(link.cost.get()).saturating_add(avoided)
+    }
+
+    /// The links to list in this broker's link state.
+    pub(super) fn listed_links(&self) -> Vec<LinkEnd> {
+        let end = |(&neighbour, id): (&BrokerId, &LinkId)| {
+            let link = self.links.get(*id).filter(|link| link.in_sync())?;
+            Some(LinkEnd { neighbour, cost: self.listed_cost(link, link.surcharge), nonce: link.nonce })
+        };
+        self.links.by_neighbour.iter().filter_map(end).collect()
+    }
+
     /// See [`Broker::link_nonce`](crate::Broker::link_nonce).
     pub(crate) fn link_nonce_of(&self, neighbour: BrokerId) -> Option<u64> {
         self.links.get(self.links.to(neighbour)?).map(|link| link.nonce)
@@ -236,6 +240,15 @@ impl Router {
         self.links.by_neighbour.insert(broker, id);
 
         self.links_changed();
+    }
+
+    /// Whether a broker has a bound. This one learns that of itself from the costs that its neighbours list.
+    pub(crate) fn is_restricted(&self, broker: BrokerId, cx: &Context) -> bool {
+        let avoids_me = |neighbour| {
+            let end = self.topology.link_state(neighbour).and_then(|record| record.link_to(broker));
+            end.is_some_and(|end| end.cost % LEAVING >= LONG_WAY)
+        };
+        self.bounded.contains(&broker) || broker == cx.identity.id && self.links.neighbours().any(avoids_me)
     }
 
     /// Records whether a broker has a bound, which raises the cost of the link to it.
@@ -349,6 +362,7 @@ impl Router {
     /// Notes that a link has been added or removed, or has changed its cost or sync state.
     pub(crate) fn links_changed(&mut self) {
         self.unsettled.links = true;
+        self.surcharges.mark_stale();
     }
 
     pub(crate) fn on_synced(&mut self, id: LinkId, cx: &mut Context) {

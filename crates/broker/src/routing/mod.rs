@@ -5,6 +5,7 @@ mod batch;
 mod channel;
 mod cost;
 mod deferral;
+mod departure;
 mod failover;
 mod flood;
 mod forward;
@@ -16,13 +17,16 @@ mod paths;
 mod preload;
 mod reachability;
 mod start;
+mod surcharges;
 mod topology;
 
 pub use cost::cost_of;
 pub use links::LONG_WAY;
 pub use preload::Members;
+pub use surcharges::MAX_FIXED_COST;
 
 pub(crate) use channel::{CHANNEL_WINDOW, ChannelEvent};
+pub(crate) use departure::{LEAVING, is_leaving};
 pub(crate) use failover::FAILOVER_TIMEOUT;
 pub(crate) use flood::RecordUpdate;
 pub(crate) use forward::{SentCopies, count_drop};
@@ -33,10 +37,12 @@ pub(crate) use topology::{MAX_SCOPE_BYTES, MAX_SCOPE_FILTERS, RouteChange, Scope
 
 use crate::{BrokerId, LinkId, LinkStatus, Routed, Time};
 use channel::Channel;
+use departure::Departure;
 use forward::Parked;
 use incarnation::Incarnations;
 use links::Links;
 use std::collections::{BTreeMap, BTreeSet};
+use surcharges::Surcharges;
 
 /// The state of the routing subsystem.
 #[derive(Debug)]
@@ -59,6 +65,9 @@ pub(crate) struct Router {
     parked: Parked,
     /// The brokers that have a [`Bound`](crate::Bound). Routes avoid them.
     bounded: BTreeSet<BrokerId>,
+    surcharges: Surcharges,
+    /// Set once this broker has begun to leave.
+    departure: Option<Departure>,
 }
 
 /// Changes whose consequences are deferred to the end of an input, so that each is applied once.
@@ -79,7 +88,7 @@ impl Router {
     #[inline]
     pub(crate) fn is_settled(&self) -> bool {
         let Unsettled { links, routes, batches, orphaned } = &self.unsettled;
-        !links && !routes && batches.is_empty() && orphaned.is_empty()
+        !links && !routes && !self.surcharges.is_stale() && batches.is_empty() && orphaned.is_empty()
     }
 
     /// Creates a router without links, which can know at most `brokers` brokers.
@@ -98,6 +107,8 @@ impl Router {
             unsettled: Unsettled::default(),
             parked: Parked::default(),
             bounded: BTreeSet::new(),
+            surcharges: Surcharges::default(),
+            departure: None,
         }
     }
 
@@ -154,13 +165,13 @@ impl Router {
     }
 
     pub(crate) fn status(&self) -> Vec<LinkStatus> {
-        self.links.iter().map(|(id, link)| link.status(id)).collect()
+        self.links.iter().map(|(id, link)| link.status(id, self.listed_cost(link, link.surcharge))).collect()
     }
 }
 
 /// A minimal link state. The links must be sorted by neighbour.
 #[cfg(test)]
-fn link_state_with(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkState {
+pub(crate) fn link_state_with(origin: BrokerId, links: Vec<crate::LinkEnd>) -> crate::LinkState {
     crate::LinkState {
         origin,
         peer_id: "".into(),

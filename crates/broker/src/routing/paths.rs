@@ -45,13 +45,22 @@ pub(crate) struct Route {
     parent: u32,
     /// The number of links on the path.
     pub(super) hops: NonZeroU16,
+    /// The sum of their round trips in milliseconds.
+    delay_ms: u16,
 }
 
 impl Route {
     /// The round trip along the path, if the link costs are measured. It is accurate to a factor of about two.
     pub(super) fn delay(&self) -> Duration {
-        Duration::from_millis(self.distance.cost % u64::from(LONG_WAY)).min(MAX_ROUND_TRIP)
+        Duration::from_millis(self.delay_ms.into()).min(MAX_ROUND_TRIP)
     }
+}
+
+/// The measured cost of a link. It is the lower one of its ends, because the other may list a
+/// [surcharge](super::surcharges).
+fn delay_ms(a: &LinkState, b: &LinkState) -> u16 {
+    let costs = [a.link_to(b.origin), b.link_to(a.origin)].into_iter().flatten().map(|end| end.cost % LONG_WAY);
+    u16::try_from(costs.min().unwrap_or(0)).unwrap_or(u16::MAX)
 }
 
 /// A 48-bit hash of the unordered pair.
@@ -142,7 +151,9 @@ impl Routes {
             let Some(route) = self.get(child) else { continue };
             let present =
                 records.at(child).zip(records.at(route.parent)).and_then(|(child, parent)| length(parent, child));
-            if present.is_none_or(|link| self.distance(route.parent).map(|to| to.plus(link)) != Some(route.distance)) {
+            if present.is_none_or(|link| self.distance(route.parent).map(|to| to.plus(link)) != Some(route.distance))
+                || self.delay_through(route.parent, child, records) != route.delay_ms
+            {
                 self.cut(child, records, before);
             }
         }
@@ -180,12 +191,19 @@ impl Routes {
             if self.routes.len() <= broker as usize {
                 self.routes.resize(broker as usize + 1, None);
             }
-            let old = self.routes[broker as usize].replace(Route { next_hop, distance, parent, hops });
+            let delay_ms = self.delay_through(parent, broker, records);
+            let old = self.routes[broker as usize].replace(Route { next_hop, distance, parent, hops, delay_ms });
             note(broker, old);
             for &(neighbour, link) in records.links_of(broker) {
                 self.relax(broker, neighbour, link, &mut candidates);
             }
         }
+    }
+
+    /// The delay of the path through `from` to its neighbour `to`.
+    fn delay_through(&self, from: u32, to: u32, records: &LinkStateDb) -> u16 {
+        let link = records.at(from).zip(records.at(to)).map_or(0, |(from, to)| delay_ms(from, to));
+        self.get(from).map_or(0, |route| route.delay_ms).saturating_add(link)
     }
 
     /// Adds the path through `from` to `to` as a candidate, if it is better than the current route.
@@ -223,7 +241,9 @@ mod tests {
                 continue;
             }
             if let Some(hops) = NonZeroU16::new(hops) {
-                routes.insert(broker, Route { next_hop, parent: number(parent), distance, hops });
+                let to_parent = routes.get(&parent).map_or(0, |route: &Route| route.delay_ms);
+                let delay_ms = to_parent + delay_ms(records.get(parent).unwrap(), records.get(broker).unwrap());
+                routes.insert(broker, Route { next_hop, parent: number(parent), distance, hops, delay_ms });
             }
             for end in records.get(broker).into_iter().flat_map(|record| &record.links) {
                 if let Some(link) = records.link(broker, end.neighbour) {

@@ -11,13 +11,13 @@ use std::time::Duration;
 impl Router {
     /// Whether links or link states have changed since the routes were computed.
     pub(crate) fn has_stale_routes(&self) -> bool {
-        self.unsettled.links || self.unsettled.routes
+        self.unsettled.links || self.unsettled.routes || self.surcharges.is_stale()
     }
 
     /// Updates this broker's link state if its links have changed, and returns whether they had.
     pub(crate) fn update_own_links(&mut self, cx: &mut Context) -> bool {
         let has_changed = std::mem::take(&mut self.unsettled.links);
-        if has_changed && !self.defer_links(cx) {
+        if self.update_surcharges(cx) || has_changed && !self.defer_links(cx) {
             self.update_link_state(cx);
         }
         has_changed
@@ -41,6 +41,7 @@ impl Router {
         }
         // A link that is not listed yet may have become the only way to its neighbour.
         self.unsettled.links |= !change.vanished.is_empty() && cx.timers.is_running(Timer::ListLinks);
+        self.note_reachability(change.vanished.iter().chain(&change.appeared).copied());
         for &broker in &change.vanished {
             cx.timers.set(Timer::Unreachable(broker), Some(cx.now + cx.config.unreachable));
             cx.timers.set(Timer::Purge(broker), Some(cx.now + cx.config.grace));
@@ -77,7 +78,7 @@ impl Router {
     /// Removes a broker whose grace period has expired.
     pub(crate) fn purge(&mut self, broker: BrokerId, cx: &mut Context) {
         self.topology.purge(broker);
-
+        self.surcharges.forget(broker);
         cx.timers.set(Timer::Unreachable(broker), None);
     }
 
@@ -115,11 +116,7 @@ impl Router {
 
     /// Whether the announced scope contains an event.
     pub(crate) fn has_event_in_scope(&self, event: &Event, cx: &Context) -> bool {
-        match self.topology().scope(cx.identity.id) {
-            ScopeView::Nobody => false,
-            ScopeView::Anything => true,
-            ScopeView::Filters(roots) => roots.iter().any(|root| root.matches(event)),
-        }
+        self.topology().scope(cx.identity.id).contains(event)
     }
 
     /// Whether a broker can read streams. This broker always can, since it reads those of its leaves.

@@ -3,8 +3,8 @@
 use super::link_states::LinkStateDb;
 use super::paths::{Before, Route, Routes};
 use crate::{AnnouncedFilter, BrokerId, LinkState, RecordVersions, Scope, ScopeRecord, Time, Version};
-use enroute_covering::overlaps;
-use enroute_filter::{Conjunction, Filter};
+use enroute_covering::{covers, overlaps};
+use enroute_filter::{Conjunction, Event, Filter};
 use enroute_tables::Order;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +60,30 @@ impl ScopeView {
             ScopeView::Anything => "anything".into(),
             ScopeView::Filters(filters) => {
                 filters.iter().map(|filter| filter.to_string()).collect::<Vec<_>>().join(" OR ")
+            }
+        }
+    }
+
+    pub(crate) fn contains(&self, event: &Event) -> bool {
+        match self {
+            ScopeView::Nobody => false,
+            ScopeView::Anything => true,
+            ScopeView::Filters(roots) => roots.iter().any(|root| root.matches(event)),
+        }
+    }
+
+    /// A scope whose events are all within both: the filters of each that the other covers.
+    pub(crate) fn common_part(&self, other: &ScopeView) -> ScopeView {
+        match (self, other) {
+            (ScopeView::Nobody, _) | (_, ScopeView::Nobody) => ScopeView::Nobody,
+            (ScopeView::Anything, scope) | (scope, ScopeView::Anything) => scope.clone(),
+            (ScopeView::Filters(own), ScopeView::Filters(others)) => {
+                let is_in = |all: &[Conjunction], one: &Conjunction| {
+                    all.contains(one) || all.iter().any(|root| covers(root, one))
+                };
+                let (kept, rest): (Vec<_>, Vec<_>) = own.iter().cloned().partition(|it| is_in(others, it));
+                let narrowed = others.iter().filter(|it| is_in(&rest, it) && !kept.contains(it));
+                ScopeView::Filters(kept.iter().chain(narrowed).cloned().collect())
             }
         }
     }
@@ -205,6 +229,13 @@ impl Topology {
 
     pub(crate) fn route(&self, broker: BrokerId) -> Option<&Route> {
         self.routes.get(self.link_states.numbers.get(broker)?)
+    }
+
+    /// The neighbours with which a broker has a link that both list, each with its cost.
+    pub(super) fn links_of(&self, broker: BrokerId) -> impl Iterator<Item = (BrokerId, u64)> {
+        let numbers = &self.link_states.numbers;
+        let links = numbers.get(broker).map_or(&[][..], |number| self.link_states.links_of(number));
+        links.iter().filter_map(|(number, length)| Some((numbers.id(*number)?, length.cost)))
     }
 
     /// The last broker before this one on the path to it.

@@ -1,6 +1,6 @@
 //! Broker processes that form a mesh from the address of one member.
 
-use crate::support::{Broker, TempDir, run, until};
+use crate::support::{Broker, TempDir, lines, run, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -93,4 +93,58 @@ fn allow_list_refusal_is_visible_at_both_ends() {
     let linked = |broker: &Broker| broker.status()["broker"]["links"].as_array().map(Vec::len);
     until("the friend's link", || linked(&friend), |links| *links == Some(1));
     assert_eq!(linked(&stranger), Some(0));
+}
+
+/// The regions in a broker's status, each with its numbers of brokers and of standby links.
+fn regions(broker: &Broker) -> Vec<(String, usize, u64)> {
+    let row = |it: &Value| {
+        Some((it["name"].as_str()?.into(), it["brokers"].as_array()?.len(), it["standby_links"].as_u64()?))
+    };
+    broker.status()["extension"]["regions"].as_array().into_iter().flatten().filter_map(row).collect()
+}
+
+#[test]
+fn two_regions_get_a_standby_and_a_broker_leaves_without_a_loss() {
+    let first = Broker::start(&["--region", "eu"]);
+    let join = |region| Broker::start(&["--region", region, "--peer", first.plain_address()]);
+    let (second, third, fourth) = (join("EU"), join("us"), join("us"));
+    let is_whole =
+        |it: &Vec<(String, usize, u64)>| matches!(&it[..], [(eu, 2, 0), (us, 2, 1..)] if eu == "eu" && us == "us");
+    for broker in [&first, &second, &third, &fourth] {
+        until("both regions", || regions(broker), is_whole);
+    }
+    assert!(first.run(&["status"], "").stdout.contains("active link"));
+    assert!(first.status()["extension"]["regions"][1]["received_bytes"].as_u64() > Some(0));
+
+    let (mut subscriber, _ended) = (fourth.subscriber(&["n >= 0"]), third.subscriber(&["n >= 0"]));
+    second.run(&["pub"], lines([1])).succeeds();
+    third.running.interrupt();
+    third.running.end().succeeds();
+    second.run(&["pub"], lines([2])).succeeds();
+    assert_eq!([subscriber.line(), subscriber.line()].map(|line| line + "\n").concat(), lines([1, 2]));
+    assert_eq!(second.status()["broker"]["parked_events"], 0);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_reload_changes_the_peers_and_their_costs() {
+    let (scratch, [old, new]) = (TempDir::new("peers"), [(); 2].map(|()| Broker::start(&["--no-mesh"])));
+    let write = |peer: &Broker, more: &str| {
+        scratch.write("enroute.toml", &format!("mesh = false\npeers = ['{}']\n{more}", peer.plain_address()))
+    };
+    let mut broker = Broker::start(&["--config", &write(&old, "")]);
+    let route = |from: &Broker, to: &Broker| {
+        let known = from.status()["broker"]["brokers"].as_array().cloned().unwrap_or_default();
+        known.iter().find(|it| it["id"] == to.id && it["reachable"] == true).and_then(|it| it["distance"].as_u64())
+    };
+    until("the first peer", || route(&broker, &old), Option::is_some);
+
+    write(&new, "peer_costs = { 'elsewhere:1' = 5 }");
+    broker.running.signal("HUP");
+    broker.running.wait_for_message("not among the `peers`");
+
+    write(&new, &format!("peer_costs = {{ '{}' = 7000 }}", new.plain_address()));
+    broker.running.signal("HUP");
+    until("the second peer", || [route(&broker, &old), route(&new, &broker)], |it| *it == [None, Some(7_000)]);
+    assert!(!broker.running.messages_so_far().contains("only after a restart"));
 }

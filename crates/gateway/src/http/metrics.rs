@@ -12,7 +12,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use enroute_protocol::{DurableInfo, FleetStatus, GroupStatus, MqttStatus};
+use enroute_protocol::{DurableInfo, FleetStatus, GroupStatus, MqttStatus, RegionStatus};
 use enroute_session::{
     Health, MemoryUsage, NodeStatus, ReplicaRole, ReplicaSetStatus, ReplicaStatus, Resources, StatusReport,
 };
@@ -66,6 +66,7 @@ const HELP: &[(&str, &str)] = &[
     ("refused_publications", "Events denied by access rules."),
     ("refused_records", "Routing records and control messages rejected as unsigned, forged or unauthorized."),
     ("refused_subscriptions", "Subscriptions denied or ended by access rules."),
+    ("remote_filter_bytes", "Estimated memory of the filters that other brokers have announced to this one."),
     ("resent", "Control messages retransmitted."),
     ("resyncs", "Full resynchronizations of this broker's filters."),
     ("scanned_filters", "Conjunctions of subscriptions that have an expression or a pattern, but no index key."),
@@ -75,6 +76,8 @@ const HELP: &[(&str, &str)] = &[
     ("source_outages", "Gaps that reported an unreachable source, whose events arrive if it returns."),
     ("strays", "Stale events discarded because their leaf had moved to another parent."),
     ("subscriptions", "Subscriptions of connected clients."),
+    ("summarised_brokers", "Brokers whose filters exceed memory_limit, and that are sent some unwanted events."),
+    ("unmerged_filters", "Announced filters beyond merge_filters that cannot be merged."),
     ("unrouted_messages", "Messages of streams, sessions and lookups that had no route, and are repeated."),
     ("unsigned_brokers", "Reachable brokers that do not sign their routing records."),
     ("unwanted", "Events received from other brokers that matched no subscription."),
@@ -173,6 +176,7 @@ fn families(mut report: StatusReport, caller: &Caller) -> Vec<Family> {
     families.push(of_problems(&report.health));
     families.extend(report.extension.iter().flat_map(|extension| of_durable(&extension.durable)));
     families.extend(report.extension.iter().flat_map(|extension| of_fleet(&extension.fleet)));
+    families.extend(report.extension.iter().flat_map(|extension| of_regions(&extension.regions)));
     families.extend(report.mqtt.iter().flat_map(of_mqtt));
     families.extend(report.resources.iter().flat_map(of_resources));
     families.extend(report.resources.iter().flat_map(|resources| &resources.memory).flat_map(of_memory));
@@ -220,6 +224,27 @@ fn of_fleet(fleet: &FleetStatus) -> [Family; 5] {
             (fleet.online > 0).then_some(fleet.backlog),
         ),
     ]
+}
+
+/// The series of each region. This broker's own has neither links nor bytes.
+fn of_regions(regions: &[RegionStatus]) -> [Family; 3] {
+    let family = |name, help, is_counter| Family::new(name, help, is_counter, []);
+    let mut brokers = family("region_brokers", "Reachable brokers of a region.", false);
+    let mut links = family("region_links", "Links between this broker's region and another one.", false);
+    let mut bytes = family("region_bytes", "Bytes sent and received over this broker's links to another region.", true);
+    for region in regions {
+        let name = label("region", &region.name);
+        brokers
+            .samples
+            .insert(format!("{},{name}", label("own", &region.is_own.to_string())), region.brokers.len() as f64);
+        if !region.is_own {
+            links.samples.insert(name.clone(), (u64::from(region.active_link.is_some()) + region.standby_links) as f64);
+            for (direction, size) in [("in", region.received_bytes), ("out", region.sent_bytes)] {
+                bytes.samples.insert(format!("{},{name}", label("direction", direction)), size as f64);
+            }
+        }
+    }
+    [brokers, links, bytes]
 }
 
 /// The CPU time, memory and disk space. A resource that the broker has not measured has no series.
@@ -427,6 +452,20 @@ mod tests {
         report.health = Health::new(extension.problems.clone());
         report.extension = Some(extension);
         report
+    }
+
+    #[test]
+    fn another_region_has_series_for_its_links_and_bytes() {
+        let (mut extension, mut region) = (StatusExt::default(), RegionStatus::default());
+        (region.name, region.active_link, region.standby_links, region.sent_bytes) =
+            ("us".into(), Some(Default::default()), 1, 9);
+        extension.regions.push(region);
+        let text = write(&families(report(extension), &Caller::default()), false);
+        for line in
+            [r#"enroute_region_links{region="us"} 2"#, r#"enroute_region_bytes_total{direction="out",region="us"} 9"#]
+        {
+            assert!(text.lines().any(|other| other == line), "{line} is not in {text}");
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ const SOURCES: &str = concat!(
     include_str!("../../page/resources.js"),
     include_str!("../../page/backlog.js"),
     include_str!("../../page/replicas.js"),
+    include_str!("../../page/regions.js"),
     include_str!("../../page/fleet.js"),
     include_str!("../../page/places.js"),
     include_str!("../../page/labels.js"),

@@ -3,13 +3,15 @@
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::Link;
 use crate::security::admission::BoundUpdate;
+use enroute_broker::mesh::Member;
 use enroute_broker::{
-    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, LinkState, Membership,
-    Message, Purpose, RequestId, StatusExt, StoredMemory, Trace,
+    BrokerId, ClientId, Command, CommandExt, EventFrame, Input, InputExt, Interested, LinkId, Membership, Message,
+    Purpose, RequestId, StatusExt, StoredMemory, Trace,
 };
 use enroute_filter::{Event, Filter};
 use enroute_session::NodeStatus;
 use libp2p::PeerId;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -57,10 +59,15 @@ pub(crate) enum ControlInput {
     },
     /// The addresses to announce have changed.
     Addresses(Vec<String>),
-    /// Asks for the link states of all known brokers.
-    KnownBrokers(oneshot::Sender<Vec<KnownBroker>>),
-    /// The link to this neighbour is not needed.
-    DropLink(BrokerId),
+    /// Asks for all known core brokers, including this one.
+    Members(oneshot::Sender<BTreeMap<BrokerId, Member>>),
+    /// The fixed costs of the links to configured peers have changed. They are shared, because two such inputs can swap.
+    FixedCosts(Arc<parking_lot::Mutex<BTreeMap<BrokerId, u32>>>),
+    /// The link to a neighbour is not needed. The neighbour receives the reason.
+    DropLink {
+        neighbour: BrokerId,
+        reason: &'static str,
+    },
     /// The invitation of a broker or client was revoked or has expired.
     Evict(PeerId),
     /// A leaf was admitted, refused, revoked or renewed.
@@ -111,12 +118,6 @@ pub(crate) enum ControlInput {
 pub(crate) struct CoreMemory {
     pub(crate) stored: StoredMemory,
     pub(crate) link_queues: usize,
-}
-
-/// A broker in the core's topology, which includes this one.
-pub(crate) struct KnownBroker {
-    pub(crate) record: Arc<LinkState>,
-    pub(crate) reachable: bool,
 }
 
 /// The ordered traffic of links and clients. Dropping a batch's permit lets its source send another.

@@ -1,7 +1,8 @@
 //! The commands of the swarm task.
 
-use crate::channels::event_loop::KnownBroker;
+use crate::config::peers::ConfiguredPeer;
 use enroute_broker::BrokerId;
+use enroute_broker::mesh::Member;
 use enroute_session::{LinkReason, MemberStatus, PeerStatus};
 use libp2p::{Multiaddr, PeerId};
 use std::collections::BTreeMap;
@@ -14,14 +15,16 @@ pub(crate) const SWARM_COMMAND_CAPACITY: usize = 256;
 pub(crate) enum SwarmCommand {
     /// Keep a link to this address.
     Connect(Multiaddr),
-    /// A link is up. `target` is present if this broker dialled.
-    LinkUp { peer: PeerId, target: Option<DialTarget> },
+    /// A reload has replaced the configured peers.
+    SetPeers(Vec<ConfiguredPeer>),
+    /// A link is up. `target` is present if this broker dialled. Otherwise the dialler may have said that it needs the link.
+    LinkUp { peer: PeerId, target: Option<DialTarget>, is_demanded: bool },
     /// A link is down.
     LinkDown { peer: PeerId, reason: String, loss: LinkLoss },
     /// A handshake has failed.
     DialFailed { target: DialTarget, reason: String, failure: DialFailure },
     /// A snapshot from which to choose neighbours. The reply is the text of the address book if that has changed.
-    Topology { known: Vec<KnownBroker>, remember: oneshot::Sender<Option<String>> },
+    Topology { known: BTreeMap<BrokerId, Member>, remember: oneshot::Sender<Option<String>> },
     /// Asks for this task's part of the status.
     Status(oneshot::Sender<DialStatus>),
 }

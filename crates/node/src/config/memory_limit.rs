@@ -77,6 +77,8 @@ pub(crate) struct Shares {
     pub(crate) durable_cache: usize,
     /// Retained messages, sessions, filter sets and tables. It only refuses, and replaces none of their own limits.
     pub(crate) stored: usize,
+    /// The filters of other brokers. Beyond it, covers replace those of the largest origins.
+    pub(crate) remote_filters: usize,
 }
 
 impl Shares {
@@ -100,6 +102,7 @@ impl Shares {
             passing: part(divided, 16),
             durable_cache: part(divided, 32).min(Config::default().stream_bytes),
             stored: part(divided, 5).max(changed(settings.max_retained_size, Settings::default().max_retained_size)),
+            remote_filters: part(divided, 5),
         }))
     }
 

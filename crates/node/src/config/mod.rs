@@ -3,6 +3,7 @@
 pub(crate) mod links;
 pub(crate) mod memory_limit;
 mod parse;
+pub(crate) mod peers;
 pub(crate) mod settings;
 
 pub(crate) use enroute_session::units;
@@ -83,7 +84,8 @@ pub struct NodeConfig {
     pub mesh: bool,
     /// The number of links to core brokers that the broker tries to reach. Default: 3.
     pub min_links: usize,
-    /// The limit of links to core brokers. Configured links and links that are the only path may exceed it. Default: 8.
+    /// The limit of links to core brokers. Configured links and links that are the only path may exceed it. Links to
+    /// other regions, and those of brokers that cannot choose another, do not count. Default: 8.
     pub max_links: usize,
     /// Makes this a leaf broker, and lists its possible parents, which are core or leaf brokers. It connects to the
     /// first that accepts it, and fails over to the next. Default: none, which makes a core broker.

@@ -9,10 +9,12 @@ use enroute_broker::RetainedConfig;
 use enroute_transport::{TransportOptions, parse_peer_id};
 use libp2p::PeerId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
-use toml::de::DeTable;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
 /// The smallest size limit of the log: two segments.
 const MIN_LOG_BYTES: u64 = 128 << 20;
@@ -99,6 +101,13 @@ pub struct Settings {
     /// The memory that the whole process may use, from which the limits on queues and stored state follow. Near it, the
     /// broker slows publishers, refuses new stored state and disconnects stalled clients. Default: no limit.
     pub memory_limit: Option<MemoryLimit>,
+    /// The region of a core broker, such as `eu-west`. Brokers link within their region, and one link carries the traffic
+    /// between two regions. The name has at most 63 ASCII letters, digits, `-`, `_` and `.`. Default: none.
+    pub region: Option<String>,
+    /// Fixed routing costs from 1 to 10,000 for the links to some of [`NodeConfig::peers`], by address. Routes treat such
+    /// a link as if its round trip took at least that many milliseconds. Default: none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub peer_costs: BTreeMap<String, u32>,
 }
 
 /// The retained MQTT messages that a leaf broker copies.
@@ -143,6 +152,8 @@ impl Default for Settings {
             link_profile: LinkProfile::Standard,
             shutdown_timeout: None,
             memory_limit: None,
+            region: None,
+            peer_costs: BTreeMap::new(),
         }
     }
 }
@@ -176,6 +187,8 @@ const NAMES: &[&str] = &[
     "link_profile",
     "shutdown_timeout",
     "memory_limit",
+    "region",
+    "peer_costs",
 ];
 
 /// The old and the new names of renamed settings. The last one belongs to [`NodeConfig`].
@@ -214,7 +227,7 @@ impl Settings {
         let is_setting =
             |name: &str| NAMES.contains(&name) || RENAMED.iter().any(|(old, new)| *old == name && NAMES.contains(new));
         let settings = table.get_ref().iter().filter(|(name, _)| is_setting(name.get_ref()));
-        let places: Vec<Range<usize>> = settings.map(|(name, value)| name.span().start..value.span().end).collect();
+        let places: Vec<Range<usize>> = settings.map(|(name, value)| place_of(name.span(), value)).collect();
         // Each part is parsed with the other blanked out, so that errors keep their line numbers.
         let config = toml::from_str(&blank(text, |at| places.iter().any(|place| place.contains(&at))));
         let mut config: NodeConfig = config.map_err(|error| {
@@ -293,6 +306,7 @@ impl Settings {
             return Err(NodeError::Config(format!("max_retained_size is {size} bytes, but must be at most 512 MiB")));
         }
         self.memory_limit.map_or(Ok(()), MemoryLimit::check)?;
+        self.check_region_name()?;
         self.membership().map(drop)
     }
 
@@ -317,6 +331,13 @@ impl Settings {
         let name = self.name.clone().filter(|name| !name.trim().is_empty()).unwrap_or_else(crate::platform::host_name);
         name.trim().chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).take(MAX_NAME_CHARS).collect()
     }
+}
+
+/// The text of a setting. The span of a table with a header, or with dotted keys, does not include its entries.
+fn place_of(name: Range<usize>, value: &Spanned<DeValue<'_>>) -> Range<usize> {
+    let entries = value.get_ref().as_table().into_iter().flatten();
+    let end = entries.map(|(name, value)| place_of(name.span(), value).end).fold(value.span().end, usize::max);
+    name.start.min(value.span().start)..end
 }
 
 /// Refuses a setting that is given under both of its names, and a number without a unit under a new name.

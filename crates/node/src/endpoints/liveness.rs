@@ -56,6 +56,8 @@ pub(crate) struct Liveness {
     keep_alive: KeepAlive,
     /// `None` if the transport has no byte stream. The streams' own counts then take its place.
     meter: Option<ConnectionMeter>,
+    /// The bytes that the connection had carried before this link.
+    earlier_bytes: [u64; 2],
     /// The read counters of both streams.
     reads: [Arc<AtomicU64>; 2],
     state: Mutex<State>,
@@ -108,7 +110,7 @@ impl Liveness {
             rates: [0; 2],
             is_growing: false,
         };
-        Liveness { keep_alive, meter, reads, state: Mutex::new(state) }
+        Liveness { keep_alive, meter, earlier_bytes: bytes, reads, state: Mutex::new(state) }
     }
 
     pub(crate) fn on_control_frame(&self) {
@@ -137,6 +139,12 @@ impl Link {
                 get(&counts.control_bytes_received) + get(&counts.event_bytes_received),
             ],
         }
+    }
+
+    /// The same since the end of this link's handshake.
+    pub(crate) fn own_bytes(&self) -> [u64; 2] {
+        let bytes = self.bytes();
+        [0, 1].map(|direction| bytes[direction] - self.liveness.earlier_bytes[direction])
     }
 
     /// Records that the neighbour needs nothing more of what has been sent.
@@ -183,7 +191,7 @@ impl Link {
     /// Returns when the link has carried nothing for too long. It counts checks instead of elapsed time, so that a pause
     /// of this process is not mistaken for the neighbour's silence. This method is cancel safe.
     pub(crate) async fn silence(&self) {
-        let Liveness { keep_alive, meter, reads, state } = &self.liveness;
+        let Liveness { keep_alive, meter, reads, state, .. } = &self.liveness;
         let period = keep_alive.expected.min(CHECK_INTERVAL);
         let mut checks = interval(period);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -6,11 +6,13 @@ mod inserter;
 mod matching;
 mod memory;
 mod outputs;
+mod regions;
 mod rights;
+mod stopping;
 mod traffic;
 
 use crate::AccessRules;
-use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, KnownBroker, Traffic};
+use crate::channels::event_loop::{CONTROL_CAPACITY, ControlInput, CoreHandle, Traffic};
 use crate::clock::{latest_incarnation, unix_time};
 use crate::endpoints::client::ClientEntry;
 use crate::endpoints::link::{Link, PastNeighbours};
@@ -29,15 +31,16 @@ use crate::storage::LogRequest;
 use crate::storage::file_writer::FileWriter;
 use enroute_broker::output::Output;
 use enroute_broker::{
-    Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, LinkState,
-    Message, Position, Recovered, Role, RunConfig, Time, WatchId,
+    Broker, BrokerId, ClientId, CloseReason, ConfigExt, Input, InputExt, Interested, LeafMessage, LinkId, Message,
+    Position, Recovered, Role, RunConfig, Time, WatchId,
 };
 use enroute_filter::Filter;
 use enroute_session::NodeStatus;
-use enroute_wire::{Goodbye, ShortText};
+use enroute_wire::{Goodbye, ShortText, placement_of};
 use fan_out::FanOut;
 use inserter::Inserter;
 use parking_lot::MappedMutexGuard;
+use regions::RegionBytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::num::NonZero;
@@ -56,8 +59,7 @@ use traffic::{InterruptedSource, poll_turn};
 const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 /// The broker counts as carrying events for this long after the last one.
 const RECENT_EVENT_WINDOW: Duration = Duration::from_secs(60);
-/// The reasons that a peer receives when its link is not needed, and when it is evicted.
-const SURPLUS_LINK_REASON: &str = "the broker has enough links, and there are other paths";
+/// The reason that a peer receives when it is evicted.
 const EVICTION_REASON: &str = "the invitation is revoked or has expired";
 /// The longest time for which a full queue blocks a source at once.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -75,6 +77,7 @@ pub(crate) struct LoopContext {
     pub(crate) memory: Arc<Memory>,
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     pub(crate) stopping: CancellationToken,
+    pub(crate) closing: CancellationToken,
 }
 
 /// The core, and the queues that receive its outputs.
@@ -124,6 +127,10 @@ pub(crate) struct EventLoop {
     next_review: Instant,
     /// The position of the last commit.
     stored: Position,
+    /// Set once the broker has begun to leave: the time at which it closes its links in any case.
+    leaves_until: Option<Instant>,
+    /// The bytes of the links to other regions that have ended.
+    region_bytes: RegionBytes,
 }
 
 /// A client or a link, as a source or a receiver of events.
@@ -167,6 +174,8 @@ impl EventLoop {
         config.passing_bytes = context.memory.shares.map(|shares| shares.passing);
         config.tombstone_bytes = context.memory.shares.map(|shares| shares.tombstones());
         config.durable_cache_bytes = context.memory.shares.map(|shares| shares.durable_cache);
+        config.remote_filter_bytes = context.memory.shares.map(|shares| shares.remote_filters);
+        config.placement = context.local.placement.clone();
         broker.configure(config);
         broker.use_fan_out();
         let mut event_loop = EventLoop {
@@ -200,6 +209,8 @@ impl EventLoop {
             disk_deadline: None,
             next_review: Instant::now(),
             stored: Position::default(),
+            leaves_until: None,
+            region_bytes: RegionBytes::default(),
         };
         event_loop.broker.set_wall_clock(unix_time(), event_loop.now());
         if let Some(recovered) = recovered {
@@ -214,12 +225,12 @@ impl EventLoop {
     pub(crate) async fn run(mut self, mut control: mpsc::Receiver<ControlInput>, mut traffic: mpsc::Receiver<Traffic>) {
         let stopping = self.context.stopping.clone();
         let mut last_yield = Instant::now();
-        loop {
+        while !self.has_left() {
             let awaits_disk = self.awaits_disk();
             let wake = self.wake_at().into_iter().chain(self.disk_deadline.filter(|_| awaits_disk)).min();
             tokio::select! {
                 biased;
-                () = stopping.cancelled() => break,
+                () = stopping.cancelled(), if self.leaves_until.is_none() => self.begin_leaving(&mut control, &mut traffic),
                 Some(input) = control.recv() => {
                     self.on_control(input);
                     if let Ok(item) = traffic.try_recv() {
@@ -247,19 +258,7 @@ impl EventLoop {
                 last_yield = Instant::now();
             }
         }
-        while let Ok(item) = traffic.try_recv() {
-            self.on_traffic_after_control(item, &mut control);
-        }
-        self.finish_all();
-        self.close_all();
-        while !(self.links.is_empty() && self.closing.is_empty() && self.clients.is_empty()) {
-            tokio::select! {
-                Some(input) = control.recv() => self.on_control_while_stopping(input),
-                Some(item) = traffic.recv() => self.on_traffic_while_stopping(item),
-                // All other tasks have been halted.
-                else => break,
-            }
-        }
+        self.close_all(control, traffic).await;
     }
 
     fn has_recent_events(&self) -> bool {
@@ -299,6 +298,9 @@ impl EventLoop {
             self.broker.set_latest_incarnation(latest, self.now());
         }
         self.broker.set_wall_clock(unix_time(), self.now());
+        let Some(input) = (if self.leaves_until.is_some() { self.turn_away(input) } else { Some(input) }) else {
+            return;
+        };
         match input {
             ControlInput::LinkUp(link) => {
                 let input = Input::LinkUp { link: link.id, neighbour: link.neighbour.clone() };
@@ -323,13 +325,13 @@ impl EventLoop {
                 }
             }
             ControlInput::Addresses(addresses) => self.handle(Input::Addresses(addresses)),
-            ControlInput::KnownBrokers(answer) => {
-                let known =
-                    |(record, reachable): (&Arc<LinkState>, bool)| KnownBroker { record: record.clone(), reachable };
-                // The caller of a query may have stopped waiting.
-                let _ = answer.send(self.broker.members().map(known).collect());
+            // The caller of a query may have stopped waiting.
+            ControlInput::Members(answer) => drop(answer.send(self.broker.mesh_members())),
+            ControlInput::FixedCosts(shared) => {
+                let costs = shared.lock().clone();
+                self.handle_ext(InputExt::FixedCosts(costs));
             }
-            ControlInput::DropLink(neighbour) => self.drop_link(neighbour, SURPLUS_LINK_REASON),
+            ControlInput::DropLink { neighbour, reason } => self.drop_link(neighbour, reason),
             ControlInput::Evict(peer) => self.evict(&peer.to_string()),
             ControlInput::Membership(change) => self.handle_ext(InputExt::Membership(change)),
             ControlInput::Message { link, message } => self.on_message(link, message),
@@ -348,7 +350,9 @@ impl EventLoop {
             ControlInput::Status(answer) => drop(answer.send(self.status())),
             ControlInput::StatusExt(answer) => {
                 self.handle(Input::Timer);
-                drop(answer.send(self.broker.status_ext()));
+                let mut status = self.broker.status_ext();
+                self.add_region_bytes(&mut status.regions);
+                drop(answer.send(status));
             }
             ControlInput::FilterCount(answer) => _ = answer.send(self.broker.filter_count()),
             ControlInput::Memory(answer) => _ = answer.send(self.core_memory()),
@@ -383,6 +387,11 @@ impl EventLoop {
         if let Message::Routed(batch) = &mut message {
             self.context.refusals.count_records(self.mac_keys.remove_forged(batch, &self.broker));
         }
+        if let Message::LinkState(record) = &message
+            && let Some(placement) = placement_of(record)
+        {
+            return self.handle_ext(InputExt::PlacedLinkState { link, record: record.clone(), placement });
+        }
         let path = match &message {
             Message::Leaf(LeafMessage::Path(path)) => Some(path.clone()),
             _ => None,
@@ -407,6 +416,9 @@ impl EventLoop {
             Some(ended) => (Some(ended), true),
             None => (self.closing.remove(&link), false),
         };
+        if let Some(ended) = &ended {
+            self.count_region_bytes(ended);
+        }
         let unsent = ended.map(|ended| ended.events.take_unsent()).unwrap_or_default();
         // For a link that the core closed itself, it only needs the events that were not sent.
         if known || !unsent.is_empty() {
@@ -625,48 +637,6 @@ impl EventLoop {
         let link_queues = self.links.values().map(|link| link.status()).collect();
         let past_neighbours = self.past_neighbours.status();
         NodeStatus { broker, link_queues, past_neighbours, ..NodeStatus::default() }
-    }
-
-    /// Closes all links and clients gracefully. Their queues are still drained.
-    fn close_all(&mut self) {
-        self.handle_ext(InputExt::Stopping);
-        self.fan_out.flush();
-        if let events @ 1.. = self.broker.waiting_to_go_up().count() {
-            tracing::warn!(events, "the broker is stopping, so the best-effort events that it buffers are lost");
-        }
-        for entry in self.clients.values() {
-            entry.outbox.finish(Goodbye::ShuttingDown);
-        }
-        for (id, link) in std::mem::take(&mut self.links) {
-            link.close(Goodbye::ShuttingDown);
-            self.closing.insert(id, link);
-        }
-    }
-
-    fn on_control_while_stopping(&mut self, input: ControlInput) {
-        match input {
-            ControlInput::LinkUp(link) => {
-                link.close(Goodbye::ShuttingDown);
-                self.closing.insert(link.id, link);
-            }
-            ControlInput::ClientConnected(entry) => {
-                entry.outbox.finish(Goodbye::ShuttingDown);
-                self.clients.insert(entry.id, entry);
-            }
-            // The core has stopped. Dropping a query tells its sender so.
-            _ => {}
-        }
-    }
-
-    fn on_traffic_while_stopping(&mut self, item: Traffic) {
-        match item {
-            Traffic::LinkEnded(link) => drop(self.closing.remove(&link)),
-            Traffic::ClientEnded(client) => drop(self.clients.remove(&client)),
-            Traffic::Events { .. }
-            | Traffic::Requests { .. }
-            | Traffic::Extension { .. }
-            | Traffic::FindSets { .. } => {}
-        }
     }
 }
 

@@ -166,7 +166,10 @@ impl EventLoop {
             }),
             Output::LostAtShutdown { events } => {
                 self.context.lost_at_shutdown.fetch_add(events, std::sync::atomic::Ordering::Relaxed);
-                tracing::warn!(events, "the broker is stopping, so its unsent reliable events are lost");
+                tracing::warn!(
+                    events,
+                    "the broker is stopping, so the events that it has been unable to send are lost"
+                );
             }
             Output::Warning(warning) => tracing::warn!("{warning}"),
             _ => tracing::error!("the node does not know an output of its core, which is a bug"),

@@ -37,7 +37,7 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
     let keypair = libp2p::identity::Keypair::generate_ed25519();
     let (peer, limits) = (keypair.public().to_peer_id(), core.limits.clone());
     let local = Arc::new(LocalBroker::new(NodeConfig::default(), Settings::default(), limits, peer, None, 1, 1));
-    let keys = (Signer::new(keypair), MacKeys::new(local.clone(), [1; 32]));
+    let keys = (Signer::new(keypair, local.placement.clone()), MacKeys::new(local.clone(), [1; 32]));
     let context = LoopContext {
         local,
         refusals: Arc::default(),
@@ -48,6 +48,7 @@ fn event_loop_with(bound: usize, policy: SlowSubscriber, filter: &str) -> (Event
         memory: Arc::default(),
         lost_at_shutdown: Arc::default(),
         stopping: CancellationToken::new(),
+        closing: CancellationToken::new(),
     };
     let identity = Identity {
         id: context.local.broker,
@@ -370,7 +371,7 @@ async fn collected_deliveries_wait_for_an_idle_loop_their_age_a_reply_or_a_full_
     event_loop.handle(Input::Command { client: SUBSCRIBER, request: RequestId(2), command });
     assert_eq!(waiting(), 15);
     assert!((500..1_500).contains(&publish(&mut event_loop, 1_500)));
-    event_loop.close_all();
+    event_loop.close_all(mpsc::channel(1).1, mpsc::channel(1).1).await;
     assert_eq!(waiting(), 1_515);
 }
 

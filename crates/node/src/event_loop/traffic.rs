@@ -98,6 +98,13 @@ impl EventLoop {
 
     pub(super) fn on_traffic(&mut self, item: Traffic) {
         let source = item.source();
+        // The core has ended the clients of a leaving broker, which repeat their unanswered requests elsewhere.
+        if self.leaves_until.is_some()
+            && matches!(source, Endpoint::Client(_))
+            && !matches!(item, Traffic::ClientEnded(_))
+        {
+            return;
+        }
         // The client's reader awaits the answer, and a paused batch may need the credit that it would read.
         if let Some(interrupted) = self.interrupted.iter_mut().find(|it| it.source == source)
             && !matches!(item, Traffic::FindSets { .. })

@@ -74,12 +74,15 @@ pub(crate) struct LinkContext {
     pub(crate) lost_at_shutdown: Arc<AtomicU64>,
     /// The number of links to core brokers.
     pub(crate) core_links: AtomicUsize,
+    /// The number of those that did not count against `max_links` at the last decision.
+    pub(crate) uncounted_links: AtomicUsize,
 }
 
 impl LinkContext {
     /// Whether the broker has reached `max_links`.
     fn is_full(&self) -> bool {
-        link_limits(&self.local).is_some_and(|limits| self.core_links.load(Ordering::Relaxed) >= limits.max)
+        let [all, uncounted] = [&self.core_links, &self.uncounted_links].map(|count| count.load(Ordering::Relaxed));
+        link_limits(&self.local).is_some_and(|limits| all >= limits.max + uncounted)
     }
 
     fn gate_for(&self, leaf: PeerId, invitation: Option<&Invitation>) -> LeafGate {
@@ -116,6 +119,7 @@ pub(crate) async fn run(
     let neighbour = established.neighbour();
     let Established { peer, version, hello, round_trip, features, control, data, .. } = established;
     let (invitation, dialled) = (hello.invitation, target.is_some());
+    let is_demanded = !dialled && !hello.spare;
     context.admission.queue_revocation_exchange(peer);
     let config = &context.local.config;
     let presented = context.admission.verified(&peer, invitation.as_ref());
@@ -159,7 +163,7 @@ pub(crate) async fn run(
         context.core_links.fetch_add(core_links, Ordering::Relaxed);
         if role != Role::Leaf {
             // The swarm task outlives this one.
-            let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target }).await;
+            let _ = context.swarm.send(SwarmCommand::LinkUp { peer, target, is_demanded }).await;
         }
         tracing::info!(%peer, dialled, "{} up", link_kind(role));
         let up = Instant::now();
@@ -200,7 +204,8 @@ async fn shutdown_deadline(context: &Arc<LinkContext>) {
 
 /// Reports the events that a link which has ended may have lost. Queued ones are rerouted, except at a shutdown.
 fn report_backlog(context: &Arc<LinkContext>, link: &Link, reason: &str) {
-    if !context.tasks.stopping.is_cancelled() {
+    let end = if link.neighbour.role == Role::Core { &context.tasks.closing } else { &context.tasks.stopping };
+    if !end.is_cancelled() {
         if link.may_lose_events() {
             context.health.record_lost_link(link, reason);
         }

@@ -1,17 +1,19 @@
 //! The swarm task: it listens, dials, and starts the handshake on each connection that it has dialled.
 
-use crate::channels::event_loop::{ControlInput, KnownBroker};
+use crate::channels::event_loop::ControlInput;
 use crate::channels::swarm::{DialFailure, DialStatus, DialTarget, LinkLoss, SwarmCommand};
 use crate::config::LinkProfile;
+use crate::config::peers::{ConfiguredPeer, with_costs};
 use crate::links::handshake::{self, HandshakeError};
 use crate::links::transport::{Behaviour, BehaviourEvent, REPLICATED};
 use crate::links::{self, LinkContext};
 use crate::neighbours::peers::{Peers, peer_id_in};
-use crate::neighbours::{Action, NeighbourSelector, Purpose, link_limits};
+use crate::neighbours::{NeighbourSelector, id_of, link_limits};
 use crate::run_clock::RunClock;
 use crate::status::remote_addresses::RemoteAddresses;
 use crate::storage::replication::ReplicatedFiles;
 use enroute_broker::BrokerId;
+use enroute_broker::mesh::{Action, Member, Purpose};
 use enroute_session::LinkReason;
 use futures::StreamExt;
 use libp2p::core::ConnectedPoint;
@@ -20,7 +22,10 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{ConnectionId, DialError, ListenError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Swarm, identify, ping};
 use libp2p_stream::Control;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -28,6 +33,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Timers stand still in a suspend, so a long wait for a dial is interrupted at this interval to look for one.
 const SUSPEND_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The reasons that a neighbour receives when this broker closes their link.
+const SURPLUS_LINK_REASON: &str = "the broker has enough links, and there are other paths";
+const REMOVED_PEER_REASON: &str = "this peer has been removed from the broker's configuration";
 
 /// Logs a failed handshake, and records a refusal for the status.
 pub(crate) fn report_handshake_error(context: &LinkContext, peer: PeerId, error: &HandshakeError) {
@@ -61,6 +69,9 @@ pub(crate) struct SwarmTask<const FULL_FEATURED: bool> {
     peers: Peers,
     /// `None` if this broker does not choose neighbours itself.
     mesh: Option<NeighbourSelector>,
+    fixed_costs: Arc<Mutex<BTreeMap<BrokerId, u32>>>,
+    /// The peers whose current links this broker has dialled for a configured address.
+    dialled_peers: BTreeSet<PeerId>,
     has_reported_tried: bool,
 }
 
@@ -74,15 +85,29 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     ) -> Self {
         let mut peers = if context.local.is_leaf() { Peers::uplinks() } else { Peers::default() };
         let now = Instant::now();
-        for address in context.local.config.peers.iter().chain(&context.local.config.leaf) {
+        for address in &context.local.config.leaf {
             peers.add(address.clone(), now);
         }
+        // The builder has checked the costs.
+        let configured = with_costs(&context.local.config.peers, &context.local.settings.peer_costs);
+        peers.configure(&configured.unwrap_or_default(), now);
         let mesh = if FULL_FEATURED {
             link_limits(&context.local).map(|limits| NeighbourSelector::open(&context.local, replicated, limits, now))
         } else {
             None
         };
-        SwarmTask { context, remote_addresses, swarm, streams, peers, mesh, has_reported_tried: false }
+        let (fixed_costs, dialled_peers, has_reported_tried) = Default::default();
+        SwarmTask {
+            context,
+            remote_addresses,
+            swarm,
+            streams,
+            peers,
+            mesh,
+            fixed_costs,
+            dialled_peers,
+            has_reported_tried,
+        }
     }
 
     /// Runs until `stop` is cancelled. That happens after all other tasks have ended, because their streams need the
@@ -101,6 +126,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 self.dial_due();
             }
             self.report_when_tried();
+            self.report_fixed_costs();
             let check = self.peers.waits_after_refusal().then(|| Instant::now() + SUSPEND_CHECK_INTERVAL);
             let due = self.peers.next_due().into_iter().chain(check).min();
             let due = due.filter(|_| !self.context.tasks.stopping.is_cancelled());
@@ -147,6 +173,30 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
             self.has_reported_tried = true;
             self.send_to_core(ControlInput::PeersTried);
         }
+    }
+
+    fn report_fixed_costs(&mut self) {
+        let mut costs = BTreeMap::new();
+        costs.extend(self.peers.fixed_costs().map(|(peer, cost)| (id_of(&peer), cost)));
+        if costs != *self.fixed_costs.lock() {
+            *self.fixed_costs.lock() = costs;
+            self.send_to_core(ControlInput::FixedCosts(self.fixed_costs.clone()));
+        }
+    }
+
+    /// Applies a reload. Without a mesh, the links that this broker has opened to the removed peers end.
+    fn set_peers(&mut self, peers: &[ConfiguredPeer], now: Instant) {
+        for peer in self.peers.configure(peers, now) {
+            match &mut self.mesh {
+                _ if !self.dialled_peers.remove(&peer) => {}
+                Some(mesh) => mesh.adopt(&peer),
+                None => self.drop_link(id_of(&peer), REMOVED_PEER_REASON),
+            }
+        }
+    }
+
+    fn drop_link(&self, neighbour: BrokerId, reason: &'static str) {
+        self.send_to_core(ControlInput::DropLink { neighbour, reason });
     }
 
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
@@ -254,7 +304,7 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
                 (DialTarget::Member(_), None) => {}
             };
         }
-        let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.reaches(&peer));
+        let spare = self.mesh.as_ref().is_some_and(|mesh| mesh.is_spare(&peer, &self.peers.linked(), Instant::now()));
         let (context, mut streams) = (self.context.clone(), self.streams.clone());
         self.context.tasks.spawn(async move {
             let established = tokio::select! {
@@ -276,8 +326,11 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     /// Records that a dial has become a link.
     fn reached(&mut self, target: DialTarget, peer: PeerId) {
         match (target, &mut self.mesh) {
-            (DialTarget::Peer(entry), _) => self.peers.reached(entry, peer, Instant::now()),
-            (DialTarget::Member(member), Some(mesh)) => mesh.reached(member),
+            (DialTarget::Peer(entry), _) => {
+                self.dialled_peers.insert(peer);
+                self.peers.reached(entry, peer, Instant::now());
+            }
+            (DialTarget::Member(member), Some(mesh)) => mesh.reached(member, &self.peers.linked(), Instant::now()),
             (DialTarget::Member(_), None) => {}
         }
     }
@@ -295,13 +348,16 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
     }
 
     /// Opens and closes links as the selector decides. Returns the text of the address book if that has changed.
-    fn update_neighbours(&mut self, known: Vec<KnownBroker>) -> Option<String> {
+    fn update_neighbours(&mut self, known: BTreeMap<BrokerId, Member>) -> Option<String> {
         let (now, linked) = (Instant::now(), self.peers.linked());
         let mesh = if FULL_FEATURED { self.mesh.as_mut()? } else { return None };
         let remember = mesh.update_topology(known, now);
-        for action in mesh.decide(&linked, now) {
+        self.peers.retry_full(|peer| !mesh.reaches(peer), now);
+        let actions = mesh.decide(&linked, now);
+        self.context.uncounted_links.store(mesh.uncounted_links(), Ordering::Relaxed);
+        for action in actions {
             match action {
-                Action::Drop(neighbour) => self.send_to_core(ControlInput::DropLink(neighbour)),
+                Action::Drop(neighbour) => self.drop_link(neighbour, SURPLUS_LINK_REASON),
                 Action::Dial(to, purpose) => {
                     tracing::debug!(%to, ?purpose, "dialling a broker");
                     self.dial_member(to, purpose);
@@ -360,19 +416,21 @@ impl<const FULL_FEATURED: bool> SwarmTask<FULL_FEATURED> {
         let now = Instant::now();
         match command {
             SwarmCommand::Connect(address) => self.peers.add(address, now),
-            SwarmCommand::LinkUp { peer, target } => {
+            SwarmCommand::SetPeers(peers) => self.set_peers(&peers, now),
+            SwarmCommand::LinkUp { peer, target, is_demanded } => {
                 if let Some(target) = target {
                     self.reached(target, peer);
                 }
                 self.peers.link_up(peer);
                 if let Some(mesh) = &mut self.mesh {
-                    mesh.link_up(&peer);
+                    mesh.link_up(&peer, is_demanded);
                 }
             }
             SwarmCommand::LinkDown { peer, reason, loss } => {
                 if !self.peers.link_down(peer, loss, &reason, now, rand::random()) {
                     return;
                 }
+                self.dialled_peers.remove(&peer);
                 if let Some(mesh) = &mut self.mesh {
                     mesh.link_down(&peer, loss, reason, now);
                 }

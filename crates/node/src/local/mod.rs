@@ -5,7 +5,7 @@ mod own_invitation;
 use crate::invitation::SignedInvitation;
 use crate::{NodeConfig, Settings};
 use enroute_broker::software::Software;
-use enroute_broker::{BrokerId, ClientId, LinkId, Role, WatchId};
+use enroute_broker::{BrokerId, ClientId, LinkId, Placement, Role, WatchId};
 use enroute_filter::{Event, Limits};
 use enroute_wire::{BROKER_VERSIONS, Hello, ShortText};
 use libp2p::multiaddr::Protocol;
@@ -21,6 +21,7 @@ const SOFTWARE: &str = concat!("enroute-node ", env!("CARGO_PKG_VERSION"));
 pub(crate) struct LocalBroker {
     pub(crate) config: NodeConfig,
     pub(crate) settings: Settings,
+    pub(crate) placement: Placement,
     /// The software's name and version, followed by the broker's name.
     pub(crate) software: ShortText,
     pub(crate) broker: BrokerId,
@@ -48,6 +49,7 @@ impl LocalBroker {
     ) -> LocalBroker {
         LocalBroker {
             software: ShortText::clip(Software::broker(SOFTWARE, &settings.display_name()).to_string()),
+            placement: settings.placement(&config),
             config,
             settings,
             broker: BrokerId::of_peer(&peer.to_string()),

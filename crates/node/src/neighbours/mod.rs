@@ -2,35 +2,33 @@
 //! links between core brokers.
 //!
 //! A task periodically takes a snapshot of the core's topology and passes it to the swarm task, which knows the dials
-//! and connections. There the selector combines both into a [`View`] and applies the rules in [`policy`]. The swarm
+//! and connections. There the selector combines both into a [`View`] and applies the [rules](enroute_broker::mesh). The swarm
 //! task executes the resulting actions.
 
 mod address_book;
 pub(crate) mod peers;
-mod policy;
 
-use crate::channels::event_loop::{ControlInput, CoreHandle, KnownBroker};
+use crate::channels::event_loop::{ControlInput, CoreHandle};
 use crate::channels::swarm::{LinkLoss, SwarmCommand};
 use crate::local::LocalBroker;
 use crate::neighbours::peers::backoff;
 use crate::storage::file_writer::FileWriter;
 use crate::storage::replication::ReplicatedFiles;
 use address_book::{AddressBook, AddressScope, usable_addresses};
+use enroute_broker::mesh::{Action, LinkLimits, Member, Purpose, Reason, SwapDecision, View};
+use enroute_broker::mesh::{decide, decide_swap, reason_after};
 use enroute_broker::{BrokerId, LinkState, cost_of};
 use enroute_session::{LinkReason, MemberStatus};
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId};
-use policy::{Member, OwnLink, Reason, SwapDecision, View, decide, decide_swap};
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-pub(crate) use policy::{Action, LinkLimits, Purpose};
 
 /// The mean interval between decisions.
 const DECISION_INTERVAL: Duration = Duration::from_millis(500);
@@ -54,8 +52,8 @@ pub(crate) struct NeighbourSelector {
     random: StdRng,
     /// The other brokers in the last snapshot, and those in the address book.
     others: BTreeMap<BrokerId, RemoteBroker>,
-    /// The costs of this broker's synchronized links.
-    costs: BTreeMap<BrokerId, u32>,
+    /// This broker in that snapshot.
+    own: Member,
     remembered: AddressBook,
     /// The time since which each member of the address book has been unreachable while this broker had links.
     absent_since: BTreeMap<PeerId, Instant>,
@@ -63,11 +61,14 @@ pub(crate) struct NeighbourSelector {
     untried: BTreeSet<BrokerId>,
     retries: BTreeMap<BrokerId, Retry>,
     dials: BTreeMap<BrokerId, Dial>,
-    /// The links that this broker has chosen, and whether each is a far one.
-    chosen: BTreeMap<BrokerId, bool>,
+    /// The links that this broker has chosen, or that their diallers have demanded.
+    reasons: BTreeMap<BrokerId, Reason>,
+    /// The brokers whose links this one has closed, each with its incarnation at that time.
+    shed: BTreeMap<BrokerId, Option<u64>>,
     /// Links that are being closed.
     dropped: BTreeSet<BrokerId>,
     swap: Option<(BrokerId, BrokerId)>,
+    uncounted_links: usize,
     measure_at: Instant,
     /// Whether to keep looking for nearer neighbours. Each measurement costs a handshake of several kilobytes.
     measures: bool,
@@ -80,9 +81,8 @@ pub(crate) struct NeighbourSelector {
 struct RemoteBroker {
     peer: PeerId,
     addresses: Vec<Multiaddr>,
+    /// Its link state is the source of the other fields, unless it is only in the address book.
     member: Member,
-    /// The link state that these fields came from. `None` for a broker that is only in the address book.
-    record: Option<Arc<LinkState>>,
 }
 
 /// The backoff after a failed dial.
@@ -127,15 +127,17 @@ impl NeighbourSelector {
             limits,
             random: StdRng::seed_from_u64(seed),
             others: BTreeMap::new(),
-            costs: BTreeMap::new(),
+            own: Member::default(),
             remembered,
             absent_since: BTreeMap::new(),
             untried,
             retries: BTreeMap::new(),
             dials: BTreeMap::new(),
-            chosen: BTreeMap::new(),
+            reasons: BTreeMap::new(),
+            shed: BTreeMap::new(),
             dropped: BTreeSet::new(),
             swap: None,
+            uncounted_links: 0,
             measure_at: now,
             measures: true,
             scope: AddressScope::Machine,
@@ -147,23 +149,17 @@ impl NeighbourSelector {
     }
 
     /// Applies a snapshot of the topology. Returns the new text of the address book if that has changed.
-    pub(crate) fn update_topology(&mut self, known: Vec<KnownBroker>, now: Instant) -> Option<String> {
+    pub(crate) fn update_topology(&mut self, mut known: BTreeMap<BrokerId, Member>, now: Instant) -> Option<String> {
         let mut before = std::mem::take(&mut self.others);
-        self.costs.clear();
-        for KnownBroker { record, reachable } in known {
-            if record.origin == self.me {
-                self.costs.extend(record.links.iter().map(|link| (link.neighbour, link.cost)));
-                let own = record.addresses.iter().filter_map(|address| address.parse().ok());
-                self.scope = own.map(|address| AddressScope::of(&address)).min().unwrap_or(AddressScope::Machine);
-                continue;
+        self.own = known.remove(&self.me).unwrap_or_default();
+        let own = self.own.record.iter().flat_map(|it| &it.addresses).filter_map(|address| address.parse().ok());
+        self.scope = own.map(|address| AddressScope::of(&address)).min().unwrap_or(AddressScope::Machine);
+        for (id, member) in known {
+            let Some(record) = &member.record else { continue };
+            let is_read = |other: &RemoteBroker| other.member.record.as_ref().is_some_and(|it| Arc::ptr_eq(it, record));
+            if let Some(other) = before.remove(&id).filter(is_read).or_else(|| RemoteBroker::read(record)) {
+                self.others.insert(id, RemoteBroker { member, ..other });
             }
-            let id = record.origin;
-            let read_before =
-                |other: &RemoteBroker| other.record.as_ref().is_some_and(|read| Arc::ptr_eq(read, &record));
-            let same = before.remove(&id).filter(read_before);
-            let Some(mut other) = same.or_else(|| RemoteBroker::read(record)) else { continue };
-            other.member.reachable = reachable;
-            self.others.insert(id, other);
         }
         let has_forgotten = self.forget_absent(now);
         let text = (self.remember() || has_forgotten).then(|| self.remembered.to_text());
@@ -175,6 +171,7 @@ impl NeighbourSelector {
         }
         let others = &self.others;
         self.retries.retain(|id, retry| others.contains_key(id) && now < retry.at + 2 * MAX_RETRY_DELAY);
+        self.shed.retain(|id, incarnation| others.get(id).is_some_and(|it| it.incarnation() == *incarnation));
         self.dials.retain(|_, dial| !dial.measuring || now < dial.since + MEASURE_TIMEOUT);
         text
     }
@@ -183,13 +180,13 @@ impl NeighbourSelector {
     /// stored, because they may be invented. Returns whether it has changed.
     fn remember(&mut self) -> bool {
         let is_known =
-            |id: &BrokerId, other: &RemoteBroker| self.costs.contains_key(id) || self.remembered.contains(&other.peer);
+            |id: &BrokerId, other: &RemoteBroker| self.is_listed(*id) || self.remembered.contains(&other.peer);
         let within = self
             .others
             .iter()
             .filter(|(id, other)| other.member.reachable && !other.addresses.is_empty() && is_known(id, other));
         let mut within: Vec<(&BrokerId, &RemoteBroker)> = within.collect();
-        within.sort_by_key(|(id, _)| !self.costs.contains_key(id));
+        within.sort_by_key(|(id, _)| !self.is_listed(**id));
         let within = within.into_iter().map(|(_, other)| (other.peer, other.addresses.clone())).collect();
         self.remembered.update(within)
     }
@@ -197,7 +194,7 @@ impl NeighbourSelector {
     /// Removes members that have been unreachable for [`FORGET_AFTER`] from the address book, and returns whether there
     /// were any. A broker without links forgets nobody, because the outage may be its own.
     fn forget_absent(&mut self, now: Instant) -> bool {
-        let absent = self.remembered.iter().filter(|(peer, _)| !self.costs.is_empty() && !self.reaches(peer));
+        let absent = self.remembered.iter().filter(|(peer, _)| !self.own.links().is_empty() && !self.reaches(peer));
         let since = |peer: &PeerId| self.absent_since.get(peer).copied().unwrap_or(now);
         self.absent_since = absent.map(|(peer, _)| (*peer, since(peer))).collect();
         let expired = self.absent_since.extract_if(.., |_, since| now >= *since + FORGET_AFTER);
@@ -219,13 +216,15 @@ impl NeighbourSelector {
         let view = self.view(linked, measure, now);
         // A swap is decided once, when the new link is synchronized.
         self.swap = self.swap.filter(|(new, old)| {
-            let comes = view.dials.contains_key(new) || view.links.get(new).is_some_and(|link| link.cost.is_none());
+            let comes = view.dials.contains_key(new) || view.links.contains_key(new) && view.cost(*new).is_none();
             comes && view.links.contains_key(old)
         });
-        let actions = decide(self.limits, &view, &mut self.random);
+        let actions = decide(&view, &mut || self.random.next_u64());
+        self.uncounted_links = view.links.len() - view.counted_links();
         for action in &actions {
             if let Action::Drop(neighbour) = action {
                 self.dropped.insert(*neighbour);
+                self.shed.insert(*neighbour, self.others.get(neighbour).and_then(RemoteBroker::incarnation));
             }
         }
         actions
@@ -237,18 +236,17 @@ impl NeighbourSelector {
 
     fn view(&self, linked: &BTreeMap<PeerId, bool>, measure: bool, now: Instant) -> View {
         let member = |(&id, other): (&BrokerId, &RemoteBroker)| {
-            let waits = self.retries.get(&id).is_some_and(|retry| now < retry.at) || self.dropped.contains(&id);
-            (id, Member { dialable: !other.addresses.is_empty() && !waits, ..other.member.clone() })
+            let retry = self.retries.get(&id);
+            let waits = retry.is_some_and(|retry| now < retry.at) || self.dropped.contains(&id);
+            let (dialable, failures) = (!other.addresses.is_empty() && !waits, retry.map_or(0, |it| it.failures));
+            (id, Member { dialable, failures, ..other.member.clone() })
         };
-        let link = |(peer, configured): (&PeerId, &bool)| {
-            let id = id_of(peer);
-            let link = OwnLink { cost: self.costs.get(&id).copied(), reason: self.reason(id, *configured) };
-            (!self.dropped.contains(&id)).then_some((id, link))
-        };
+        let links = linked.iter().map(|(peer, configured)| (id_of(peer), self.reason(id_of(peer), *configured)));
         View {
             me: self.me,
-            members: self.others.iter().map(member).collect(),
-            links: linked.iter().filter_map(link).collect(),
+            limits: self.limits,
+            members: self.others.iter().map(member).chain([(self.me, self.own.clone())]).collect(),
+            links: links.filter(|(id, _)| !self.dropped.contains(id)).collect(),
             dials: self.dials.iter().map(|(id, dial)| (*id, dial.purpose)).collect(),
             swap: self.swap,
             measure,
@@ -256,11 +254,23 @@ impl NeighbourSelector {
     }
 
     fn reason(&self, neighbour: BrokerId, configured: bool) -> Reason {
-        match self.chosen.get(&neighbour) {
-            _ if configured => Reason::Configured,
-            Some(&far) => Reason::Chosen { far },
-            None => Reason::Accepted,
-        }
+        if configured { Reason::Configured } else { self.reasons.get(&neighbour).copied().unwrap_or(Reason::Accepted) }
+    }
+
+    /// Whether this broker lists a link to another one.
+    fn is_listed(&self, id: BrokerId) -> bool {
+        self.own.record.as_ref().is_some_and(|own| own.link_to(id).is_some())
+    }
+
+    /// The number of links that did not count against the maximum at the last decision.
+    pub(crate) fn uncounted_links(&self) -> usize {
+        self.uncounted_links
+    }
+
+    /// Whether a peer that is being dialled may refuse the link if it is full.
+    pub(crate) fn is_spare(&self, peer: &PeerId, linked: &BTreeMap<PeerId, bool>, now: Instant) -> bool {
+        let is_bridge = self.dials.get(&id_of(peer)).is_some_and(|dial| dial.purpose == Purpose::Bridge);
+        !is_bridge && self.view(linked, false, now).is_spare(id_of(peer))
     }
 
     /// Starts a dial, and returns the member's peer id and addresses. `None` if no address is worth trying.
@@ -304,7 +314,7 @@ impl NeighbourSelector {
         now: Instant,
     ) -> bool {
         let view = self.view(linked, false, now);
-        let far = match decide_swap(self.limits, &view, id, cost_of(took)) {
+        let far = match decide_swap(&view, id, cost_of(took)) {
             SwapDecision::Ignore => {
                 self.dials.remove(&id);
                 return false;
@@ -322,13 +332,15 @@ impl NeighbourSelector {
     }
 
     /// Records that a dial has become a link.
-    pub(crate) fn reached(&mut self, id: BrokerId) {
-        let Some(dial) = self.dials.remove(&id) else { return };
-        let far = match dial.purpose {
-            Purpose::Grow { far } => far,
-            Purpose::Heal | Purpose::Measure => !self.chosen.values().any(|far| *far),
-        };
-        self.chosen.insert(id, far);
+    pub(crate) fn reached(&mut self, id: BrokerId, linked: &BTreeMap<PeerId, bool>, now: Instant) {
+        if let Some(dial) = self.dials.remove(&id) {
+            self.reasons.insert(id, reason_after(dial.purpose, &self.view(linked, false, now)));
+        }
+    }
+
+    /// Makes the link to a peer that a reload has removed a chosen one, which the rules may close.
+    pub(crate) fn adopt(&mut self, peer: &PeerId) {
+        self.reasons.insert(id_of(peer), Reason::Chosen { far: false });
     }
 
     /// Ends a dial to a member that is already linked.
@@ -336,15 +348,19 @@ impl NeighbourSelector {
         self.dials.remove(&id);
     }
 
-    /// Records a new link, whichever side dialled.
-    pub(crate) fn link_up(&mut self, peer: &PeerId) {
+    /// Records a new link, whichever side dialled. A dialler that demands it again although it has another path cannot
+    /// choose its links: it is behind a firewall, or of an earlier release with `mesh = false`.
+    pub(crate) fn link_up(&mut self, peer: &PeerId, is_demanded: bool) {
         self.untried.remove(&id_of(peer));
+        if is_demanded && self.shed.contains_key(&id_of(peer)) && self.reaches(peer) {
+            self.reasons.insert(id_of(peer), Reason::Demanded);
+        }
     }
 
     /// Records the end of the last link to a peer. A link that ended early counts as a failed dial.
     pub(crate) fn link_down(&mut self, peer: &PeerId, loss: LinkLoss, reason: String, now: Instant) {
         let id = id_of(peer);
-        self.chosen.remove(&id);
+        self.reasons.remove(&id);
         if self.dropped.remove(&id) || matches!(loss, LinkLoss::Stable | LinkLoss::Silent) {
             self.retries.remove(&id);
         } else {
@@ -380,13 +396,13 @@ impl NeighbourSelector {
             Reason::Configured => LinkReason::Configured,
             Reason::Chosen { far: true } => LinkReason::ChosenFar,
             Reason::Chosen { far: false } => LinkReason::Chosen,
-            Reason::Accepted => LinkReason::Accepted,
+            Reason::Accepted | Reason::Demanded => LinkReason::Accepted,
         }
     }
 
     /// The members that are remembered across restarts.
     pub(crate) fn status(&self) -> Vec<MemberStatus> {
-        let is_linked = |peer: &PeerId| self.costs.contains_key(&id_of(peer));
+        let is_linked = |peer: &PeerId| self.is_listed(id_of(peer));
         let status = |(peer, addresses): (&PeerId, &[Multiaddr])| MemberStatus {
             peer_id: peer.to_string(),
             addresses: addresses.iter().map(ToString::to_string).collect(),
@@ -399,16 +415,17 @@ impl NeighbourSelector {
 
 impl RemoteBroker {
     /// Returns `None` if the record's peer id is invalid.
-    fn read(record: Arc<LinkState>) -> Option<RemoteBroker> {
+    fn read(record: &LinkState) -> Option<RemoteBroker> {
         let peer = record.peer_id.parse::<PeerId>().ok()?;
-        let addresses = usable_addresses(&record.addresses, peer);
-        let neighbours = record.links.iter().map(|link| link.neighbour).collect();
-        let member = Member { neighbours, ..Member::default() };
-        Some(RemoteBroker { peer, addresses, member, record: Some(record) })
+        Some(RemoteBroker { addresses: usable_addresses(&record.addresses, peer), ..RemoteBroker::remembered(peer) })
+    }
+
+    fn incarnation(&self) -> Option<u64> {
+        self.member.record.as_ref().map(|record| record.version.incarnation)
     }
 
     fn remembered(peer: PeerId) -> RemoteBroker {
-        RemoteBroker { peer, addresses: Vec::new(), member: Member::default(), record: None }
+        RemoteBroker { peer, addresses: Vec::new(), member: Member::default() }
     }
 }
 
@@ -417,7 +434,7 @@ fn host_of(address: &Multiaddr) -> Multiaddr {
     address.iter().take(1).collect()
 }
 
-fn id_of(peer: &PeerId) -> BrokerId {
+pub(crate) fn id_of(peer: &PeerId) -> BrokerId {
     BrokerId::of_peer(&peer.to_string())
 }
 
@@ -434,7 +451,7 @@ pub(crate) async fn watch(
     stopping: CancellationToken,
     file_writer: Option<FileWriter>,
 ) {
-    while let Some(known) = core.query(ControlInput::KnownBrokers).await {
+    while let Some(known) = core.query(ControlInput::Members).await {
         let (remember, text) = oneshot::channel();
         if swarm.send(SwarmCommand::Topology { known, remember }).await.is_err() {
             return;

@@ -1,6 +1,7 @@
 //! The dial schedule for configured peers and uplinks. It does no I/O.
 
 use crate::channels::swarm::LinkLoss;
+use crate::config::peers::ConfiguredPeer;
 use enroute_session::PeerStatus;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
@@ -31,7 +32,9 @@ const MAX_REPLICA_ADDRESSES: usize = 12;
 pub(crate) struct Peers {
     /// Whether the entries are a leaf broker's uplinks, in order of preference, of which only one is linked at a time.
     one_is_enough: bool,
-    entries: Vec<Entry>,
+    /// The entries by their numbers, which ascend in the order of their addition.
+    entries: BTreeMap<usize, Entry>,
+    next_entry: usize,
     /// The number of links to each linked peer, whichever side dialled.
     links: BTreeMap<PeerId, usize>,
     /// The entry of each dial in progress.
@@ -41,6 +44,9 @@ pub(crate) struct Peers {
 /// One address to keep a link to.
 struct Entry {
     address: Multiaddr,
+    /// Whether it comes from the setting `peers`, so that a reload can remove it.
+    is_in_file: bool,
+    cost: Option<u32>,
     /// The peer id, from the address or from the last handshake.
     peer: Option<PeerId>,
     state: State,
@@ -80,7 +86,7 @@ impl Peers {
 
     /// Adds an address to dial immediately. For a known address, it cancels the backoff.
     pub(crate) fn add(&mut self, address: Multiaddr, now: Instant) {
-        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.address == address) {
+        if let Some(entry) = self.entries.values_mut().find(|entry| entry.address == address) {
             if let State::Waiting(at) = &mut entry.state {
                 *at = now;
             }
@@ -88,8 +94,11 @@ impl Peers {
         }
         let peer = peer_id_in(&address);
         let state = State::Waiting(now);
-        self.entries.push(Entry {
+        self.next_entry += 1;
+        let entry = Entry {
             address,
+            is_in_file: false,
+            cost: None,
             peer,
             state,
             tried: false,
@@ -101,7 +110,37 @@ impl Peers {
             answered: None,
             replicas: None,
             last_error: None,
-        });
+        };
+        self.entries.insert(self.next_entry - 1, entry);
+    }
+
+    /// Replaces the entries of the setting `peers`. Returns the brokers that no entry leads to any more.
+    pub(crate) fn configure(&mut self, peers: &[ConfiguredPeer], now: Instant) -> Vec<PeerId> {
+        let is_removed = |entry: &Entry| entry.is_in_file && peers.iter().all(|peer| peer.address != entry.address);
+        let removed = self.entries.extract_if(.., |_, entry| is_removed(entry));
+        let mut removed: Vec<PeerId> = removed.filter_map(|(_, entry)| entry.peer).collect();
+        for ConfiguredPeer { address, cost } in peers {
+            self.add(address.clone(), now);
+            for entry in self.entries.values_mut().filter(|entry| entry.address == *address) {
+                (entry.is_in_file, entry.cost) = (true, *cost);
+            }
+        }
+        removed.retain(|peer| self.entries.values().all(|entry| entry.peer != Some(*peer)));
+        removed
+    }
+
+    /// The fixed cost of each peer whose id is known.
+    pub(crate) fn fixed_costs(&self) -> impl Iterator<Item = (PeerId, u32)> {
+        self.entries.values().filter_map(|entry| entry.answered.or(entry.peer).zip(entry.cost))
+    }
+
+    /// Ends the long wait for some of the peers that have declined a link because they had enough.
+    pub(crate) fn retry_full(&mut self, is_needed: impl Fn(&PeerId) -> bool, now: Instant) {
+        for entry in self.entries.values_mut().filter(|it| it.is_full && it.answered.as_ref().is_some_and(&is_needed)) {
+            if let State::Waiting(at) = &mut entry.state {
+                *at = now;
+            }
+        }
     }
 
     /// Returns the entries to dial now, and marks them as busy. Report each dial with [`Peers::dialling`] or
@@ -111,7 +150,7 @@ impl Peers {
         if self.has_enough() {
             return due;
         }
-        for (index, entry) in self.entries.iter_mut().enumerate() {
+        for (&index, entry) in &mut self.entries {
             let linked = entry.peer.is_some_and(|peer| self.links.contains_key(&peer));
             if !linked && matches!(entry.state, State::Waiting(at) if at <= now) {
                 entry.state = State::Busy;
@@ -126,7 +165,7 @@ impl Peers {
 
     /// Whether a leaf broker has its uplink, or is dialling one.
     fn has_enough(&self) -> bool {
-        self.one_is_enough && (!self.links.is_empty() || self.entries.iter().any(|entry| entry.state == State::Busy))
+        self.one_is_enough && (!self.links.is_empty() || self.entries.values().any(|entry| entry.state == State::Busy))
     }
 
     /// The time of the next dial.
@@ -134,7 +173,7 @@ impl Peers {
         if self.has_enough() {
             return None;
         }
-        let waiting = self.entries.iter().filter(|e| !e.peer.is_some_and(|peer| self.links.contains_key(&peer)));
+        let waiting = self.entries.values().filter(|e| !e.peer.is_some_and(|peer| self.links.contains_key(&peer)));
         waiting.filter_map(|e| if let State::Waiting(at) = e.state { Some(at) } else { None }).min()
     }
 
@@ -145,7 +184,7 @@ impl Peers {
 
     /// Records the broker that a dial has led to.
     pub(crate) fn connected(&mut self, entry: usize, peer: PeerId) {
-        if let Some(entry) = self.entries.get_mut(entry) {
+        if let Some(entry) = self.entries.get_mut(&entry) {
             entry.answered = Some(peer);
         }
     }
@@ -153,7 +192,7 @@ impl Peers {
     /// Records the addresses of a broker's replicas, or none, in each entry that leads to that broker.
     pub(crate) fn set_replicas(&mut self, peer: PeerId, mut addresses: Vec<Multiaddr>) {
         addresses.truncate(MAX_REPLICA_ADDRESSES);
-        for entry in self.entries.iter_mut().filter(|entry| entry.answered.or(entry.peer) == Some(peer)) {
+        for entry in self.entries.values_mut().filter(|entry| entry.answered.or(entry.peer) == Some(peer)) {
             entry.replicas = (!addresses.is_empty()).then(|| (peer, addresses.clone()));
         }
     }
@@ -161,12 +200,12 @@ impl Peers {
     /// The replicated broker behind an entry, and the addresses to dial together, because any one may be silent. An
     /// entry that has never answered belongs to the broker that lists its address.
     pub(crate) fn replicas_of(&self, entry: usize) -> Option<(PeerId, Vec<Multiaddr>)> {
-        let entry = self.entries.get(entry)?;
+        let entry = self.entries.get(&entry)?;
         let is_listed = |(peer, addresses): &&(PeerId, Vec<Multiaddr>)| {
             let own = entry.address.clone().with_p2p(*peer);
             addresses.iter().any(|address| address.clone().with_p2p(*peer) == own)
         };
-        let mut others = self.entries.iter().filter_map(|other| other.replicas.as_ref());
+        let mut others = self.entries.values().filter_map(|other| other.replicas.as_ref());
         let (peer, addresses) = entry.replicas.as_ref().or_else(|| others.find(is_listed))?;
         Some((*peer, [entry.address.clone()].into_iter().chain(addresses.iter().cloned()).collect()))
     }
@@ -178,7 +217,7 @@ impl Peers {
 
     /// Records a failed dial or handshake. Only the first failure of a series is logged. `jitter` is from 0 to 1.
     pub(crate) fn failed(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
-        let Some(entry) = self.entries.get_mut(entry) else { return };
+        let Some(entry) = self.entries.get_mut(&entry) else { return };
         if entry.failures == 0 {
             tracing::warn!(address = %entry.address, error, "cannot reach a peer; the broker keeps trying");
         }
@@ -193,7 +232,7 @@ impl Peers {
     /// Records a refusal that lasts until an operator acts, where frequent attempts would use up a data plan.
     pub(crate) fn refused_on_metered_link(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
         self.failed(entry, error, now, jitter);
-        let Some(entry) = self.entries.get_mut(entry) else { return };
+        let Some(entry) = self.entries.get_mut(&entry) else { return };
         let delay = backoff(INITIAL_REFUSAL_RETRY_DELAY, MAX_REFUSAL_RETRY_DELAY, entry.refusals, jitter);
         tracing::info!(address = %entry.address, seconds = delay.as_secs(), "the link is metered, so the next attempt waits");
         entry.state = State::Waiting(now + delay);
@@ -202,12 +241,12 @@ impl Peers {
 
     /// Whether an entry has the long delay that follows a refusal on a metered link, and no link makes it unnecessary.
     pub(crate) fn waits_after_refusal(&self) -> bool {
-        !self.has_enough() && self.entries.iter().any(|entry| entry.refusals > 0)
+        !self.has_enough() && self.entries.values().any(|entry| entry.refusals > 0)
     }
 
     /// Counts a suspend towards those delays. A site that is rarely awake would otherwise wait for days.
     pub(crate) fn note_suspend(&mut self, length: Duration, now: Instant) {
-        for entry in self.entries.iter_mut().filter(|entry| entry.refusals > 0) {
+        for entry in self.entries.values_mut().filter(|entry| entry.refusals > 0) {
             if let State::Waiting(at) = &mut entry.state {
                 *at = now + at.saturating_duration_since(now).saturating_sub(length);
             }
@@ -216,7 +255,7 @@ impl Peers {
 
     /// Records that a dial has brought a later invitation. Earlier refusals say nothing about that one.
     pub(crate) fn renewed(&mut self, dialled: usize, now: Instant) {
-        for (index, entry) in self.entries.iter_mut().enumerate() {
+        for (&index, entry) in &mut self.entries {
             if std::mem::take(&mut entry.refusals) > 0 || index == dialled {
                 entry.state = State::Waiting(now);
             }
@@ -225,7 +264,7 @@ impl Peers {
 
     /// Records that a peer has enough links and is reachable through other brokers, so the retry can wait.
     pub(crate) fn full(&mut self, entry: usize, error: String, now: Instant, jitter: f64) {
-        let Some(entry) = self.entries.get_mut(entry) else { return };
+        let Some(entry) = self.entries.get_mut(&entry) else { return };
         tracing::info!(address = %entry.address, error, "peer is at its link limit and is reachable through other brokers");
         entry.tried = true;
         entry.is_full = true;
@@ -236,13 +275,13 @@ impl Peers {
 
     /// Maps each linked peer to whether it is configured.
     pub(crate) fn linked(&self) -> BTreeMap<PeerId, bool> {
-        let named = |peer: PeerId| self.entries.iter().any(|entry| entry.peer == Some(peer));
+        let named = |peer: PeerId| self.entries.values().any(|entry| entry.peer == Some(peer));
         self.links.keys().map(|&peer| (peer, named(peer))).collect()
     }
 
     /// Records that a dial has led to this broker, whose peer id is `own`.
     pub(crate) fn reached_self(&mut self, entry: usize, own: PeerId, now: Instant, jitter: f64) {
-        let Some(entry) = self.entries.get_mut(entry) else { return };
+        let Some(entry) = self.entries.get_mut(&entry) else { return };
         if entry.self_dials == 0 {
             tracing::info!(address = %entry.address, "peer address leads to this broker itself");
         }
@@ -259,7 +298,7 @@ impl Peers {
 
     /// Records that a dial has become a link. Call [`Peers::link_up`] as well.
     pub(crate) fn reached(&mut self, entry: usize, peer: PeerId, now: Instant) {
-        let Some(entry) = self.entries.get_mut(entry) else { return };
+        let Some(entry) = self.entries.get_mut(&entry) else { return };
         entry.peer = Some(peer);
         entry.tried = true;
         entry.reached = true;
@@ -272,7 +311,7 @@ impl Peers {
     /// Records a new link, whichever side dialled.
     pub(crate) fn link_up(&mut self, peer: PeerId) {
         *self.links.entry(peer).or_default() += 1;
-        for entry in self.entries.iter_mut().filter(|entry| entry.peer == Some(peer)) {
+        for entry in self.entries.values_mut().filter(|entry| entry.peer == Some(peer)) {
             entry.tried = true;
             entry.last_error = None;
         }
@@ -288,7 +327,8 @@ impl Peers {
             return false;
         }
         self.links.remove(&peer);
-        for entry in self.entries.iter_mut().filter(|entry| entry.peer == Some(peer)) {
+        self.retry_full(|_| true, now);
+        for entry in self.entries.values_mut().filter(|entry| entry.peer == Some(peer)) {
             entry.is_full = false;
             entry.last_error = Some(reason.to_owned());
             let (failures, wait) = match loss {
@@ -316,13 +356,13 @@ impl Peers {
 
     /// Whether every entry has been linked or has failed once. For a leaf broker, one linked uplink is enough.
     pub(crate) fn all_tried(&self) -> bool {
-        let enough = self.one_is_enough && self.entries.iter().any(|entry| entry.reached);
-        enough || self.entries.iter().all(|entry| entry.tried)
+        let enough = self.one_is_enough && self.entries.values().any(|entry| entry.reached);
+        enough || self.entries.values().all(|entry| entry.tried)
     }
 
     /// The addresses of the peers that have declined a link because they have enough.
     pub(crate) fn full_addresses(&self) -> Vec<String> {
-        self.entries.iter().filter(|entry| entry.is_full).map(|entry| entry.address.to_string()).collect()
+        self.entries.values().filter(|entry| entry.is_full).map(|entry| entry.address.to_string()).collect()
     }
 
     /// The status of all entries, in the order in which they were added.
@@ -334,7 +374,7 @@ impl Peers {
             oneself: entry.self_dials > 0,
             last_error: entry.last_error.clone(),
         };
-        self.entries.iter().map(status).collect()
+        self.entries.values().map(status).collect()
     }
 }
 
@@ -418,7 +458,7 @@ mod tests {
         uplinks.renewed(1, now);
         assert_eq!(uplinks.take_due(now), [(0, address(1))], "the preferred uplink may accept the renewal");
         uplinks.refused_on_metered_link(0, "no rule".into(), now, 1.0);
-        assert_eq!(uplinks.entries[0].state, State::Waiting(now + INITIAL_REFUSAL_RETRY_DELAY));
+        assert_eq!(uplinks.entries[&0].state, State::Waiting(now + INITIAL_REFUSAL_RETRY_DELAY));
     }
 
     #[test]

@@ -9,7 +9,7 @@ const LIMITS: LinkLimits = LinkLimits { min: 2, max: 4 };
 struct Fixture {
     mesh: NeighbourSelector,
     now: Instant,
-    known: BTreeMap<BrokerId, KnownBroker>,
+    known: BTreeMap<BrokerId, Member>,
     linked: BTreeMap<PeerId, bool>,
 }
 
@@ -45,7 +45,7 @@ impl Fixture {
             letter_key: None,
             seal: None,
         };
-        self.known.insert(origin, KnownBroker { record: Arc::new(record), reachable: true });
+        self.known.insert(origin, Member { record: Some(Arc::new(record)), reachable: true, ..Member::default() });
     }
 
     /// Sets this broker's links and their costs.
@@ -55,8 +55,7 @@ impl Fixture {
     }
 
     fn decide(&mut self) -> (Option<String>, Vec<Action>) {
-        let picture = |known: &KnownBroker| KnownBroker { record: known.record.clone(), reachable: known.reachable };
-        let text = self.mesh.update_topology(self.known.values().map(picture).collect(), self.now);
+        let text = self.mesh.update_topology(self.known.clone(), self.now);
         (text, self.mesh.decide(&self.linked, self.now))
     }
 
@@ -190,6 +189,23 @@ fn a_link_that_is_being_closed_is_dropped_once_and_not_dialled() {
 }
 
 #[test]
+fn a_dialler_that_demands_its_closed_link_again_keeps_it() {
+    let mut fixture = Fixture::new(AddressBook::default());
+    let peers: Vec<PeerId> = (0..5).map(|_| PeerId::random()).collect();
+    let ids: Vec<BrokerId> = peers.iter().map(id_of).chain([BrokerId(1)]).collect();
+    for peer in &peers {
+        fixture.add_broker(*peer, &ids.iter().copied().filter(|id| *id != id_of(peer)).collect::<Vec<_>>());
+    }
+    fixture.link(&peers.iter().copied().zip([1, 2, 16, 4, 8]).collect::<Vec<_>>());
+    for is_demanded in [false, true] {
+        assert_eq!(fixture.decide().1, [Action::Drop(ids[2])]);
+        fixture.mesh.link_down(&peers[2], LinkLoss::Brief, "closed by this side".into(), fixture.now);
+        fixture.mesh.link_up(&peers[2], is_demanded);
+    }
+    assert_eq!((fixture.decide().1, fixture.mesh.uncounted_links()), (vec![], 1));
+}
+
+#[test]
 fn short_lived_links_increase_the_backoff() {
     let mut fixture = Fixture::new(AddressBook::default());
     let peer = PeerId::random();
@@ -202,8 +218,8 @@ fn short_lived_links_increase_the_backoff() {
     ] {
         let actions = fixture.decide().1;
         assert_eq!(fixture.dialled(&actions), [id_of(&peer)]);
-        fixture.mesh.reached(id_of(&peer));
-        fixture.mesh.link_up(&peer);
+        fixture.mesh.reached(id_of(&peer), &fixture.linked, fixture.now);
+        fixture.mesh.link_up(&peer, false);
         fixture.mesh.link_down(&peer, loss, "gone".into(), fixture.now);
         let wait = fixture.mesh.retries[&id_of(&peer)].at - fixture.now;
         assert!(wait >= least && wait >= before, "{loss:?}: {wait:?}");
@@ -221,7 +237,7 @@ fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
         let others = ids.iter().copied().enumerate().filter(|(other, _)| *other != at).map(|(_, id)| id);
         fixture.add_broker(*peer, &others.chain((at < 3).then_some(BrokerId(1))).collect::<Vec<_>>());
     }
-    fixture.mesh.chosen = BTreeMap::from([(ids[0], true), (ids[1], false), (ids[2], false)]);
+    fixture.mesh.reasons = [0, 1, 2].map(|at| (ids[at], Reason::Chosen { far: at == 0 })).into();
     fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32)]);
     fixture.decide();
     fixture.now += 3 * MEASURE_INTERVAL;
@@ -234,7 +250,7 @@ fn a_nearer_member_takes_the_place_of_the_farthest_that_was_chosen() {
     let (linked, now) = (fixture.linked.clone(), fixture.now);
     assert!(fixture.mesh.measured(ids[3], Duration::from_millis(4), &linked, now));
     assert_eq!(fixture.mesh.dialled(connection), Some((ids[3], false)), "now the hello is said");
-    fixture.mesh.reached(ids[3]);
+    fixture.mesh.reached(ids[3], &linked, now);
     fixture.linked.insert(peers[3], false);
     assert_eq!(fixture.decide().1, [], "the new one is not in sync yet");
     fixture.link(&[(peers[0], 64), (peers[1], 8), (peers[2], 32), (peers[3], 4)]);
@@ -250,7 +266,7 @@ fn a_member_that_is_no_nearer_gets_no_link() {
     for peer in &peers {
         fixture.add_broker(*peer, &[]);
     }
-    fixture.mesh.chosen = BTreeMap::from([(id_of(&peers[0]), true), (id_of(&peers[1]), false)]);
+    fixture.mesh.reasons = [0, 1].map(|at| (id_of(&peers[at]), Reason::Chosen { far: at == 0 })).into();
     fixture.link(&[(peers[0], 64), (peers[1], 8)]);
     fixture.decide();
     let member = id_of(&peers[3]);

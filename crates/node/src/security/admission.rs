@@ -26,6 +26,8 @@ pub(crate) struct Admission {
     trusted: Vec<PeerId>,
     /// Brokers that need no invitation. Without any, and without a network, every broker is admitted.
     allowed: BTreeSet<PeerId>,
+    /// The configured peers and uplinks, which are implicitly allowed.
+    configured: Mutex<BTreeSet<PeerId>>,
     /// The latest revocation of each peer by each network.
     revoked: Mutex<BTreeMap<PeerId, BTreeMap<PeerId, Revoked>>>,
     /// The verified invitations, by the peer that presented them.
@@ -71,6 +73,16 @@ impl Admission {
         Admission { trusted, ..self }
     }
 
+    pub(crate) fn set_configured(&self, peers: impl Iterator<Item = PeerId>) {
+        let mut configured = self.configured.lock();
+        configured.clear();
+        configured.extend(peers);
+    }
+
+    fn is_listed(&self, peer: &PeerId) -> bool {
+        self.allowed.contains(peer) || self.configured.lock().contains(peer)
+    }
+
     pub(crate) fn network(&self) -> Option<PeerId> {
         self.network
     }
@@ -85,12 +97,12 @@ impl Admission {
     /// The reason, with a hint.
     pub(crate) fn admit(&self, peer: &PeerId, presented: Option<&Bytes>, role: Role, now: u64) -> Result<(), String> {
         if self.network.is_none() {
-            let is_allowed = self.allowed.is_empty() || self.allowed.contains(peer);
+            let is_allowed = self.allowed.is_empty() || self.is_listed(peer);
             return if is_allowed { Ok(()) } else { Err(format!("peer {peer} is not on the allow-list")) };
         }
         let is_revoked = self.revoked_at(peer).is_some();
         let invitation = self.invitation(peer, presented, now);
-        if self.allowed.contains(peer) && !is_revoked {
+        if self.is_listed(peer) && !is_revoked {
             self.record_admission(peer, invitation.ok().flatten().map_or(0, |it| it.since), None);
             return Ok(());
         }

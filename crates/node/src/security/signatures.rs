@@ -5,8 +5,8 @@ use crate::local::LocalBroker;
 use crate::security::admission::{Admission, BoundUpdate};
 use crate::security::refusals::Refusals;
 use bytes::Bytes;
-use enroute_broker::{BrokerId, LinkState, Message, Role, ScopeRecord};
-use enroute_wire::{Claim, SIGNATURE, VerifyError, WireError, check_record, seal_link_state, seal_scope};
+use enroute_broker::{BrokerId, LinkState, Message, Placement, Role, ScopeRecord};
+use enroute_wire::{Claim, SIGNATURE, VerifyError, WireError, check_record, seal_placed_link_state, seal_scope};
 use libp2p::PeerId;
 use libp2p::identity::{Keypair, PublicKey};
 use parking_lot::Mutex;
@@ -21,24 +21,26 @@ pub(crate) struct Signer {
     keypair: Keypair,
     broker: BrokerId,
     peer_id: Arc<str>,
+    placement: Placement,
     /// The last signed records, cached because many links carry the same one.
     link_state: Option<Arc<LinkState>>,
     scope: Option<Arc<ScopeRecord>>,
 }
 
 impl Signer {
-    pub(crate) fn new(keypair: Keypair) -> Signer {
+    pub(crate) fn new(keypair: Keypair, placement: Placement) -> Signer {
         let peer_id: Arc<str> = keypair.public().to_peer_id().to_string().into();
-        Signer { keypair, broker: BrokerId::of_peer(&peer_id), peer_id, link_state: None, scope: None }
+        Signer { keypair, broker: BrokerId::of_peer(&peer_id), peer_id, placement, link_state: None, scope: None }
     }
 
     /// Signs an outbound message if it is one of this broker's records. Each version is signed once.
     pub(crate) fn sign_if_own(&mut self, message: Message) -> Message {
-        let Signer { keypair, broker, peer_id, link_state, scope } = self;
+        let Signer { keypair, broker, peer_id, placement, link_state, scope } = self;
         match message {
             Message::LinkState(record) if record.origin == *broker => {
                 if link_state.as_ref().is_none_or(|last| last.version != record.version) {
-                    *link_state = unless_failed(seal_link_state(&record, |payload| sign(keypair, payload)));
+                    *link_state =
+                        unless_failed(seal_placed_link_state(&record, placement, |payload| sign(keypair, payload)));
                 }
                 Message::LinkState(link_state.clone().unwrap_or(record))
             }
@@ -187,7 +189,7 @@ mod tests {
         let scope = ScopeRecord { origin, version, scope: Scope::Anything, seal: None };
         let sign = |payload: &[u8]| keypair.sign(payload).unwrap().try_into().unwrap();
         [
-            Message::LinkState(seal_link_state(&links, sign).unwrap().into()),
+            Message::LinkState(enroute_wire::seal_link_state(&links, sign).unwrap().into()),
             Message::Scope(seal_scope(&scope, &peer_id, sign).unwrap().into()),
         ]
     }

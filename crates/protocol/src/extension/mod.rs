@@ -46,7 +46,7 @@ pub use session::{
     SessionState, session_delivery,
 };
 pub use state::{StateBytes, StateCommand};
-pub use status::{CountersExt, ExpensiveSubscription, Problem, StatusExt};
+pub use status::{CountersExt, ExpensiveSubscription, Problem, RegionStatus, StatusExt};
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

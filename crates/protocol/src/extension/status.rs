@@ -30,6 +30,15 @@ pub struct StatusExt {
     pub scanned_filters: u64,
     /// The conjunctions that this broker announces or matches without their expression tests, because of a limit.
     pub widened_filters: u64,
+    /// The estimated memory of the filters that other brokers have announced to this one, in bytes.
+    pub remote_filter_bytes: u64,
+    /// The brokers whose filters exceed this broker's memory limit. They are sent some events that they do not want.
+    pub summarised_brokers: u64,
+    /// The number of announced filters beyond `merge_filters`, which merging has been unable to remove.
+    pub unmerged_filters: u64,
+    /// The regions of the core brokers, in name order. It is empty if no broker has one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionStatus>,
     /// The subscription whose tests of strings and arrays have cost the most, if any had to be evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub most_expensive: Option<ExpensiveSubscription>,
@@ -68,6 +77,27 @@ pub struct CountersExt {
     pub forwarded_untested: u64,
     /// Events that were waiting in stored sessions when those expired. An event counts once per session.
     pub session_expired: u64,
+}
+
+/// A region, as one broker sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RegionStatus {
+    /// The value of its brokers' setting `region`.
+    pub name: String,
+    /// Whether this broker is in it.
+    pub is_own: bool,
+    /// The ids of its reachable brokers.
+    pub brokers: Vec<String>,
+    /// The link that carries the traffic to it: the id of a broker in this broker's region, and of one in that region.
+    pub active_link: Option<[String; 2]>,
+    /// The number of further links between the two regions.
+    pub standby_links: u64,
+    /// The bytes that this broker has sent over its own links to that region since it started. It is 0 for its own region.
+    pub sent_bytes: u64,
+    /// The bytes that it has received over those links.
+    pub received_bytes: u64,
 }
 
 /// A subscription with tests that the index cannot decide.

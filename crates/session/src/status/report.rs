@@ -142,7 +142,7 @@ impl StatusReport {
 
     /// Returns the broker-wide metrics by name: those of [`NodeStatus::metrics`], the extension's counters,
     /// `dropped_for_clients`, `dropped_for_links`, `durable_subscriptions`, `delayed_sources`, `scanned_filters`,
-    /// `widened_filters`, and `healthy`, which is 1 or 0.
+    /// `widened_filters`, `unmerged_filters`, `remote_filter_bytes`, `summarised_brokers`, and `healthy`, which is 1 or 0.
     pub fn metrics(&self) -> BTreeMap<String, u64> {
         let mut metrics = self.status.metrics();
         metrics.insert("healthy".into(), self.health.is_healthy().into());
@@ -154,6 +154,9 @@ impl StatusReport {
             metrics.insert("delayed_sources".into(), extension.delayed_sources);
             metrics.insert("scanned_filters".into(), extension.scanned_filters);
             metrics.insert("widened_filters".into(), extension.widened_filters);
+            metrics.insert("unmerged_filters".into(), extension.unmerged_filters);
+            metrics.insert("remote_filter_bytes".into(), extension.remote_filter_bytes);
+            metrics.insert("summarised_brokers".into(), extension.summarised_brokers);
             // `NodeStatus` lists at most 1,000 subscriptions, so its sum can be too small.
             metrics.insert("durable_waiting".into(), extension.durable_waiting + extension.sessions_waiting);
         }

@@ -63,6 +63,15 @@ fn unknown_signed_fields_are_forwarded() {
 }
 
 #[test]
+fn a_placement_travels_in_the_signed_part_of_a_link_state() {
+    let placement = enroute_broker::Placement { region: Some("eu-west".into()), has_fixed_links: true };
+    let sealed = Message::LinkState(enroute_wire::seal_placed_link_state(&links(), &placement, sign).unwrap().into());
+    let Ok(Message::LinkState(arrived)) = forwarded(2, &sealed) else { panic!("a link state") };
+    assert_eq!((enroute_wire::placement_of(&arrived), &arrived.letter_key), (Some(placement), &links().letter_key));
+    assert_eq!(enroute_wire::placement_of(&seal_link_state(&links(), sign).unwrap()), None);
+}
+
+#[test]
 fn old_neighbours_get_the_record_alone() {
     let sealed = Message::LinkState(seal_link_state(&links(), sign).unwrap().into());
     let plain = LinkState { invitation: None, letter_key: None, ..links() };

@@ -96,6 +96,10 @@ impl Leaf {
 }
 
 impl Leaves {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_link.is_empty()
+    }
+
     /// Whether a leaf is at the other end of a link, attached or not.
     pub(crate) fn has_link(&self, link: LinkId) -> bool {
         self.by_link.contains_key(&link)

@@ -64,6 +64,16 @@ impl InterestReceiver {
         self.full_sync = None;
     }
 
+    /// Abandons an incomplete full sync, and returns the filters that it has listed.
+    pub(crate) fn take_partial_sync(&mut self) -> Option<Vec<AnnouncedFilter>> {
+        self.full_sync.take().map(|listed| listed.0)
+    }
+
+    /// Continues with a stored set that has been changed without this receiver.
+    pub(crate) fn resume_with(&mut self, stored: impl Iterator<Item = AnnouncedFilter>) {
+        self.digest = stored.fold(Digest::default(), |digest, filter| digest.with(&filter));
+    }
+
     /// Applies one part of a step. `change` updates the set, and returns the effect and the new number of filters.
     ///
     /// Each part is applied on arrival, so that a large interest does not stall the broker. Only the removals of a full

@@ -2,7 +2,8 @@
 //!
 //! The receiver first gets a full sync and then steps. A step has additions, removals and the digest of the resulting
 //! set. While [`STEP_WINDOW`] steps are unacknowledged, changes are queued and opposite ones cancel out. Urgent steps
-//! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`].
+//! ignore that window, up to [`MAX_STEPS_IN_FLIGHT`]. The step that answers a new scope has all queued changes, because
+//! the receiver relies on the set as soon as a step names that scope.
 
 use super::mark_limit::MarkLimit;
 use crate::capabilities::{Capabilities, Capability};
@@ -51,13 +52,20 @@ struct Pending {
     in_flight: VecDeque<(u64, u64)>,
     /// The scope version for which a full sync is due. The sync waits while the window is full.
     full_sync_due: Option<u64>,
+    /// The scope version that the queued changes lead to, if it is a new one.
+    next_scope: Option<u64>,
     /// The snapshot that is being sent, and the number of its next part. Later changes are queued as usual.
     snapshot: Option<(SnapshotKey, usize)>,
 }
 
 impl Pending {
     fn is_all_sent(&self) -> bool {
-        self.full_sync_due.is_none() && self.snapshot.is_none() && self.has_no_changes()
+        !self.is_syncing() && self.has_no_changes()
+    }
+
+    /// Whether the answer to a scope has yet to be sent completely.
+    fn is_syncing(&self) -> bool {
+        self.full_sync_due.is_some() || self.snapshot.is_some() || self.next_scope.is_some()
     }
 
     fn has_no_changes(&self) -> bool {
@@ -68,7 +76,7 @@ impl Pending {
 /// A step to be sent.
 #[derive(Debug)]
 pub(crate) struct Step {
-    /// The version of its oldest change, or 0 for a full sync.
+    /// The version of its oldest change, or 0 for a full sync or the answer to a new scope.
     pub(crate) since: u64,
     /// Its parts in order. There is at least one.
     pub(crate) parts: Vec<InterestPart>,
@@ -93,8 +101,31 @@ impl InterestSender {
 
     /// Requests a full sync for the latest scope.
     pub(crate) fn resync(&mut self) {
-        let due = self.pending.as_ref().and_then(|pending| pending.full_sync_due);
-        self.request_full_sync(due.unwrap_or(self.scope_version));
+        self.request_full_sync(self.latest_scope());
+    }
+
+    /// The scope version that the set refers to once everything is sent.
+    fn latest_scope(&self) -> u64 {
+        self.pending.as_ref().and_then(|it| it.full_sync_due.or(it.next_scope)).unwrap_or(self.scope_version)
+    }
+
+    /// Whether a scope version has been answered, or the answer is queued.
+    pub(crate) fn answers(&self, scope_version: u64) -> bool {
+        self.latest_scope() == scope_version
+    }
+
+    /// Whether the sent and queued filters are those of a scope version, so that further changes can follow them.
+    pub(crate) fn follows(&self, scope_version: u64) -> bool {
+        self.answers(scope_version) && self.pending.as_ref().is_none_or(|pending| pending.full_sync_due.is_none())
+    }
+
+    /// Makes the queued changes the answer to a new scope, even if there are none.
+    pub(crate) fn change_scope(&mut self, scope_version: u64) {
+        self.pending.get_or_insert_default().next_scope = Some(scope_version);
+    }
+
+    pub(crate) fn queued_removals(&self) -> usize {
+        self.pending.as_ref().map_or(0, |pending| pending.removed.len())
     }
 
     /// The number of steps that are unacknowledged or only partly sent.
@@ -110,8 +141,7 @@ impl InterestSender {
     /// Whether the receiver has acknowledged all changes up to a version.
     pub(crate) fn has_acked(&self, version: u64) -> bool {
         self.pending.as_ref().is_none_or(|pending| {
-            pending.full_sync_due.is_none()
-                && pending.snapshot.is_none()
+            !pending.is_syncing()
                 && pending.in_flight.front().is_none_or(|&(_, since)| since > version)
                 && (pending.has_no_changes() || pending.oldest_queued_version > version)
         })
@@ -140,7 +170,7 @@ impl InterestSender {
     pub(crate) fn request_full_sync(&mut self, scope_version: u64) {
         let pending = self.pending.get_or_insert_default();
         pending.full_sync_due = Some(scope_version);
-        (pending.added, pending.removed) = Default::default();
+        (pending.added, pending.removed, pending.next_scope) = Default::default();
     }
 
     /// Lifts the limit on marks if the receiver's capabilities allow it. Returns whether that needs a full sync, which
@@ -179,10 +209,12 @@ impl InterestSender {
                 (0, self.marks.replace(whole()), Vec::new())
             }
             None => {
-                let mut budget = if is_urgent { usize::MAX } else { STEP_BYTES };
+                let next_scope = pending.next_scope.take();
+                self.scope_version = next_scope.unwrap_or(self.scope_version);
+                let mut budget = if is_urgent || next_scope.is_some() { usize::MAX } else { STEP_BYTES };
                 let [added, removed] =
                     [&mut pending.added, &mut pending.removed].map(|all| take_within(all, &mut budget));
-                (pending.oldest_queued_version, added, removed)
+                (next_scope.map_or(pending.oldest_queued_version, |_| 0), added, removed)
             }
         };
         self.update_digest_and_count(&added, &removed);

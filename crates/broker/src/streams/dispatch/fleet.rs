@@ -56,6 +56,11 @@ impl Streams {
         self.roster.say_goodbye(goodbye, &mut self.pacer, &mut self.journal, net);
     }
 
+    /// Sends the leaves their latest bookmarks, before their links close.
+    pub(crate) fn on_leaving(&mut self, net: &mut Network) {
+        self.replays.refresh_bookmarks(self.replays.archive.last(), &base!(owned self), net);
+    }
+
     pub(crate) fn on_core_link_up(&mut self, neighbour: BrokerId, net: &mut Network) {
         self.roster.exchange.on_link_up(neighbour, &self.journal, &mut net.cx);
     }

@@ -224,6 +224,10 @@ impl Streams {
                 );
             }
             StreamMessage::Live { previous, event } => self.on_live_event(id, stream, previous, event, local, net),
+            StreamMessage::SharedLive { previous, others, event } => {
+                let own = others.iter().find(|(reader, _)| *reader == net.cx.identity.id);
+                self.on_live_event(id, stream, own.map_or(previous, |(_, own)| *own), event, local, net)
+            }
             StreamMessage::FetchResponse(part) => self.on_fetch_response(theirs, part, local, net),
             StreamMessage::Ack { upto } => {
                 if self.sources.on_ack(from, requested, upto, &self.pacer) {

@@ -15,7 +15,10 @@ impl Pacer {
                 for (&flow, queue) in &outbox.queues {
                     ensure!(!queue.is_empty(), "the outbox for {broker} has an empty queue for {flow:?}");
                     ensure!(
-                        queue.iter().all(|(it, _)| (it.to, it.origin.1, it.flow) == (broker, stream, flow)),
+                        queue
+                            .iter()
+                            .map(|it| &it.outgoing)
+                            .all(|it| (it.to, it.origin.1, it.flow) == (broker, stream, flow)),
                         "the outbox for {broker} has a foreign message in the queue for {flow:?}"
                     );
                 }

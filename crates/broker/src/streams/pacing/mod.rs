@@ -5,12 +5,15 @@
 //! outboxes, so it finds short queues on the links. Requests and acknowledgements bypass them too.
 //!
 //! Only brokers of release 0.1.2 or later echo probes. The ids of their control frames identify them. All other brokers
-//! get their events without a window.
+//! get their events without a window. A new event crosses each link only [once](multicast).
 
 mod invariants;
+mod multicast;
 #[cfg(test)]
 mod tests;
 mod window;
+
+pub(super) use multicast::{LiveEvent, Predecessors};
 
 use crate::capabilities::{Capabilities, Capability};
 use crate::context::Timer;
@@ -18,9 +21,10 @@ use crate::envelope::{Origin, Signal, Stream, StreamMessage};
 use crate::interest::Network;
 use crate::{BrokerId, EventId, Position, Time};
 use bytes::Bytes;
-use smallvec::smallvec;
+use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
 use std::time::Duration;
 use window::SendWindow;
 
@@ -55,12 +59,23 @@ pub(crate) struct Outgoing {
     pub(super) message: StreamMessage,
 }
 
+/// A message in an outbox.
+#[derive(Debug)]
+struct Waiting {
+    outgoing: Outgoing,
+    since: Time,
+    /// For a new event, the readers behind the same link for which it waits.
+    companions: Option<Arc<[BrokerId]>>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     window: SendWindow,
-    /// The waiting messages, each with the time since which it waits. No queue is empty.
-    queues: BTreeMap<Flow, VecDeque<(Outgoing, Time)>>,
+    /// No queue is empty.
+    queues: BTreeMap<Flow, VecDeque<Waiting>>,
     last_served: Option<Flow>,
+    /// See [`multicast`].
+    is_straggler: bool,
 }
 
 impl Outbox {
@@ -75,7 +90,7 @@ impl Outbox {
 
     /// The waiting messages of a flow, which its receiver cannot have yet, whatever it acknowledges.
     pub(super) fn queued(&self, flow: Flow) -> impl Iterator<Item = &StreamMessage> {
-        self.queues.get(&flow).into_iter().flatten().map(|(outgoing, _)| &outgoing.message)
+        self.queues.get(&flow).into_iter().flatten().map(|waiting| &waiting.outgoing.message)
     }
 
     /// The waiting messages of the longest flow. Several responses can have the same events, so a sum would be too high.
@@ -85,7 +100,7 @@ impl Outbox {
 
     /// The time since which the oldest message waits.
     pub(super) fn waiting_since(&self) -> Option<Time> {
-        self.queues.values().filter_map(|queue| Some(queue.front()?.1)).min()
+        self.queues.values().filter_map(|queue| Some(queue.front()?.since)).min()
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -96,11 +111,19 @@ impl Outbox {
         self.window.has_room()
     }
 
+    fn push(&mut self, waiting: Waiting) {
+        self.queues.entry(waiting.outgoing.flow).or_default().push_back(waiting);
+    }
+
     /// Takes a message of the flow whose turn it is.
-    fn pop(&mut self) -> Option<(Outgoing, Time)> {
+    fn pop(&mut self) -> Option<Waiting> {
         let later = self.last_served.and_then(|last| self.queues.range((Excluded(last), Unbounded)).next());
         let flow = *later.or(self.queues.first_key_value())?.0;
         self.last_served = Some(flow);
+        self.pop_from(flow)
+    }
+
+    fn pop_from(&mut self, flow: Flow) -> Option<Waiting> {
         let queue = self.queues.get_mut(&flow)?;
         let next = queue.pop_front();
         if queue.is_empty() {
@@ -246,7 +269,7 @@ impl Pacer {
                     // The bytes may be a slice of a much larger read buffer, which they would keep alive.
                     *event = Bytes::copy_from_slice(event);
                 }
-                outbox.queues.entry(flow).or_default().push_back((outgoing, net.cx.now));
+                outbox.push(Waiting { outgoing, since: net.cx.now, companions: None });
             }
             Some(_) if has_event => self.send_in_window(&outgoing, net),
             _ => _ = self.send_to_one(to, id, origin, &outgoing.message, net),
@@ -283,6 +306,27 @@ impl Pacer {
 
     fn send_probe(&mut self, (to, stream): Destination, net: &mut Network) {
         self.last_probe += 1;
+        self.await_echo((to, stream), net);
+        self.send_signal(to, net.cx.own_stream(stream), Signal::Probe(self.last_probe), net);
+    }
+
+    /// Sends one probe to those of some core brokers, in ascending order, whose windows need one.
+    fn probe_where(&mut self, all: &[BrokerId], stream: Stream, is_due: fn(&SendWindow) -> bool, net: &mut Network) {
+        let due = all.iter().copied().filter(|to| self.outbox((*to, stream)).is_some_and(|it| is_due(&it.window)));
+        let mut due: SmallVec<[BrokerId; 2]> = due.collect();
+        self.last_probe += u64::from(!due.is_empty());
+        for &to in &due {
+            self.await_echo((to, stream), net);
+        }
+        due.retain(|to| net.router.topology().route(*to).is_some());
+        if !due.is_empty() {
+            let probe = StreamMessage::Signal(Signal::Probe(self.last_probe));
+            net.router.send_control(due, probe.encode(stream, None, true), &mut net.cx);
+        }
+    }
+
+    /// Records the latest probe in a window.
+    fn await_echo(&mut self, (to, stream): Destination, net: &mut Network) {
         let number = self.last_probe;
         let Some(outbox) = self.outbox_mut((to, stream)) else { return };
         let timeout = outbox.window.timeout(net.retry_delay(to, Duration::ZERO));
@@ -291,7 +335,6 @@ impl Pacer {
         }
         net.cx.timers.start(Timer::Probe(to, stream), net.cx.now + timeout);
         outbox.window.on_probe_sent(number, net.cx.now);
-        self.send_signal(to, net.cx.own_stream(stream), Signal::Probe(number), net);
     }
 
     pub(super) fn on_probe(&mut self, (from, stream): Destination, number: u64, net: &mut Network) {
@@ -367,11 +410,16 @@ impl Pacer {
     /// drained.
     pub(super) fn send_next(&mut self, destination: Destination, net: &mut Network) -> Option<(Flow, bool)> {
         let outbox = self.outbox_mut(destination).filter(|outbox| outbox.has_room())?;
-        let (mut outgoing, queued_at) = outbox.pop()?;
-        let is_drained = !outbox.has_queued(outgoing.flow);
-        outgoing.message.add_age(net.cx.now.since(queued_at));
-        self.send_in_window(&outgoing, net);
-        Some((outgoing.flow, is_drained))
+        let mut waiting = outbox.pop()?;
+        let flow = waiting.outgoing.flow;
+        let is_drained = !outbox.has_queued(flow);
+        if waiting.companions.is_some() {
+            self.send_waiting_live(waiting, net);
+        } else {
+            waiting.outgoing.message.add_age(net.cx.now.since(waiting.since));
+            self.send_in_window(&waiting.outgoing, net);
+        }
+        Some((flow, is_drained))
     }
 
     #[inline]

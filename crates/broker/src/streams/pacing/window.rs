@@ -15,6 +15,9 @@ const MAX_PROBE_SPACING: u64 = 256 << 10;
 const MIN_WINDOW: u64 = 2 * MIN_PROBE_SPACING;
 const INITIAL_WINDOW: u64 = 4 * MIN_PROBE_SPACING;
 const MAX_WINDOW: u64 = 16 << 20;
+/// The factor by which messages that other readers get anyway may exceed a window. Another reader's window can grow
+/// fourfold with one echo, just before the same echo of this reader arrives.
+const OVERDRAFT: u64 = 6;
 /// The time that events may spend in queues, in addition to half of the base.
 const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(150);
 /// The base of a window that has collapsed is measured again after this long, and after at least 20 round trips.
@@ -108,6 +111,11 @@ impl SendWindow {
     pub(super) fn has_room(&self) -> bool {
         let is_one_message = self.probes.len() == 1 && self.probed == self.sent;
         self.phase != Phase::Draining && (self.sent - self.confirmed < self.limit() || is_one_message)
+    }
+
+    /// Whether a message may be sent that crosses the first link in any case.
+    pub(super) fn can_overdraw(&self) -> bool {
+        self.has_room() || self.phase != Phase::Draining && (self.sent - self.confirmed) / OVERDRAFT < self.limit()
     }
 
     /// Admits any number of bytes, for a sender that will handle no further echo.

@@ -27,7 +27,7 @@ pub(crate) use response::Response;
 pub(crate) use upstream::is_same_offer;
 
 use super::journal::Journal;
-use super::pacing::{Destination, Flow, Outgoing, Pacer};
+use super::pacing::{Destination, Flow, LiveEvent, Pacer, Predecessors};
 use super::shared::core_of;
 use crate::common::{Backoff, INITIAL_RETRY_DELAY, PublicationQueue};
 use crate::context::{Context, Timer, Timers};
@@ -239,7 +239,7 @@ impl Sources {
     fn pause_unsynced_readers(&mut self, origin: Origin, event: &Event, net: &Network) {
         let unsynced: Vec<BrokerId> = match net.interest.is_scope_announced_for(event, &net.router, &net.cx) {
             false => self.streams[origin].readers.keys().copied().collect(),
-            true => net.interest.silent().collect(),
+            true => net.interest.silent_for(event).collect(),
         };
         for broker in unsynced.into_iter().filter(|broker| *broker != net.cx.identity.id) {
             if let Some(reader) = self.streams[origin].readers.get_mut(&broker) {
@@ -257,7 +257,7 @@ impl Sources {
         if origin.0 != net.cx.identity.id {
             wanted.push(net.cx.identity.id);
         }
-        let mut plain = SmallVec::new();
+        let (mut plain, mut live) = (SmallVec::new(), Predecessors::new());
         for &broker in &wanted {
             let Some(reader) = self.streams[origin].readers.get_mut(&broker) else {
                 if !net.router.reads_streams(broker, &net.cx) {
@@ -266,16 +266,15 @@ impl Sources {
                 continue;
             };
             if reader.state == ReaderState::Live {
-                let previous = reader.sent;
+                live.push((broker, reader.sent));
                 reader.sent(id.into(), event.as_bytes().len(), net.cx.now);
                 if reader.unacked.bytes() > MAX_UNACKNOWLEDGED_BYTES {
                     reader.fall_behind();
                 }
-                let message = StreamMessage::Live { previous, event: event.as_bytes().clone() };
-                pacer.send_in_order(Outgoing { to: broker, origin, flow: Flow::Stream(origin.0), id, message }, net);
                 self.reminders.start((broker, origin), net.cx.now + INITIAL_RETRY_DELAY);
             }
         }
+        pacer.send_live(&LiveEvent { origin, id, event: event.as_bytes().clone() }, &live, net);
         if !plain.is_empty() {
             net.router.send_to(plain, id, event.as_bytes().clone(), &mut net.cx);
         }

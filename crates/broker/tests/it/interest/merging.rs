@@ -100,6 +100,7 @@ fn imperfect_merging_adapts_to_the_observed_events() {
     subscribe(&mut world, line[1], "2", "d = 2 AND x = 2");
     // Nothing is merged before events have been sampled.
     assert_eq!(sizes(&mut world, line[1]), (2, 2, 2));
+    assert_eq!(world.broker(line[1]).status_ext().unmerged_filters, 1);
     let publish = |world: &mut World, d: i64, x: i64| {
         world.await_publish(line[0], 9, point(d, x));
         world.run();

@@ -7,3 +7,4 @@ mod full_sync;
 mod merging;
 mod restrictions;
 mod scopes;
+mod summaries;

@@ -4,3 +4,4 @@ mod batching;
 mod costs;
 mod flooding;
 mod incarnations;
+mod leaving;

@@ -17,6 +17,7 @@ mod hub_restarts;
 mod keys;
 mod leaf_outages;
 mod leaves;
+mod multicast;
 mod producers;
 mod profiles;
 mod pruning;

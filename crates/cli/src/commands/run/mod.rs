@@ -54,6 +54,9 @@ pub(crate) struct Options {
     /// Connect only to the configured peers, and not to other brokers of the network
     #[arg(long)]
     no_mesh: bool,
+    /// Link to the brokers of this region, and reach each other region over one link
+    #[arg(long, value_name = "NAME", conflicts_with = "leaf")]
+    region: Option<String>,
     /// Run as a leaf broker, attached to the first of these brokers that is reachable
     #[arg(long, value_name = "ADDRESS", num_args = 1.., value_parser = values::address, conflicts_with = "peer")]
     leaf: Vec<Multiaddr>,
@@ -87,8 +90,10 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
             tracing::info!("settings from the environment: {}", environment.names().join(", "));
         }
         let (file, result_file) = (options.config.clone(), options.reload_result.clone());
-        let reloader = Reloader::new(file, environment, &loaded, result_file);
+        let (reloader, has_peer_option) =
+            (Reloader::new(file, environment, &loaded, result_file), !options.peer.is_empty());
         let configuration = configuration(options, loaded)?;
+        let reloader = reloader.with_peers(&configuration, has_peer_option);
         crate::memory::set_tight(configuration.settings.memory_limit.is_some());
         if configuration.replicas.is_replicated()? {
             #[cfg(feature = "replicas")]
@@ -98,7 +103,7 @@ pub(crate) fn run(options: Options) -> Result<(), Failure> {
         }
         let Configuration { node: config, settings, gateway, tables, .. } = configuration;
         let (reloader, mut interrupts) = (Arc::new(reloader), Interrupts::new()?);
-        let node = reloader.install(Node::builder().config(config).settings(settings)).start().await;
+        let node = reloader.builder(config, settings).start().await;
         let node = Arc::new(node.context("cannot start the broker")?);
         let mut broker = Broker::start(&node, &tables, gateway.start(&node), &reloader).await?;
         let mut lines = identity_lines(node.peer_id(), &node.addresses());
@@ -178,8 +183,9 @@ fn check_nothing_lost(node: &Node) -> Result<(), Failure> {
         0 => Ok(()),
         events => {
             let events = counted(events, "event", "events");
-            Err(Failure::new(format!("the broker has stopped, and lost {events} that it could not send"))
-                .hint("raise `shutdown_timeout` for a slow link, or publish durable events"))
+            Err(Failure::new(format!("the broker has stopped, and lost {events} that it could not send")).hint(
+                "raise `shutdown_timeout` for a slow link, add a path around this broker, or publish durable events",
+            ))
         }
     }
 }
@@ -215,6 +221,7 @@ fn configuration(options: Options, mut loaded: Configuration) -> Result<Configur
         tables.check_without_log()?;
     }
     settings.ca_file = options.ca_file.or(settings.ca_file.take());
+    settings.region = options.region.or(settings.region.take());
     settings.name = options.name.or(settings.name.take());
     settings.invitation = options.invitation.or(settings.invitation.take());
     options.membership.apply(settings);

@@ -1,16 +1,16 @@
 //! Reloading the configuration of a running broker, on SIGHUP or `enroute access reload`.
 //!
 //! Both ask the node to read its access rules again, and the node calls [`Reloader::read`] for them. That function
-//! applies the gateway's settings from the same reading of the file. A replica has a node only while it leads, so one
+//! applies the gateway's settings and the peers from the same reading of the file. A replica has a node only while it leads, so one
 //! reloader outlives many nodes.
 
 use crate::commands::config::{self, Configuration, Environment};
 use crate::commands::{gateway, replicas, tables};
 use crate::runtime::Hangups;
-use enroute_node::{AccessRules, Invitation, Node, NodeBuilder, NodeConfig, Settings};
+use enroute_node::{AccessRules, Invitation, Multiaddr, Node, NodeBuilder, NodeConfig, Settings};
 use parking_lot::Mutex;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -23,6 +23,14 @@ const NO_RULES_LEFT: &str = "the file no longer has any access rules";
 /// How often the certificate's expiry is compared with the clock.
 const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The configured peers of a core broker, with their costs.
+struct Peers {
+    addresses: Vec<Multiaddr>,
+    costs: BTreeMap<String, u32>,
+    /// Whether the command line gives the addresses, which then override those of the file.
+    is_option: bool,
+}
+
 pub(super) struct Reloader {
     file: Option<PathBuf>,
     /// The variables cannot change, but the files that they name can.
@@ -33,6 +41,8 @@ pub(super) struct Reloader {
     initial: (NodeConfig, Settings, gateway::Config, tables::Config, replicas::Config),
     /// The access rules of the last successful reading.
     rules: Mutex<AccessRules>,
+    /// The peers of the last successful reading. `None` for a leaf broker.
+    peers: Mutex<Option<Peers>>,
     /// The invitation of a replica, which restricts the rules.
     invitation: Option<Invitation>,
     /// Called with the configuration of each successful reading.
@@ -62,6 +72,7 @@ impl Reloader {
                 initial.replicas.clone(),
             ),
             rules: Mutex::new(initial.access.clone()),
+            peers: Mutex::default(),
             invitation: None,
             observer: Box::new(|_| {}),
             running: Mutex::default(),
@@ -69,8 +80,18 @@ impl Reloader {
         }
     }
 
-    /// Makes a node start with the rules that are already loaded, and read the file on each reload.
-    pub(super) fn install(self: &Arc<Reloader>, builder: NodeBuilder) -> NodeBuilder {
+    /// Records the peers with which the broker starts.
+    pub(super) fn with_peers(self, start: &Configuration, is_option: bool) -> Reloader {
+        let peers = Peers { addresses: start.node.peers.clone(), costs: start.settings.peer_costs.clone(), is_option };
+        Reloader { peers: Mutex::new(start.node.leaf.is_empty().then_some(peers)), ..self }
+    }
+
+    /// Makes a node start with the rules and the peers that are already loaded, and read the file on each reload.
+    pub(super) fn builder(self: &Arc<Reloader>, mut config: NodeConfig, mut settings: Settings) -> NodeBuilder {
+        if let Some(peers) = &*self.peers.lock() {
+            (config.peers, settings.peer_costs) = (peers.addresses.clone(), peers.costs.clone());
+        }
+        let builder = Node::builder().config(config).settings(settings);
         if !self.has_sources() {
             return builder;
         }
@@ -129,7 +150,7 @@ impl Reloader {
         }
     }
 
-    /// Reads the file, applies the gateway's settings, and returns the access rules for the node to apply.
+    /// Reads the file, applies the gateway's settings and the peers, and returns the access rules for the node to apply.
     fn read(&self) -> Result<AccessRules, String> {
         let new = self.load()?;
         if self.drops_all_rules(&new) {
@@ -140,6 +161,9 @@ impl Reloader {
         match self.running() {
             Some((node, gateway)) => {
                 gateway.reload(&new.gateway)?;
+                if self.applies_peers_of(&new) {
+                    node.set_peers(&new.node.peers, &new.settings.peer_costs).map_err(|error| error.to_string())?;
+                }
                 node.clear_problem(RELOAD_FAILED);
                 check_certificate(&node, &gateway);
             }
@@ -150,7 +174,13 @@ impl Reloader {
     }
 
     fn load(&self) -> Result<Configuration, String> {
-        let new = config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())?;
+        let mut new = config::load(self.file.as_deref(), &self.environment).map_err(|failure| failure.text())?;
+        if let Some(peers) = &*self.peers.lock() {
+            if peers.is_option {
+                (new.node.peers, new.node.leaf) = (peers.addresses.clone(), Vec::new());
+            }
+            new.settings.check_links(&new.node).map_err(|error| error.to_string())?;
+        }
         // Rules that a node would refuse must not be kept for the next one.
         if let Some(invitation) = &self.invitation {
             new.access.check_with_invitation(invitation).map_err(|error| error.to_string())?;
@@ -162,7 +192,15 @@ impl Reloader {
         new.access.count() == 0 && self.rules.lock().count() > 0
     }
 
+    /// A change between core and leaf needs a restart.
+    fn applies_peers_of(&self, new: &Configuration) -> bool {
+        self.peers.lock().is_some() && new.node.leaf.is_empty()
+    }
+
     fn accept(&self, new: &Configuration) {
+        if let Some(peers) = self.peers.lock().as_mut().filter(|_| new.node.leaf.is_empty()) {
+            (peers.addresses, peers.costs) = (new.node.peers.clone(), new.settings.peer_costs.clone());
+        }
         self.rules.lock().clone_from(&new.access);
         (self.observer)(new);
         let changed = self.changes_needing_restart(new);
@@ -175,7 +213,8 @@ impl Reloader {
         let (node, settings, gateway, tables, replicas) = &self.initial;
         let of_gateway = gateway.changes_needing_restart(&new.gateway).into_iter().map(str::to_owned);
         let of_node = changed_fields(node, &new.node).chain(changed_fields(settings, &new.settings));
-        let of_node = of_node.chain(changed_fields(replicas, &new.replicas));
+        let is_applied = |name: &str| self.applies_peers_of(new) && ["peers", "peer_costs", "leaf"].contains(&name);
+        let of_node = of_node.filter(|name| !is_applied(name)).chain(changed_fields(replicas, &new.replicas));
         of_node.chain(of_gateway).chain((*tables != new.tables).then(|| "table".to_owned())).collect()
     }
 

@@ -10,7 +10,7 @@ use crate::memory::SmallPages;
 use crate::output::tell;
 use crate::runtime::{Hangups, Interrupts};
 use enroute_gateway::ReplicaProbes;
-use enroute_node::{Invitation, Multiaddr, Node, Settings};
+use enroute_node::{Invitation, Multiaddr, Settings};
 use enroute_replicas::{Proxy, Replica, ReplicaConfig, Tenure};
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ impl Process<'_> {
         // `enroute access reload` reaches only the leader. Without this, a failover would bring back revoked rights.
         let reloaded = self.reloader.reload_standby(&self.gateway);
         let Configuration { node, settings, tables, .. } = self.configuration;
-        let builder = self.reloader.install(Node::builder().config(node.clone()).settings(settings.clone()));
+        let builder = self.reloader.builder(node.clone(), settings.clone());
         let builder = self.proxy.prepare(builder).await;
         let Some(node) = tenure.start(builder).await.context("cannot start the broker")? else {
             return Ok(ControlFlow::Continue(()));
@@ -191,5 +191,14 @@ fn fixed_settings(Configuration { node, settings, gateway, tables, .. }: &Config
 
 fn with_reloadable_settings(fixed: &BTreeMap<String, String>, new: &Configuration) -> BTreeMap<String, String> {
     let access = ("access".to_owned(), format!("{:?}", new.access));
-    fixed.clone().into_iter().chain(new.gateway.shared_settings()).chain([access]).collect()
+    let mut all: BTreeMap<_, _> =
+        fixed.clone().into_iter().chain(new.gateway.shared_settings()).chain([access]).collect();
+    if fixed.get("leaf").is_some_and(|parents| parents == "[]") {
+        let mut now = fixed_settings(new);
+        for name in ["peers", "peer_costs"] {
+            all.remove(name);
+            all.extend(now.remove_entry(name));
+        }
+    }
+    all
 }

@@ -47,6 +47,9 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
             lines.add("network", format!("{}, {links}", counted(reachable, "core broker", "core brokers")));
         }
     }
+    if let Some(own) = report.extension.iter().flat_map(|extension| &extension.regions).find(|region| region.is_own) {
+        lines.add("region", &own.name);
+    }
     lines.add("clients", count(broker.clients));
     let announced = counted(broker.announced, "filter", "filters");
     lines.add("subscriptions", format!("{} ({announced} announced to other brokers)", count(broker.subscriptions)));
@@ -54,7 +57,10 @@ pub(super) fn summary(report: &StatusReport, names: &Names<'_>, details: bool) -
         lines.parts(&[
             ("scanned filters (no index key)", extension.scanned_filters),
             ("widened filters (more events cross links)", extension.widened_filters),
+            ("filters beyond merge_filters (cannot be merged)", extension.unmerged_filters),
         ]);
+        let note = "(brokers whose filters exceed memory_limit, so that more events cross links)";
+        lines.counter("summarised", extension.summarised_brokers, note);
         if let Some(it) = &extension.most_expensive {
             let text = format!("{}, {} steps so far: {}", it.name, count(it.steps), it.filter);
             lines.add("most expensive", text.replace(char::is_control, " "));

@@ -15,6 +15,7 @@ pub(super) fn all(report: &StatusReport, names: &Names<'_>, details: bool) -> Ve
     let (status, broker) = (&report.status, &report.status.broker);
     let mut tables = vec![
         ("links", links(status, names, details)),
+        ("regions", regions(report, names)),
         ("leaves", leaves(status, names, details)),
         ("compression", compression(report, names, details)),
         ("link traffic", link_traffic(report, names)),
@@ -62,6 +63,20 @@ fn links(status: &NodeStatus, names: &Names<'_>, details: bool) -> Table {
             count(link.control_received),
         ];
         table.row(cells.into_iter().take(heading.len()));
+    }
+    table
+}
+
+/// The bytes are those of this broker's own links.
+fn regions(report: &StatusReport, names: &Names<'_>) -> Table {
+    let mut table = Table::new(&["region", "brokers", "active link", "standbys", "bytes out", "bytes in"]);
+    for region in report.extension.iter().flat_map(|extension| &extension.regions) {
+        let link = match &region.active_link {
+            Some([inside, outside]) => format!("{} to {}", names.label(inside), names.label(outside)),
+            None => if region.is_own { "(own region)" } else { "none" }.to_owned(),
+        };
+        let [standbys, sent, received] = [region.standby_links, region.sent_bytes, region.received_bytes].map(count);
+        table.row([region.name.clone(), count(region.brokers.len() as u64), link, standbys, sent, received]);
     }
     table
 }

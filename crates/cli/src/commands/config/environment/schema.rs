@@ -19,6 +19,8 @@ pub(super) enum Type {
     /// A number or a text, such as a size.
     Quantity,
     List,
+    /// A table whose keys the user chooses.
+    Map,
 }
 
 #[derive(Clone, Debug)]
@@ -104,6 +106,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     report!(Float: deserialize_f32 deserialize_f64);
     report!(Text: deserialize_str deserialize_string);
     report!(List: deserialize_seq);
+    report!(Map: deserialize_map);
     report!(Quantity: deserialize_any);
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Found> {
@@ -125,6 +128,6 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     serde::forward_to_deserialize_any! {
-        char bytes byte_buf unit unit_struct tuple tuple_struct map enum identifier ignored_any
+        char bytes byte_buf unit unit_struct tuple tuple_struct enum identifier ignored_any
     }
 }

@@ -17,6 +17,8 @@ pub(super) fn parse(text: &str, setting: &Setting) -> Result<Value, &'static str
         Type::List => list(&text, &setting.path),
         // An empty variable usually comes from a failed substitution. Ignoring it could leave a broker open.
         _ if text.is_empty() => Err("it is empty: give it a value, or remove it"),
+        Type::Map => (text.parse().ok().or_else(|| serde_json::from_str(&text).ok()).filter(Value::is_table))
+            .ok_or(r#"expected a table in TOML or JSON, such as {"hub.example.org:7440": 500}"#),
         _ if text.contains('\n') => Err("it has several lines, but the setting takes one value or one path"),
         Type::Boolean => match text.to_ascii_lowercase().as_str() {
             "true" | "1" | "yes" | "on" => Ok(true.into()),

@@ -1,15 +1,17 @@
 //! Simulates many brokers that apply the rules in rounds, with random networks and random failures.
 
 use super::*;
-use enroute_testkit::size;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
+use crate::routing::link_state_with;
+use crate::{LinkEnd, Placement};
+use enroute_testkit::{Random, seed, size};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 const LIMITS: LinkLimits = LinkLimits { min: 3, max: 8 };
 
 /// Brokers at random points of a square, and their links.
 struct Network {
-    random: StdRng,
+    random: Random,
     /// The positions of the live brokers.
     places: BTreeMap<BrokerId, (f64, f64)>,
     /// Each link, once from each end.
@@ -17,23 +19,28 @@ struct Network {
     swaps: BTreeMap<BrokerId, (BrokerId, BrokerId)>,
     /// Whether brokers with even and odd ids are cut off from each other.
     is_partitioned: bool,
+    placements: BTreeMap<BrokerId, Placement>,
+    /// The brokers that other regions cannot dial.
+    firewalled: BTreeSet<BrokerId>,
+    /// The number of failed dials, by dialler and target.
+    failures: BTreeMap<(BrokerId, BrokerId), u32>,
 }
 
 impl Network {
     /// Each broker joins through a random earlier one.
     fn new(seed: u64, brokers: u64) -> Network {
-        let random = StdRng::seed_from_u64(seed);
-        let (places, links, swaps) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let mut network = Network { random, places, links, swaps, is_partitioned: false };
+        let (random, (places, links, swaps, placements, firewalled, failures)) = (Random(seed), Default::default());
+        let mut network =
+            Network { random, places, links, swaps, is_partitioned: false, placements, firewalled, failures };
         for number in 1..=brokers {
-            let by_way_of = (number > 1).then(|| BrokerId(network.random.random_range(1..number)));
+            let by_way_of = (number > 1).then(|| BrokerId(1 + network.random.below(number - 1)));
             network.join(BrokerId(number), by_way_of);
         }
         network
     }
 
     fn join(&mut self, broker: BrokerId, by_way_of: Option<BrokerId>) {
-        let place = (self.random.random_range(0.0..100.0), self.random.random_range(0.0..100.0));
+        let place = (self.random.float(100), self.random.float(100));
         self.places.insert(broker, place);
         if let Some(other) = by_way_of {
             self.link(broker, other, Reason::Configured);
@@ -77,23 +84,36 @@ impl Network {
         self.is_partitioned && a.0 % 2 != b.0 % 2
     }
 
+    fn placement(&self, broker: BrokerId) -> Placement {
+        self.placements.get(&broker).cloned().unwrap_or_default()
+    }
+
+    fn is_crossing(&self, a: BrokerId, b: BrokerId) -> bool {
+        self.placement(a).is_apart_from(&self.placement(b))
+    }
+
     fn view(&self, me: BrokerId, measure: bool) -> View {
         let reached = self.reached_from(me);
-        let member = |&other: &BrokerId| {
-            let neighbours = self.neighbours(other);
-            (other, Member { reachable: reached.contains(&other), dialable: true, neighbours })
+        let member = |&id: &BrokerId| {
+            let end = |neighbour| LinkEnd { neighbour, cost: self.cost(id, neighbour), nonce: 0 };
+            let record = Some(Arc::new(link_state_with(id, self.neighbours(id).into_iter().map(end).collect())));
+            let (reachable, placement) = (reached.contains(&id), self.placement(id));
+            let failures = self.failures.get(&(me, id)).copied().unwrap_or(0);
+            (id, Member { record, placement, reachable, is_restricted: false, dialable: failures == 0, failures })
         };
-        let own = self.neighbours(me).into_iter();
         View {
             me,
-            members: self.places.keys().filter(|other| **other != me).map(member).collect(),
-            links: own
-                .map(|to| (to, OwnLink { cost: Some(self.cost(me, to)), reason: self.links[&(me, to)] }))
-                .collect(),
+            limits: LIMITS,
+            members: self.places.keys().map(member).collect(),
+            links: self.neighbours(me).into_iter().map(|to| (to, self.links[&(me, to)])).collect(),
             dials: BTreeMap::new(),
             swap: self.swaps.get(&me).copied(),
             measure,
         }
+    }
+
+    fn decide(&mut self, view: &View) -> Vec<Action> {
+        decide(view, &mut || self.random.next_u64())
     }
 
     /// Lets each broker decide once. Returns the number of brokers that tried a useful action.
@@ -101,12 +121,12 @@ impl Network {
         let mut busy = 0;
         for me in self.places.keys().copied().collect::<Vec<_>>() {
             let view = self.view(me, measure);
-            let actions = decide(LIMITS, &view, &mut self.random);
+            let actions = if self.placement(me).has_fixed_links { Vec::new() } else { self.decide(&view) };
             self.swaps.remove(&me);
             let in_vain = |action: &Action| match action {
                 Action::Dial(_, Purpose::Measure) => true,
                 Action::Dial(_, Purpose::Heal) => self.is_partitioned,
-                Action::Dial(_, Purpose::Grow { .. }) | Action::Drop(_) => false,
+                Action::Dial(_, Purpose::Grow { .. } | Purpose::Bridge) | Action::Drop(_) => false,
             };
             busy += usize::from(!actions.iter().all(in_vain));
             for action in actions {
@@ -119,26 +139,28 @@ impl Network {
     fn act(&mut self, me: BrokerId, action: Action, view: &View) {
         match action {
             Action::Drop(neighbour) => {
-                assert_ne!(view.links[&neighbour].reason, Reason::Configured, "a configured one is dropped");
+                assert_ne!(view.links[&neighbour], Reason::Configured, "a configured one is dropped");
                 self.unlink(me, neighbour);
                 assert!(self.reached_from(me).contains(&neighbour), "{me} cuts off {neighbour}");
             }
             Action::Dial(to, _) if self.apart(me, to) => {}
-            Action::Dial(to, Purpose::Measure) => match decide_swap(LIMITS, view, to, self.cost(me, to)) {
+            Action::Dial(to, _) if self.firewalled.contains(&to) && self.is_crossing(me, to) => {
+                *self.failures.entry((me, to)).or_default() += 1;
+            }
+            Action::Dial(to, Purpose::Measure) => match decide_swap(view, to, self.cost(me, to)) {
                 SwapDecision::Ignore => {}
                 SwapDecision::KeepAsFar => self.link(me, to, Reason::Chosen { far: true }),
                 SwapDecision::Replace(old) => {
-                    assert_eq!(view.links[&old].reason, Reason::Chosen { far: false });
+                    assert_eq!(view.links[&old], Reason::Chosen { far: false });
                     self.link(me, to, Reason::Chosen { far: false });
                     self.swaps.insert(me, (to, old));
                 }
             },
             // A full broker accepts only a dialler that has no other path to it.
             Action::Dial(to, purpose) => {
-                let spare = self.reached_from(me).contains(&to);
-                if !spare || self.neighbours(to).len() < LIMITS.max {
-                    let far = purpose == Purpose::Grow { far: true };
-                    self.link(me, to, Reason::Chosen { far });
+                let is_spare = purpose != Purpose::Bridge && view.is_spare(to);
+                if !is_spare || self.view(to, false).counted_links() < LIMITS.max {
+                    self.link(me, to, reason_after(purpose, view));
                 }
             }
         }
@@ -221,7 +243,7 @@ fn the_mesh_recovers_from_failures() {
         let mut network = Network::new(seed, 30);
         network.settle("before");
         for victim in 1..=30 {
-            if network.random.random_bool(0.4) {
+            if network.random.below(10) < 4 {
                 network.kill(BrokerId(victim));
             }
         }
@@ -284,7 +306,7 @@ fn a_returning_broker_is_not_flooded_with_dials() {
         let mut count = 0;
         for me in network.places.keys().copied().filter(|id| id.0 < 1_000).collect::<Vec<_>>() {
             let view = network.view(me, false);
-            let actions = decide(LIMITS, &view, &mut network.random);
+            let actions = network.decide(&view);
             count += usize::from(actions.contains(&Action::Dial(BrokerId(1_000), Purpose::Heal)));
         }
         count
@@ -299,6 +321,7 @@ fn a_returning_broker_is_not_flooded_with_dials() {
 fn undialable_members_and_pending_dials_are_skipped() {
     let mut view = View {
         me: BrokerId(1),
+        limits: LIMITS,
         members: BTreeMap::new(),
         links: BTreeMap::new(),
         dials: BTreeMap::from([(BrokerId(2), Purpose::Heal)]),
@@ -307,8 +330,79 @@ fn undialable_members_and_pending_dials_are_skipped() {
     };
     view.members.insert(BrokerId(2), Member { dialable: true, ..Member::default() });
     view.members.insert(BrokerId(3), Member { reachable: true, ..Member::default() });
-    let mut random = StdRng::seed_from_u64(1);
-    assert!((0..100).all(|_| decide(LIMITS, &view, &mut random).is_empty()));
+    let mut network = Network::new(1, 0);
+    assert!((0..100).all(|_| network.decide(&view).is_empty()));
     view.dials.clear();
-    assert_eq!(decide(LIMITS, &view, &mut random), [Action::Dial(BrokerId(2), Purpose::Heal)]);
+    assert_eq!(network.decide(&view), [Action::Dial(BrokerId(2), Purpose::Heal)]);
+}
+
+#[test]
+fn two_hubs_keep_the_links_of_brokers_that_cannot_choose_others() {
+    let (mut network, hubs) = (Network::new(seed(1), 2), [BrokerId(1), BrokerId(2)]);
+    for spoke in (3..=22).map(BrokerId) {
+        network.join(spoke, None);
+        network.placements.insert(spoke, Placement { region: None, has_fixed_links: true });
+        for hub in hubs {
+            network.link(spoke, hub, Reason::Configured);
+        }
+    }
+    network.settle("two hubs");
+    assert_eq!(hubs.map(|hub| network.neighbours(hub).len()), [21, 21]);
+}
+
+/// Gives each broker one of some regions, after it has joined through a broker of any region.
+fn with_regions(seed: u64, regions: u64, brokers: u64) -> Network {
+    let mut network = Network::new(seed, regions * brokers);
+    let placement =
+        |number| Placement { region: Some(format!("r{}", number % regions).into()), has_fixed_links: false };
+    network.placements = network.places.keys().map(|id| (*id, placement(id.0))).collect();
+    network
+}
+
+/// Each region is connected by itself within the limits, and has links to each other one that share no end.
+fn check_regions(network: &Network, what: &str) {
+    let mut between: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for &broker in network.places.keys() {
+        let view = network.view(broker, false);
+        let inside = BTreeSet::from_iter(network.places.keys().copied().filter(|it| !network.is_crossing(broker, *it)));
+        assert_eq!(view.reached_through(view.links.keys().copied(), |it| inside.contains(&it)), inside, "{what}");
+        let links = view.counted_links();
+        assert!((LIMITS.min.min(inside.len() - 1)..=LIMITS.max).contains(&links), "{what}: {broker} has {links}");
+        for other in network.places.keys().filter(|it| !inside.contains(it)) {
+            let ends = between.entry((network.placement(broker).region, network.placement(*other).region)).or_default();
+            ends.extend(view.links.contains_key(other).then_some((broker, *other)));
+        }
+    }
+    for (regions, links) in between {
+        let is_independent = links.iter().any(|a| links.iter().any(|b| a.0 != b.0 && a.1 != b.1));
+        let is_chosen =
+            |(a, b): &&(_, _)| ![(*a, *b), (*b, *a)].iter().any(|it| network.links[it] == Reason::Configured);
+        assert!(is_independent && links.iter().filter(is_chosen).count() <= 3, "{what}: {regions:?} have {links:?}");
+    }
+}
+
+#[test]
+fn regions_settle_with_an_active_link_and_a_standby_also_after_their_gateways_fail() {
+    for seed in (0..size(6, 40)).map(|run| seed(0) + run) {
+        let (regions, what) = (2 + seed % 3, format!("seed {seed}"));
+        let mut network = with_regions(seed, regions, 4 + seed % 7);
+        network.settle(&what);
+        check_regions(&network, &what);
+        (1..=2 * regions).for_each(|gateway| network.kill(BrokerId(gateway)));
+        network.settle(&what);
+        check_regions(&network, &what);
+    }
+}
+
+#[test]
+fn regions_link_if_only_two_brokers_of_one_can_be_dialled_from_outside() {
+    for seed in (0..size(6, 40)).map(|run| seed(0) + run) {
+        let (mut network, what) = (with_regions(seed, 2, 8), format!("seed {seed}"));
+        network.links.clear();
+        (3..=16).for_each(|number| network.link(BrokerId(number), BrokerId(2 - number % 2), Reason::Configured));
+        network.link(BrokerId(3), BrokerId(14), Reason::Configured);
+        network.firewalled = network.places.keys().copied().filter(|id| ![14, 16].contains(&id.0)).collect();
+        network.settle(&what);
+        check_regions(&network, &what);
+    }
 }

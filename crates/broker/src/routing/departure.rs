@@ -1,0 +1,65 @@
+//! The router's part of an orderly stop: it steers routes away from this broker, which keeps forwarding meanwhile.
+//!
+//! A leaving broker lists all its links at [`LEAVING`], so every release prefers any other path. Its last link state
+//! also shows the others that it has stopped on purpose.
+
+use super::Router;
+use super::links::LONG_WAY;
+use crate::context::{Context, Timer};
+use crate::envelope::is_recoverable;
+use crate::{BrokerId, EventFrame, LinkState, Time};
+use std::time::Duration;
+
+/// The extra cost of a leaving broker's links. It exceeds that of a path through many restricted brokers. As a multiple
+/// of [`LONG_WAY`], it lengthens no timeout.
+pub(crate) const LEAVING: u32 = 64 * LONG_WAY;
+
+/// No event must have passed for this long, and for three round trips to the most distant broker.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+
+/// Whether the origin of a link state is leaving, or has left.
+pub(crate) fn is_leaving(record: &LinkState) -> bool {
+    !record.links.is_empty() && record.links.iter().all(|link| link.cost >= LEAVING)
+}
+
+/// The times of this broker's departure.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Departure {
+    began_at: Time,
+    /// The arrival of the last event in transit that its sender would not repeat.
+    passed_at: Time,
+}
+
+impl Router {
+    pub(crate) fn begin_departure(&mut self, cx: &Context) {
+        self.departure.get_or_insert(Departure { began_at: cx.now, passed_at: cx.now });
+        self.links_changed();
+    }
+
+    /// The time at which this broker began to leave.
+    pub(crate) fn leaving_since(&self) -> Option<Time> {
+        self.departure.map(|departure| departure.began_at)
+    }
+
+    /// Notes a frame that has arrived for other brokers.
+    #[inline]
+    pub(crate) fn note_transit(&mut self, frame: &EventFrame, cx: &Context) {
+        if let Some(departure) = &mut self.departure
+            && !is_recoverable(frame)
+        {
+            departure.passed_at = cx.now;
+        }
+    }
+
+    /// Whether the other brokers have had time to change their routes, and have stopped sending events through here.
+    pub(crate) fn is_bypassed(&self, cx: &Context) -> bool {
+        let quiet_time = QUIET_TIME.max(3 * cx.round_trips.across_core());
+        self.links.neighbours().nth(1).is_none() && !cx.timers.is_running(Timer::FloodLinkState)
+            || self.departure.is_some_and(|departure| cx.now.since(departure.passed_at) >= quiet_time)
+    }
+
+    /// Whether an unreachable broker has stopped in order, so that nothing needs to wait for its return.
+    pub(crate) fn has_left(&self, broker: BrokerId) -> bool {
+        self.topology.route(broker).is_none() && self.topology.link_state(broker).is_some_and(|it| is_leaving(it))
+    }
+}

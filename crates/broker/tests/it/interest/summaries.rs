@@ -1,0 +1,90 @@
+//! The limit on the memory of other brokers' filters, and the filters that a change of scope transfers.
+
+use crate::support::{DELAY, SECOND, World, event};
+use enroute_broker::*;
+
+/// A publisher with a limit, and a broker with one subscription for each even `x` below twice a number.
+fn with_filters(count: i64, limit: Option<usize>) -> (World, [BrokerId; 2]) {
+    let mut world = World::new();
+    let holder = world.start("holder");
+    world.config_ext.remote_filter_bytes = limit;
+    let publisher = world.start("publisher");
+    world.link(publisher, holder);
+    for x in (0..count).map(|number| 2 * number) {
+        world.subscribe(holder, 1, &format!("s{x}"), &format!("x = {x} AND kind IS NULL"));
+    }
+    world.run();
+    (world, [publisher, holder])
+}
+
+fn filters_sent(transcript: &str) -> usize {
+    transcript.lines().filter(|line| line.contains("interest")).map(|line| line.matches("x = ").count()).sum()
+}
+
+#[test]
+fn a_summary_loses_no_event_and_ends_only_when_there_is_room() {
+    let (mut world, [publisher, holder]) = with_filters(200, Some(20_000));
+    for x in 0..400 {
+        world.await_publish(publisher, 1, event("x", x));
+    }
+    world.run();
+    assert_eq!(world.values(holder, 1), Vec::from_iter((0..400).step_by(2)));
+    let status = world.broker(publisher).status_ext();
+    assert!(status.summarised_brokers == 1 && status.remote_filter_bytes <= 20_000, "{status:?}");
+
+    world.start_recording();
+    world.await_subscribe(holder, 2, "new", "y = 1");
+    world.await_publish(publisher, 1, event("y", 1));
+    world.advance(600 * SECOND);
+    assert_eq!((world.deliveries(holder, 2).len(), filters_sent(&world.take_recording())), (1, 0));
+
+    for x in (4..400).step_by(2) {
+        world.unsubscribe(holder, 1, &format!("s{x}"));
+    }
+    world.advance(10 * SECOND);
+    assert_eq!(world.broker(publisher).status_ext().summarised_brokers, 0);
+    assert_eq!([2, 3].map(|x| world.interested(publisher, x)), [Interested::Yes, Interested::No]);
+}
+
+#[test]
+fn a_queue_group_of_a_summarised_broker_gets_each_event_once() {
+    let (mut world, [publisher, holder]) = with_filters(200, Some(20_000));
+    world.join(holder, 2, 100, None);
+    for x in 1..=50 {
+        world.await_publish(publisher, 1, event("x", x));
+    }
+    world.advance(SECOND);
+    assert_eq!(world.broker(publisher).status_ext().summarised_brokers, 1);
+    assert_eq!(world.consumed(holder, 2), Vec::from_iter(1..=50));
+}
+
+#[test]
+fn a_change_of_scope_sends_only_the_difference() {
+    let (mut world, [publisher, holder]) = with_filters(200, None);
+    let mut change = |advertise: &str| {
+        world.start_recording();
+        world.advertise(publisher, advertise);
+        world.advance(SECOND);
+        filters_sent(&world.take_recording())
+    };
+    assert_eq!(["x < 300", "x = 1001", "x >= 300 AND x < 310"].map(&mut change), [150, 0, 5]);
+    world.await_publish(publisher, 1, event("x", 308));
+    world.run();
+    assert_eq!(world.values(holder, 1), [308]);
+}
+
+#[test]
+fn a_new_advertisement_delays_no_event_of_an_earlier_one() {
+    for mode in [Mode::BestEffort, Mode::Reliable] {
+        let (mut world, [publisher, holder]) = with_filters(20, None);
+        world.advertise(publisher, "x >= 0");
+        world.publish_in(mode, publisher, 0);
+        world.advance(SECOND);
+        world.advertise(publisher, "y >= 0");
+        for (count, x) in (2..).zip([2, 4, 6, 8]) {
+            world.publish_as(publisher, 1, Purpose::Event(mode), event("x", x));
+            world.advance(DELAY);
+            assert_eq!(world.values(holder, 1).len(), count, "{mode:?}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! An orderly stop, and the fixed costs of links.
+
+use crate::support::{DELAY, SECOND, World, event, parse};
+use enroute_broker::*;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The next hop from one broker to another.
+fn next_hop(world: &mut World, from: BrokerId, to: BrokerId) -> BrokerId {
+    world.broker(from).route_to(to).expect("a route").0
+}
+
+/// `a` reaches `c` through `near`, or at a higher cost through `far`.
+fn diamond() -> (World, [BrokerId; 4]) {
+    let mut world = World::new();
+    let [a, near, far, c] = ["a", "near", "far", "c"].map(|name| world.start(name));
+    for (middle, cost) in [(near, 1), (far, 500)] {
+        world.link_with_cost(a, middle, cost);
+        world.link_with_cost(c, middle, cost);
+    }
+    world.run();
+    (world, [a, near, far, c])
+}
+
+/// Lets a broker leave while another publishes every millisecond. Returns the time that it took.
+fn leave(world: &mut World, broker: BrokerId, publisher: BrokerId, published: &mut i64) -> Duration {
+    let began = world.now;
+    world.input_ext(broker, InputExt::Leaving);
+    while !world.broker(broker).has_left() {
+        *published += 1;
+        world.publish(publisher, 1, event("x", *published));
+        world.advance(Duration::from_millis(1));
+    }
+    world.kill(broker);
+    world.now.since(began)
+}
+
+#[test]
+fn a_leaving_broker_is_bypassed_and_leaves_no_subscription_behind() {
+    let (mut world, [a, near, far, c]) = diamond();
+    world.await_subscribe(c, 1, "s", "x > 0");
+    world.await_subscribe(near, 1, "s", "x > 0");
+    world.await_publish(a, 1, event("x", 1));
+    world.run();
+    world.disconnect(near, 1);
+    let mut published = 1;
+    assert!(leave(&mut world, near, a, &mut published) < 4 * SECOND);
+    assert_eq!(next_hop(&mut world, a, c), far);
+    world.await_publish(a, 1, event("x", published + 1));
+    world.advance(120 * SECOND);
+    let mut values = world.values(c, 1);
+    values.sort_unstable();
+    assert_eq!(values, Vec::from_iter(1..=published + 1));
+    assert_eq!(world.status(a).counters.lost_no_path, 0);
+}
+
+#[test]
+fn a_broker_on_the_only_path_leaves_after_five_seconds() {
+    let mut world = World::new();
+    let line = world.line(3);
+    world.await_subscribe(line[2], 1, "s", "x > 0");
+    world.await_publish(line[0], 1, event("x", 1));
+    assert_eq!(leave(&mut world, line[1], line[0], &mut 1).as_secs(), 5);
+}
+
+#[test]
+fn a_subscription_does_not_wait_for_a_publisher_that_has_left() {
+    let (mut world, [a, near, ..]) = diamond();
+    world.advertise(near, "x > 0");
+    world.run();
+    leave(&mut world, near, a, &mut 0);
+    world.advance(10 * DELAY);
+    let began = world.now;
+    world.await_subscribe(a, 2, "s", "x > 0");
+    assert!(world.now.since(began) < SECOND, "{:?}", world.now.since(began));
+}
+
+#[test]
+fn a_fixed_cost_moves_the_routes_of_both_directions_until_it_is_removed() {
+    let (mut world, [a, near, far, c]) = diamond();
+    for (costs, expected) in [(vec![(near, 2_000)], far), (vec![], near)] {
+        world.input_ext(a, InputExt::FixedCosts(costs.into_iter().collect()));
+        world.advance(5 * SECOND);
+        assert_eq!([next_hop(&mut world, a, c), next_hop(&mut world, c, a)], [expected; 2]);
+    }
+}
+
+#[test]
+fn the_highest_fixed_cost_draws_no_traffic_through_a_restricted_broker() {
+    let (mut world, [a, near, far, c]) = diamond();
+    let bound = Arc::new(Bound { publish: parse("x = 1"), subscribe: parse("x = 1") });
+    for broker in [a, near, far, c] {
+        world.input(broker, Input::Bound { broker: near, bound: Some(bound.clone()) });
+    }
+    for broker in [a, c] {
+        world.input_ext(broker, InputExt::FixedCosts([(far, MAX_FIXED_COST)].into()));
+    }
+    world.advance(5 * SECOND);
+    assert_eq!(next_hop(&mut world, a, c), far);
+}
+
+#[test]
+fn a_fixed_cost_does_not_delay_the_repetition_of_a_lost_event() {
+    let recovery_time = |cost: u32| {
+        let mut world = World::new();
+        let line = world.line(2);
+        world.input_ext(line[0], InputExt::FixedCosts([(line[1], cost)].into()));
+        world.await_subscribe(line[1], 1, "s", "x > 0");
+        world.publish_in(Mode::Reliable, line[0], 1);
+        world.advance(10 * SECOND);
+        world.publish_in(Mode::Reliable, line[0], 2);
+        world.drop_frames_in_flight();
+        (1..600).find(|_| {
+            world.advance(SECOND / 10);
+            world.values(line[1], 1) == [1, 2]
+        })
+    };
+    assert!(recovery_time(1).is_some_and(|tenths| tenths > 1));
+    assert_eq!(recovery_time(MAX_FIXED_COST), recovery_time(1));
+}

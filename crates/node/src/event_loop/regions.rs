@@ -1,0 +1,55 @@
+//! Counts the bytes on the links to other regions.
+
+use super::EventLoop;
+use crate::endpoints::link::Link;
+use enroute_broker::RegionStatus;
+use enroute_wire::placement_of;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The most regions that are counted. Their names come from other brokers.
+const MAX_REGIONS: usize = 1_024;
+
+/// The sent and received bytes for each region.
+#[derive(Clone, Default)]
+pub(super) struct RegionBytes(BTreeMap<Arc<str>, [u64; 2]>);
+
+impl RegionBytes {
+    fn add(&mut self, region: Arc<str>, link: &Link) {
+        if self.0.len() < MAX_REGIONS || self.0.contains_key(&region) {
+            let ([sent, received], [more_sent, more_received]) = (self.0.entry(region).or_default(), link.own_bytes());
+            (*sent, *received) = (*sent + more_sent, *received + more_received);
+        }
+    }
+}
+
+impl EventLoop {
+    /// The neighbour's region, unless it has none or the same as this broker.
+    fn region_beyond(&self, link: &Link) -> Option<Arc<str>> {
+        let region = placement_of(self.broker.link_state(link.neighbour.broker)?)?.region?;
+        (self.context.local.placement.region.as_ref() != Some(&region)).then_some(region)
+    }
+
+    /// Keeps the bytes of a link that has ended.
+    pub(super) fn count_region_bytes(&mut self, link: &Link) {
+        if let Some(region) = self.region_beyond(link) {
+            self.region_bytes.add(region, link);
+        }
+    }
+
+    /// Completes the core's status. A region that has become unreachable keeps its entry, and so its counters.
+    pub(super) fn add_region_bytes(&self, regions: &mut Vec<RegionStatus>) {
+        let mut all = self.region_bytes.clone();
+        for link in self.links.values().chain(self.closing.values()) {
+            self.region_beyond(link).into_iter().for_each(|region| all.add(region, link));
+        }
+        for (name, bytes) in all.0 {
+            let place = regions.partition_point(|region| *region.name < *name);
+            if regions.get(place).is_none_or(|region| *region.name != *name) {
+                regions.insert(place, RegionStatus::default());
+            }
+            let region = &mut regions[place];
+            (region.name, [region.sent_bytes, region.received_bytes]) = (name.to_string(), bytes);
+        }
+    }
+}
