@@ -32,6 +32,7 @@ mod leftovers;
 mod link_usage;
 pub(crate) mod loss;
 pub(crate) mod paths;
+mod regions;
 pub(crate) mod reliable;
 pub(crate) mod replays;
 pub(crate) mod requests;
@@ -161,6 +162,7 @@ pub(crate) struct Oracle {
     pub(crate) retained: retained::RetainedOracle,
     /// Set while the use of links is measured.
     pub(crate) link_usage: Option<LinkUsage>,
+    region_copies: regions::RegionCopies,
     pub(crate) refused: u64,
     pub(crate) unanswered: u64,
     pub(crate) flooding: u64,
@@ -506,6 +508,7 @@ impl Oracle {
             }
         }
         self.history.close();
+        self.region_copies.end_period();
         self.numbers.clear();
         self.copies = CopyTracker::default();
         crossed

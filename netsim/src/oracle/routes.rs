@@ -3,8 +3,9 @@
 use crate::World;
 use crate::oracle::EventPath;
 use crate::oracle::paths::{Graph, links_in_tree};
+use crate::world::Host;
 use crate::world::network::link::Connection;
-use enroute_broker::{BrokerId, LinkId, LinkStatus, NO_PUBLISHERS, Status};
+use enroute_broker::{BrokerId, LONG_WAY, LinkId, LinkStatus, NO_PUBLISHERS, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most paths to check. In a larger network, only the paths from an evenly spaced sample of brokers are checked.
@@ -51,6 +52,7 @@ impl World {
                 ));
             }
         }
+        self.note_listed_costs();
         let graph = self.net.graph();
         let every = (self.hosts.len() * self.hosts.len()).div_ceil(MAX_CHECKED_PATHS).max(1);
         for host in (0..self.hosts.len()).step_by(every) {
@@ -62,7 +64,7 @@ impl World {
 
     /// Adopts a broker's costs for measured links, because its estimate follows a change of the round trip only slowly.
     fn note_costs(&mut self, links: &[LinkStatus]) {
-        let links = if self.settings.link.measured { links } else { &[] };
+        let links = if self.settings.link.measured && self.net.mesh.is_none() { links } else { &[] };
         for link in links {
             let (number, side) = Connection::of_link(LinkId(link.link));
             let Some(connection) = self.net.connections.get(&number) else { continue };
@@ -70,6 +72,17 @@ impl World {
             if !edge.uplink && std::mem::replace(&mut edge.costs[side], link.cost) != link.cost {
                 self.invalidate_links();
             }
+        }
+    }
+
+    /// Adopts the costs that brokers which choose their links list. [`super::regions`] checks their effect.
+    fn note_listed_costs(&mut self) {
+        for edge in self.net.edges.iter_mut().filter(|_| self.net.mesh.is_some()) {
+            let [a, b] = edge.hosts.map(|host| &self.hosts[host]);
+            let listed =
+                |(own, other): (&Host, &Host)| Some(own.core.as_ref()?.link_state(own.id)?.link_to(other.id)?.cost);
+            edge.listed_cost =
+                [(a, b), (b, a)].into_iter().filter_map(listed).map(|cost| cost % LONG_WAY).max().unwrap_or(0);
         }
     }
 
@@ -126,7 +139,10 @@ impl World {
                     self.metrics.links[link].useless += 1;
                 }
             }
-            if once != expected || once.len() != event.crossings.len() {
+            // A broker that has summarised filters sends more.
+            let may_summarise = |host: &usize| self.hosts[*host].profile.remote_filter_bytes.is_some();
+            let is_exact = !once.iter().flatten().any(may_summarise);
+            if !once.is_superset(&expected) || is_exact && once != expected || once.len() != event.crossings.len() {
                 let missing: Vec<_> = expected.difference(&once).collect();
                 let useless: Vec<_> = once.difference(&expected).collect();
                 let (number, from, count) = (event.number, event.host, event.crossings.len());
@@ -141,7 +157,7 @@ impl World {
 
     /// The links that an event must take between two brokers: up through the leaves' parents, across the core and down
     /// again. It turns at the lowest common ancestor.
-    fn route(&self, from: usize, to: usize) -> Vec<[usize; 2]> {
+    pub(super) fn route(&self, from: usize, to: usize) -> Vec<[usize; 2]> {
         let (up, mut down) = (self.net.chain(from), self.net.chain(to));
         let meet = up.iter().position(|broker| down.contains(broker));
         let up = &up[..meet.map_or(up.len(), |place| place + 1)];

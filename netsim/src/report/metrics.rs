@@ -88,6 +88,11 @@ impl Metrics {
         Metrics { links: vec![LinkTally::default(); links], load: Load::new(links), ..Metrics::default() }
     }
 
+    pub(crate) fn add_link(&mut self) {
+        self.links.push(LinkTally::default());
+        self.load.links.push(Vec::new());
+    }
+
     pub(crate) fn count_control(&mut self, now: Time, link: usize, message: &Message, bytes: u64) {
         self.at(now, [bytes, 0]);
         self.control.entry(kind(message)).or_default().add(bytes);

@@ -10,6 +10,7 @@ pub(crate) mod load;
 pub(crate) mod metrics;
 pub(crate) mod print;
 
+use crate::world::network::link::Edge;
 use crate::{Count, Delays, Incident, LinkTally, Scenario, Verdict, World};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -225,14 +226,17 @@ impl Report {
             verdict: world.verdict(number),
             delays: world.metrics.latency.clients.get(&number).map(|histogram| histogram.delays()).unwrap_or_default(),
         });
-        let links =
-            world.net.edges.iter().enumerate().filter(|(_, edge)| !edge.is_loop()).map(|(link, edge)| LinkLine {
-                ends: edge.hosts.map(broker),
-                delay_us: edge.delay,
-                bandwidth: edge.bandwidth,
-                tally: world.metrics.links[link],
-                load: std::mem::take(&mut load[link]),
-            });
+        // A dial that has failed is not a link.
+        let is_listed = |(link, edge): &(usize, &Edge)| {
+            !edge.is_loop() && (edge.dials != [false; 2] || world.metrics.links[*link].control.messages > 0)
+        };
+        let links = world.net.edges.iter().enumerate().filter(is_listed).map(|(link, edge)| LinkLine {
+            ends: edge.hosts.map(broker),
+            delay_us: edge.delay,
+            bandwidth: edge.bandwidth,
+            tally: world.metrics.links[link],
+            load: std::mem::take(&mut load[link]),
+        });
         let millidegrees = |degrees: f64| (degrees * 1e3).round() as i32;
         let places = scenario.topology.places.iter();
         Report {

@@ -5,6 +5,7 @@ pub(crate) mod chaos;
 pub(crate) mod error;
 mod expressions;
 pub(crate) mod link_plan;
+mod mesh;
 pub(crate) mod names;
 pub(crate) mod parse;
 mod playback;

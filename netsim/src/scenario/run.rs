@@ -26,6 +26,7 @@ impl Run {
                 world.hosts[script.names.broker(&broker)?].is_replicated = true;
             }
         }
+        script.mesh.iter().for_each(|plan| world.choose_links(plan.clone()));
         if scenario.publish_on_answers {
             world.publish_on_answers();
         }

@@ -7,6 +7,7 @@ use crate::scenario::setup::{ClientSpec, initial_clients, network};
 use crate::world::failover::Failover;
 use crate::world::mqtt::messages::{check_topic, message};
 use crate::world::mqtt::sites::SiteSettings;
+use crate::world::network::mesh::MeshPlan;
 use crate::world::profile::Profile;
 use crate::world::readers::ReaderPlan;
 use crate::world::storage::backup::MAX_CLOCK_OFFSET_S;
@@ -47,6 +48,8 @@ pub struct Script {
     pub(crate) clients: usize,
     links: usize,
     is_signed: bool,
+    /// Set if the brokers choose their links.
+    pub(crate) mesh: Option<MeshPlan>,
     /// Whether each device has a clean session.
     devices: BTreeMap<String, bool>,
     readers: BTreeMap<String, ReaderKind>,
@@ -76,8 +79,10 @@ impl Script {
         let initial_clients = initial_clients(scenario, settings)?;
         let traffic = || Traffic::over(scenario.domain, seeded(settings.seed, "traffic"));
         let populations = scenario.populations.iter().map(|it| (it.name.clone(), it.topics.as_ref().map(Zipf::new)));
+        let names = Names::of(settings, &initial_clients);
         let mut script = Script {
-            names: Names::of(settings, &initial_clients),
+            mesh: super::mesh::plan(scenario, settings, &names).map_err(|error| scenario.lines.name_step(0, error))?,
+            names,
             clients: initial_clients.len(),
             initial_clients,
             links: settings.pairs().count(),
@@ -121,7 +126,7 @@ impl Script {
     /// If the step is invalid. [`Script::new`] has already validated the scenario's own steps.
     pub fn read(&mut self, number: usize, step: Step) -> Result<Actions<'_>, ScenarioError> {
         if let Some(step) = step.extension() {
-            return Ok(Box::new(std::iter::once(self.read_extension(step)?)));
+            return Ok(Box::new(std::iter::once(self.read_extension(number, step)?)));
         }
         let names = &self.names;
         // Most steps name a client, a link or a broker. The others ignore these indices.
@@ -183,6 +188,7 @@ impl Script {
             }
             Step::Cut { .. } => Action::Cut(link),
             Step::Heal { .. } => Action::Heal(link),
+            Step::HealAll if self.mesh.is_some() => simulator_only(World::heal_all),
             Step::HealAll => return Ok(Box::new((0..self.links).map(Action::Heal))),
             Step::DialAgain { .. } => simulator_only(move |world| world.dial_again_from(link, broker)),
             Step::Slow { control_us, events_us, bandwidth, .. } => {
@@ -211,13 +217,16 @@ impl Script {
             }
             Step::Expect { received, .. } => Action::Expect { client, received },
             Step::ExpectInUse { brokers } => simulator_only(move |world| world.expect_in_use(brokers)),
+            Step::CheckFresh if self.mesh.is_some() => {
+                return Err(ScenarioError::value("`check-fresh` cannot be combined with `choose-links`"));
+            }
             Step::CheckFresh => simulator_only(World::check_fresh),
             Step::CheckEmpty => simulator_only(World::check_empty),
         };
         Ok(Box::new(std::iter::once(action)))
     }
 
-    fn read_extension(&mut self, step: StepExt) -> Result<Action, ScenarioError> {
+    fn read_extension(&mut self, number: usize, step: StepExt) -> Result<Action, ScenarioError> {
         let client = step.client().map_or(Ok(0), |name| self.names.client(name))?;
         let broker = step.broker().map_or(Ok(0), |name| self.names.broker(name))?;
         Ok(match step {
@@ -289,8 +298,10 @@ impl Script {
                 let filter = filter.map(|text| self.filter(Some(text))).transpose()?;
                 simulator_only(move |world| world.edit_set(broker, &name, filter))
             }
-            StepExt::Configure { keep_unwanted_local, metered, legacy, tombstone_bytes, .. } => {
-                let profile = Profile { keep_unwanted_local, metered, legacy, tombstone_bytes };
+            StepExt::Configure {
+                keep_unwanted_local, metered, legacy, tombstone_bytes, remote_filter_bytes, ..
+            } => {
+                let profile = Profile { keep_unwanted_local, metered, legacy, tombstone_bytes, remote_filter_bytes };
                 simulator_only(move |world| world.set_profile(broker, profile))
             }
             StepExt::ExpectTombstones { count, .. } => {
@@ -320,6 +331,17 @@ impl Script {
                 simulator_only(move |world| world.rewind_reader(&reader))
             }
             StepExt::CheckReaders {} => simulator_only(World::check_readers),
+            StepExt::ChooseLinks { .. } => {
+                ensure(number == 0, "`choose-links` must be the first step")?;
+                simulator_only(|_| ())
+            }
+            StepExt::CrashGateways { .. } | StepExt::CheckRegions { .. } if self.mesh.is_none() => {
+                return Err(ScenarioError::value("this step needs a scenario that begins with `choose-links`"));
+            }
+            StepExt::CrashGateways { count } => simulator_only(move |world| world.crash_gateways(count.into())),
+            StepExt::CheckRegions { idle_ms } => {
+                simulator_only(move |world| world.check_regions(Duration::from_millis(idle_ms.into())))
+            }
             StepExt::CheckSets {} => simulator_only(World::check_sets),
             StepExt::CheckMqtt {} => simulator_only(World::check_mqtt),
             StepExt::SetArchive { enabled, .. } => simulator_only(move |world| world.set_archive(broker, enabled)),

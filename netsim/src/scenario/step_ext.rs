@@ -8,13 +8,14 @@ use crate::{ReaderKind, Step};
 use enroute_broker::{Mode, RetentionPolicy};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 /// The broker name that marks a `Step::Lie` as the carrier of an extension step.
 const CARRIER: &str = "\0extension";
 
 /// The names of the extension steps in a scenario file.
-pub(crate) const NAMES: [&str; 36] = [
+pub(crate) const NAMES: [&str; 39] = [
     "produce",
     "subscribe-since",
     "change-filter",
@@ -51,6 +52,9 @@ pub(crate) const NAMES: [&str; 36] = [
     "reconnect-reader",
     "rewind-reader",
     "check-readers",
+    "choose-links",
+    "crash-gateways",
+    "check-regions",
 ];
 
 /// The extension of [`Step`]. Convert it with [`Step::from`] and [`Step::extension`].
@@ -241,13 +245,13 @@ pub enum StepExt {
         /// The broker.
         broker: String,
         /// The time until the successor starts, in milliseconds. Default: 500.
-        #[serde(default = "default_election_ms")]
+        #[serde(default = "default::<500>")]
         election_ms: u64,
         /// The time for which the old leader is frozen first, in milliseconds. Default: 0.
         #[serde(default)]
         frozen_ms: u64,
         /// The time for which it then runs, in milliseconds. With 0 it is killed. Default: 2,000.
-        #[serde(default = "default_runs_ms")]
+        #[serde(default = "default::<2_000>")]
         runs_ms: u64,
     },
     /// Publishes a durable event with an idempotency key. Repeat the step to retry it.
@@ -364,6 +368,9 @@ pub enum StepExt {
         /// The share of `memory_limit` for the events of tombstones. Default: no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         tombstone_bytes: Option<usize>,
+        /// The share of `memory_limit` for the filters of other brokers. Default: no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        remote_filter_bytes: Option<usize>,
     },
     /// Checks the number of tombstones in a broker's map of retained messages.
     #[non_exhaustive]
@@ -428,14 +435,51 @@ pub enum StepExt {
     /// Waits two minutes, and checks that all readers are complete. All brokers must be up and connected.
     #[non_exhaustive]
     CheckReaders {},
+    /// Lets the core brokers choose their links as real ones do, for the whole scenario. It must be the first step. The
+    /// later broker of each link of the topology has the earlier one as a peer, and round trips are measured.
+    #[non_exhaustive]
+    ChooseLinks {
+        /// The brokers of each region.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        regions: BTreeMap<String, Vec<String>>,
+        /// Divides the other core brokers, in their order, into this many regions `r1`, `r2` and so on.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        split: usize,
+        /// The one-way delay that is added between regions, in microseconds. Default: 40,000.
+        #[serde(default = "default::<40_000>")]
+        between_us: u64,
+        /// The brokers that other regions cannot dial.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        firewalled: Vec<String>,
+        /// The brokers that have `mesh = false`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        fixed: Vec<String>,
+        /// The setting of that name. Default: 3.
+        #[serde(default = "default::<3>")]
+        min_links: u64,
+        /// The setting of that name. Default: 8.
+        #[serde(default = "default::<8>")]
+        max_links: u64,
+    },
+    /// Crashes brokers at the ends of active links between regions.
+    #[non_exhaustive]
+    CrashGateways {
+        /// The number of brokers. Default: 1.
+        #[serde(default = "crate::one")]
+        count: u16,
+    },
+    /// Checks that the links do not change for a while, that one link carries the traffic between two regions, and that
+    /// the events between the last two `settle` steps have entered each region about once.
+    #[non_exhaustive]
+    CheckRegions {
+        /// The idle time, in milliseconds. Default: 0.
+        #[serde(default, skip_serializing_if = "crate::is_default")]
+        idle_ms: u32,
+    },
 }
 
-fn default_election_ms() -> u64 {
-    500
-}
-
-fn default_runs_ms() -> u64 {
-    2_000
+fn default<const VALUE: u64>() -> u64 {
+    VALUE
 }
 
 /// The position that a seek moves a durable subscription to.

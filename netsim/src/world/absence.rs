@@ -5,7 +5,9 @@
 //! hold at a leaf whose own path ends with the sleeper.
 
 use crate::World;
+use crate::world::Host;
 use crate::world::clients::PendingRequest;
+use crate::world::network::link::{Connection, EndState};
 use enroute_broker::{BrokerId, CommandExt, Gap, InputExt};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +26,7 @@ impl World {
     pub(crate) fn stop(&mut self, host: usize) {
         self.wake_machine(host);
         self.oracle.disturb();
+        self.leave_network(host);
         self.feed_ext(host, InputExt::Stopping);
         let Some(core) = self.hosts[host].core.take() else { return };
         self.oracle.replays.goodbyes.insert((self.hosts[host].id, core.incarnation()));
@@ -35,6 +38,32 @@ impl World {
         self.hosts[host].is_stopping = true;
         self.run_for(self.net.propagation_time());
         self.finish_stop(host);
+    }
+
+    /// Runs the first phase of a stop, as the node does if other brokers may rely on it.
+    fn leave_network(&mut self, host: usize) {
+        let mut ends = self.net.ends_of(host);
+        ends.retain(|(number, side)| self.net.connections[number].ends[*side].state == EndState::Up);
+        let is_uplink = |number: &u64| self.net.edges[self.net.connections[number].edge].uplink;
+        if self.hosts[host].profile.legacy || ends.iter().all(|(number, side)| is_uplink(number) && *side == 0) {
+            return;
+        }
+        ends.retain(|(number, side)| is_uplink(number) && *side == 1);
+        self.hosts[host].is_leaving = true;
+        self.stop_gateway(host);
+        self.dismiss_clients(host);
+        self.dismiss_readers(host);
+        self.feed_ext(host, InputExt::Leaving);
+        for (number, side) in ends {
+            if self.net.connections.get(&number).is_some_and(|it| it.ends[side].state == EndState::Up) {
+                self.drop_link(host, Connection::link(number, side));
+            }
+        }
+        let generation = self.hosts[host].generation;
+        let is_leaving =
+            |it: &Host| it.generation == generation && it.core.as_ref().is_some_and(|core| !core.has_left());
+        while is_leaving(&self.hosts[host]) && self.step() {}
+        self.hosts[host].is_leaving = false;
     }
 
     /// Ends the links of a broker that is stopping.

@@ -274,6 +274,7 @@ impl World {
         if self.net.edges[edge].uplink {
             self.oracle.leaf_link_sent([host, to], side == 0, &frame, self.now);
         } else {
+            self.count_region_copy([host, to], &frame);
             self.oracle.forwarded(self.hosts[host].id, [host, to], &frame, self.now);
         }
         if self.net.is_full(number, side, bytes, self.now) {

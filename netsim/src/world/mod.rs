@@ -97,6 +97,8 @@ pub(crate) struct Host {
     pub(crate) core: Option<Process>,
     /// The number of starts. Events that were scheduled before the last start are ignored.
     pub(crate) generation: u64,
+    /// Whether it has begun an orderly stop, and still forwards.
+    pub(crate) is_leaving: bool,
     /// Whether its core has stopped, and its links still carry its last messages.
     pub(crate) is_stopping: bool,
     /// The setting `archive`.
@@ -192,6 +194,11 @@ impl Settings {
 }
 
 impl Host {
+    /// Whether the broker accepts connections.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.core.is_some() && !self.is_leaving
+    }
+
     /// Creates the machine of a broker that has not started yet.
     fn new(settings: &Settings, place: usize) -> Host {
         let known_as = &settings.brokers[*settings.clones.get(&place).unwrap_or(&place)];
@@ -201,6 +208,7 @@ impl Host {
             id: BrokerId::of_peer(known_as),
             core: None,
             generation: 0,
+            is_leaving: false,
             is_stopping: false,
             has_archive: false,
             profile: Profile::default(),
@@ -386,7 +394,10 @@ impl World {
             SimEvent::Up { connection, side } => self.on_up(connection, side),
             SimEvent::Down { connection, side } => self.on_down(connection, side),
             SimEvent::Ended { connection, side } => self.on_ended(connection, side),
-            SimEvent::Dial { edge, side, generation } => self.on_dial(edge, side, generation),
+            SimEvent::Dial { edge, side, generation } | SimEvent::SlowDial { edge, side, generation } => {
+                self.on_dial(edge, side, generation)
+            }
+            SimEvent::Decide { host, generation } => self.on_decide(host, generation),
             SimEvent::DialUplink { host, generation, number, slow: _ } => self.on_dial_uplink(host, generation, number),
             SimEvent::Probe { connection, side } => self.on_probe(connection, side),
             SimEvent::Connect { client, generation } => self.on_connect(client, generation),
@@ -463,6 +474,17 @@ impl World {
     pub(crate) fn feed(&mut self, host: usize, input: Input) {
         if self.is_suspended(host) {
             return self.when_awake(host, move |world| world.feed(host, input));
+        }
+        if let Input::LinkUp { .. } | Input::LinkDown { .. } | Input::Message { message: Message::LinkState(_), .. } =
+            input
+        {
+            self.note_topology_input(host);
+        }
+        if let Input::Message { link, message: Message::LinkState(record) } = &input
+            && let Some(placement) = self.placement(record.origin).cloned()
+        {
+            let input = InputExt::PlacedLinkState { link: *link, record: record.clone(), placement };
+            return self.drive(host, false, |core, now, outputs| core.process_ext(input, now, outputs));
         }
         let timer = matches!(input, Input::Timer);
         match &input {

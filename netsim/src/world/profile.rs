@@ -15,6 +15,7 @@ pub(crate) struct Profile {
     pub(crate) metered: bool,
     pub(crate) legacy: bool,
     pub(crate) tombstone_bytes: Option<usize>,
+    pub(crate) remote_filter_bytes: Option<usize>,
 }
 
 impl World {
@@ -25,6 +26,8 @@ impl World {
         config.boot_clock = Some((1, core.boot_clock()));
         config.keep_unwanted_local = broker.profile.keep_unwanted_local;
         config.tombstone_bytes = broker.profile.tombstone_bytes;
+        config.remote_filter_bytes = broker.profile.remote_filter_bytes;
+        config.placement = self.placement(broker.id).cloned().unwrap_or_default();
         config.run.take_if(|_| broker.profile.legacy);
         if broker.profile.metered {
             config.keep_alive = METERED_KEEP_ALIVE;

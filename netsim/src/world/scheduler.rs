@@ -27,6 +27,10 @@ pub(crate) enum SimEvent {
     Ended { connection: u64, side: usize },
     /// The broker at one side of a link dials.
     Dial { edge: usize, side: usize, generation: u64 },
+    /// It dials a peer again that has declined the link.
+    SlowDial { edge: usize, side: usize, generation: u64 },
+    /// A broker applies the rules for its links.
+    Decide { host: usize, generation: u64 },
     /// A leaf dials its next uplink.
     DialUplink { host: usize, generation: u64, number: u64, slow: bool },
     /// One side of a connection measures the round trip.
@@ -60,6 +64,7 @@ impl SimEvent {
             SimEvent::Wake { .. } | SimEvent::Probe { .. } | SimEvent::LinkTrusted | SimEvent::Retention { .. } => {
                 false
             }
+            SimEvent::SlowDial { .. } | SimEvent::Decide { .. } => false,
             SimEvent::Arrival { idle, .. } => !idle,
             SimEvent::DialUplink { slow, .. } => !slow,
             _ => true,

@@ -16,6 +16,7 @@ mod leaves;
 mod long_runs;
 #[cfg(unix)]
 mod manual;
+mod mesh;
 mod mqtt;
 mod operations;
 mod ordinary;

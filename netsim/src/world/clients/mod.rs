@@ -242,7 +242,7 @@ impl World {
     pub(crate) fn on_connect(&mut self, client: usize, generation: u64) {
         let host = self.clients[client].host;
         if self.hosts[host].generation != generation
-            || self.hosts[host].core.is_none()
+            || !self.hosts[host].is_serving()
             || self.clients[client].session.is_some()
         {
             return;
@@ -279,6 +279,17 @@ impl World {
         }
         // Their pending requests will never be answered.
         self.clients.open.retain(|_, answer| answer.replier_after_disconnect() != Some(host));
+    }
+
+    /// Disconnects the clients of a broker that is leaving. They connect again when it starts.
+    pub(crate) fn dismiss_clients(&mut self, host: usize) {
+        for client in 0..self.clients.len() {
+            if self.clients[client].host == host
+                && let Some(client) = self.end_session(client)
+            {
+                self.feed(host, Input::ClientDisconnected { client });
+            }
+        }
     }
 
     fn end_session(&mut self, client: usize) -> Option<ClientId> {

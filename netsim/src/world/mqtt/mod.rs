@@ -174,7 +174,7 @@ impl World {
 /// Connections.
 impl World {
     fn open_connection(&mut self, host: usize, device: &str) -> Option<ClientId> {
-        self.hosts[host].core.as_ref()?;
+        self.hosts[host].is_serving().then_some(())?;
         let (client, began) = (self.clients.new_connection(), (self.now, self.oracle.history.moment()));
         let (opened, requests, unacknowledged) = Default::default();
         let connection = Connection { host, device: device.into(), began, opened, requests, unacknowledged };

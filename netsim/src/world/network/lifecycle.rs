@@ -41,6 +41,7 @@ impl World {
         self.create(host);
         self.restart_timer(host);
         self.dial_at_start(host);
+        self.start_choosing(host);
         self.wake_leaves();
         self.connect_clients_soon(host);
         self.resume_gateway(host);
@@ -74,6 +75,7 @@ impl World {
         let has_set_clock = is_clock_set(self.hosts[host].disk.wall_us(self.now));
         let broker = &mut self.hosts[host];
         broker.generation += 1;
+        broker.is_leaving = false;
         broker.dials = 0;
         broker.dropped_copies = 0;
         self.oracle.down.remove(&broker.id);
@@ -176,7 +178,7 @@ impl World {
         }) {
             return;
         }
-        if !self.can_connect(edge) {
+        if !self.can_connect(edge) || self.is_peer_dial_refused(edge, side) {
             self.tried(host, edge);
             return;
         }
@@ -195,7 +197,7 @@ impl World {
 
     /// Whether a link is intact, and both its brokers run.
     pub(crate) fn can_connect(&self, edge: usize) -> bool {
-        let runs = |&host: &usize| self.hosts[host].core.is_some() && !self.is_suspended(host);
+        let runs = |&host: &usize| self.hosts[host].is_serving() && !self.is_suspended(host);
         !self.net.edges[edge].cut && self.net.edges[edge].hosts.iter().all(runs)
     }
 
@@ -236,6 +238,9 @@ impl World {
         let edge = connection.edge;
         let hosts = self.net.edges[edge].hosts;
         let neighbour = self.neighbour(&self.net.connections[&number], side);
+        if !self.net.edges[edge].uplink {
+            self.note_link(number, side, [hosts[side], hosts[1 - side]]);
+        }
         self.feed(hosts[side], Input::LinkUp { link: Connection::link(number, side), neighbour });
         match self.net.edges[edge].uplink {
             false => self.tried(hosts[side], edge),
@@ -308,6 +313,7 @@ impl World {
             self.redial(edge, side);
         }
         if state == EndState::Opening {
+            self.note_failed_dial(edge, side);
             self.redial(edge, side);
         }
         self.tried(host, edge);
@@ -379,6 +385,7 @@ impl World {
 
     /// Heals all links.
     pub fn heal_all(&mut self) {
+        self.net.mesh.iter_mut().for_each(|mesh| mesh.partitions.clear());
         for link in 0..self.net.edges.len() {
             self.heal(link);
         }
@@ -386,6 +393,7 @@ impl World {
 
     /// Cuts all links between groups. The brokers that are in no group form one more.
     pub fn partition(&mut self, groups: &[Vec<usize>]) {
+        self.net.mesh.iter_mut().for_each(|mesh| mesh.partitions.push(groups.to_vec()));
         let group = |host: usize| groups.iter().position(|group| group.contains(&host));
         for link in 0..self.net.edges.len() {
             let [a, b] = self.net.edges[link].hosts;
@@ -521,6 +529,7 @@ impl World {
                 self.redial(edge, side);
             }
             EndState::Opening => {
+                self.note_failed_dial(edge, side);
                 self.tried(host, edge);
                 self.redial(edge, side);
             }

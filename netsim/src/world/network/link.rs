@@ -109,6 +109,8 @@ pub(crate) struct Edge {
     pub(crate) delay: u64,
     /// The cost that each end announces.
     pub(crate) costs: [u32; 2],
+    /// The higher surcharged cost of its ends, if the brokers choose their links.
+    pub(crate) listed_cost: u32,
     /// Bytes per second, for each channel.
     pub(crate) bandwidth: Option<u64>,
     /// The limit in bytes of the event queue at each end.
@@ -146,6 +148,7 @@ impl Edge {
             bandwidth: own.bandwidth.or(link.bandwidth),
             queue: own.queue.or(link.queue).unwrap_or(DEFAULT_QUEUE_BYTES),
             loss: own.loss.unwrap_or(link.loss),
+            listed_cost: 0,
             uplink: false,
             dials,
             cut: false,
@@ -157,7 +160,7 @@ impl Edge {
 
     /// The link's cost, which is the higher one of its two ends.
     pub(crate) fn cost(&self) -> u64 {
-        self.costs[0].max(self.costs[1]).into()
+        self.costs[0].max(self.costs[1]).max(self.listed_cost).into()
     }
 
     /// Whether it connects a broker to itself.

@@ -4,6 +4,7 @@ pub(crate) mod impairments;
 pub(crate) mod leaf;
 mod lifecycle;
 pub(crate) mod link;
+pub(crate) mod mesh;
 mod round_trip;
 mod signatures;
 mod spoofing;
@@ -34,6 +35,8 @@ pub(crate) struct Network {
     pub(crate) healed_at: Time,
     /// The end of the last stall.
     pub(crate) stalled_until: Time,
+    /// Set if the brokers choose their links.
+    pub(crate) mesh: Option<mesh::Mesh>,
 }
 
 impl Network {

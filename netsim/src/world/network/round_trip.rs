@@ -17,7 +17,7 @@ pub(crate) fn measured(measured: bool, edge: Edge) -> Edge {
     if measured { Edge { costs: [cost_of(round_trip(&edge)); 2], ..edge } } else { edge }
 }
 
-fn round_trip(edge: &Edge) -> Duration {
+pub(super) fn round_trip(edge: &Edge) -> Duration {
     let leaves = edge.bandwidth.map_or(0, |bandwidth| PING_BYTES * 1_000_000 / bandwidth.max(1));
     Duration::from_micros(2 * (edge.delay + edge.impairments.delay_of(Channel::Control) + leaves))
 }

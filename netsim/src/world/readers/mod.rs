@@ -106,6 +106,14 @@ impl World {
         }
     }
 
+    /// Disconnects the readers of a broker that is leaving.
+    pub(crate) fn dismiss_readers(&mut self, host: usize) {
+        let local = self.readers.by_name.values().filter(|it| it.host == host);
+        for name in Vec::from_iter(local.map(|it| it.plan.name.clone())) {
+            self.disconnect_reader(&name);
+        }
+    }
+
     fn disconnect_reader(&mut self, name: &str) -> Option<&mut Reader> {
         self.oracle.disturb();
         let reader = self.readers.by_name.get_mut(name)?;
@@ -121,7 +129,8 @@ impl World {
             let name = name.to_owned();
             return self.when_awake(host, move |world| world.connect_reader(&name));
         }
-        let Some(reader) = self.readers.by_name.get_mut(name).filter(|it| it.connection.id.is_none()) else { return };
+        let can_connect = |it: &&mut Reader| it.connection.id.is_none() && !self.hosts[it.host].is_leaving;
+        let Some(reader) = self.readers.by_name.get_mut(name).filter(can_connect) else { return };
         let (host, client) = (reader.host, self.clients.new_connection());
         let requests = reader.connect(client);
         self.readers.connections.insert(client, name.into());

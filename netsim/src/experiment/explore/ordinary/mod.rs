@@ -245,6 +245,7 @@ impl Draft {
                 metered,
                 legacy,
                 tombstone_bytes: None,
+                remote_filter_bytes: None,
             });
         }
         if !is_leaf && !legacy && self.sometimes(Feature::Archives, 0.85) {

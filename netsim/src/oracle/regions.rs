@@ -1,0 +1,120 @@
+//! Checks a network whose brokers choose their links.
+//!
+//! 1. Once it has converged, it opens and closes no link.
+//! 2. A route between two brokers of one region stays within it, unless cuts prevent that.
+//! 3. All routes between two regions use the same link, if one exists.
+//! 4. The events between the last two `settle` steps have entered each region about once. Each reader fetches the first
+//!    events of a stream by itself, so a scenario begins its streams earlier.
+
+use crate::World;
+use crate::oracle::history::number_of;
+use crate::oracle::paths::parts;
+use crate::world::network::mesh::MeshPlan;
+use enroute_broker::{EventFrame, event_of};
+use enroute_filter::Limits;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The limit on the mean number of copies. A reliable event can cross again for a reader that has fallen behind.
+const MAX_COPIES: f64 = 1.2;
+/// The most brokers whose routes are checked.
+const MAX_SOURCES: usize = 100;
+
+/// The copies of publications that have entered regions.
+#[derive(Debug, Default)]
+pub(crate) struct RegionCopies {
+    /// Their number for each publication and region, since the network last converged.
+    current: BTreeMap<(usize, Arc<str>), u64>,
+    /// The needed and the actual copies of the period before that.
+    last: [u64; 2],
+}
+
+impl RegionCopies {
+    pub(super) fn end_period(&mut self) {
+        let copies = std::mem::take(&mut self.current);
+        self.last = [copies.len() as u64, copies.values().sum()];
+    }
+}
+
+impl World {
+    pub(crate) fn count_region_copy(&mut self, hop: [usize; 2], frame: &EventFrame) {
+        let Some(mesh) = self.net.mesh.as_ref().filter(|mesh| self.oracle.calm && mesh.plan.are_apart(hop)) else {
+            return;
+        };
+        let number = event_of(&frame.event, &Limits::default()).and_then(|event| number_of(&event));
+        if let Some((number, region)) = number.zip(mesh.plan.region(hop[1])) {
+            *self.oracle.region_copies.current.entry((number, region.into())).or_default() += 1;
+        }
+    }
+
+    /// Checks the rules, after leaving the network idle for a while.
+    pub(crate) fn check_regions(&mut self, idle: Duration) {
+        let changes = |world: &World| world.net.mesh.as_ref().map_or(0, |mesh| mesh.changes);
+        let before = changes(self);
+        self.run_for(idle);
+        if changes(self) > before {
+            self.complain(format!("an idle network has changed its links {} times", changes(self) - before));
+        }
+        for complaint in self.region_routes().1 {
+            self.complain(complaint);
+        }
+        let [needed, copies] = std::mem::take(&mut self.oracle.region_copies.last);
+        *self.oracle.history.exercised.entry("events that entered a region").or_default() += needed;
+        *self.oracle.history.exercised.entry("copies that entered a region").or_default() += copies;
+        if copies as f64 > MAX_COPIES * needed as f64 {
+            self.complain(format!("{copies} copies have entered regions that needed {needed}"));
+        }
+    }
+
+    /// Crashes one end of each of some active links.
+    pub(crate) fn crash_gateways(&mut self, count: usize) {
+        let mut gateways =
+            Vec::from_iter(self.region_routes().0.into_iter().map(|[gateway, _]| gateway).collect::<BTreeSet<_>>());
+        for _ in 0..count {
+            let Some(gateway) = crate::pick(&mut self.random, &gateways) else { return };
+            gateways.retain(|other| *other != gateway);
+            self.crash(gateway);
+        }
+    }
+
+    /// The links that routes take between regions, and the violations of rules 2 and 3.
+    fn region_routes(&self) -> (BTreeSet<[usize; 2]>, BTreeSet<String>) {
+        let Some(plan) = self.net.mesh.as_ref().map(|mesh| &mesh.plan) else { return Default::default() };
+        let graph = self.net.graph();
+        let links = graph.neighbours.iter().enumerate().flat_map(|(a, others)| others.keys().map(move |&b| [a, b]));
+        let linked: BTreeSet<_> = links.clone().map(|ends| ends.map(|host| plan.region(host))).collect();
+        let inner = parts(self.hosts.len(), links.filter(|[a, b]| plan.region(*a) == plan.region(*b)));
+        let placed = Vec::from_iter(self.brokers(true).into_iter().filter(|host| plan.region(*host).is_some()));
+        let split = placed.iter().filter(|&&a| placed.iter().any(|&b| !plan.are_apart([a, b]) && inner[a] != inner[b]));
+        let split: BTreeSet<_> = split.map(|host| plan.region(*host)).collect();
+        let mut complaints = BTreeSet::new();
+        if !self.net.edges.iter().any(|edge| edge.cut) {
+            complaints
+                .extend(split.iter().flatten().map(|region| format!("region {region} is not connected by itself")));
+        }
+        let (whole, mut active) = (placed.iter().filter(|host| !split.contains(&plan.region(**host))), BTreeMap::new());
+        for &from in whole.clone().step_by(placed.len().div_ceil(MAX_SOURCES).max(1)) {
+            for &to in whole.clone() {
+                let (ends, route) = ([from, to].map(|host| plan.region(host)), self.route(from, to));
+                let mut crossings = route.into_iter().filter(|[a, b]| plan.region(*a) != plan.region(*b));
+                let [a, b] = ends.map(Option::unwrap_or_default);
+                match (crossings.next(), crossings.next()) {
+                    (None, _) => {}
+                    _ if a == b => _ = complaints.insert(format!("a route within region {a} leaves it")),
+                    (Some(link), None) if *active.entry(ends).or_insert(link) == link => {}
+                    (Some(_), None) => _ = complaints.insert(format!("routes from {a} to {b} use several links")),
+                    // A third region is the only way if both are behind firewalls, or cut off from each other.
+                    _ if !linked.contains(&ends) && self.may_lack_link(plan, ends) => {}
+                    _ => _ = complaints.insert(format!("a route from {a} to {b} passes through another region")),
+                }
+            }
+        }
+        (active.into_values().collect(), complaints)
+    }
+
+    fn may_lack_link(&self, plan: &MeshPlan, regions: [Option<&str>; 2]) -> bool {
+        let mut members = self.brokers(true).into_iter().filter(|host| regions.contains(&plan.region(*host)));
+        self.net.edges.iter().any(|edge| edge.cut) || members.all(|host| plan.firewalled.contains(&host))
+    }
+}
