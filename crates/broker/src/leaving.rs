@@ -44,7 +44,14 @@ impl Broker {
         self.streams.on_stopping(&mut self.net);
         // The loss of a leaf's offline buffer is not counted.
         let from_leaves = if self.net.cx.config.leaf { 0 } else { self.waiting_to_go_up().count() };
-        if let events @ 1.. = (self.net.router.unrepeatable_parked_events() + from_leaves) as u64 {
+        let [parked, without_route] = self.net.router.unrepeatable_parked_events(&self.net.cx);
+        if without_route > 0 {
+            let text = format!(
+                "the broker is stopping, so {without_route} best-effort events for unreachable brokers are lost"
+            );
+            self.net.cx.out.push(Output::Warning(text));
+        }
+        if let events @ 1.. = (parked + from_leaves) as u64 {
             self.net.cx.out.push(Output::LostAtShutdown { events });
         }
     }

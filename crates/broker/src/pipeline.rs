@@ -309,6 +309,9 @@ impl Broker {
         if net.interest.is_authorized(id.origin, event, &mut net.cx) {
             reached = deliver(id, event, None, streams, local, net);
             net.cx.count_arrival(reached.total());
+            if reached.total() == 0 {
+                net.router.note_unwanted(&net.cx);
+            }
         }
         if id.is_request() {
             local.requests.report_responders(id, reached, net);

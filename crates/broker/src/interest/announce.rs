@@ -21,6 +21,9 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
+/// A larger difference between two scopes is replaced by a full sync if that is less than twice as large, because a full
+/// sync is encoded in pieces.
+const MAX_SMALL_DIFFERENCE: usize = 10_000;
 /// The largest full sync that is encoded in one go. Each filter counts as [`FILTER_OVERHEAD`] more.
 const MAX_INLINE_SYNC_BYTES: usize = 1 << 20;
 
@@ -352,8 +355,9 @@ impl Interests {
                 (_, is_added) => changes.push((conjunction, is_added)),
             }
         }
+        let is_mostly_new = changes.len() > kept.max(MAX_SMALL_DIFFERENCE) || kept == 0 && !changes.is_empty();
         // A signed copy of a record can replace one that another broker has widened, under the same version.
-        if changes.len() > kept || earlier.version == current && !changes.is_empty() {
+        if is_mostly_new || earlier.version == current && !changes.is_empty() {
             self.start_full_sync(of, router, cx);
         } else if earlier.version != current {
             for (conjunction, is_added) in changes {

@@ -157,7 +157,7 @@ impl Interests {
         let Interest { scope_version, part } = interest;
         let summary = self.remote.peers.get(&from).and_then(|peer| peer.summary.as_ref());
         let (progress, changes) = if summary.is_some_and(|summary| summary.continues_with(&part)) {
-            self.apply_summarised(from, scope_version, &part)
+            self.apply_summarised(from, scope_version, &part, limit)
         } else {
             self.end_summary(from);
             let RemoteInterest { peers, filters, .. } = &mut self.remote;

@@ -91,6 +91,7 @@ impl Interests {
         from: BrokerId,
         scope_version: u64,
         part: &InterestPart,
+        limit: usize,
     ) -> (Progress, Changes) {
         let Some(peer) = self.remote.peers.get_mut(&from) else { return (Progress::Incomplete, Changes::default()) };
         let summary = peer.summary.get_or_insert_default();
@@ -103,6 +104,7 @@ impl Interests {
         if let Some(listed) = &mut summary.listed_groups {
             listed.extend(groups_in(&part.added));
         }
+        let listed_count = summary.listed_groups.as_ref().map_or(0, Vec::len);
         let (after, listed) = (summary.cover(), summary.listed_groups.take_if(|_| part.last));
         let removed = groups_in(removed).chain(before.into_iter().filter(|it| !after.contains(it))).collect();
         let is_whole = listed.is_some();
@@ -111,7 +113,11 @@ impl Interests {
             (peer.interest.scope_version, peer.interest.is_verified) = (scope_version, summary.digest == part.digest);
         }
         let changes = self.remote.filters.change(from, is_whole, added, removed);
-        (if part.last { Progress::Complete } else { Progress::Incomplete }, changes)
+        match part.last {
+            _ if listed_count.max(self.remote.filters.count(from)) > limit => (Progress::TooMany, changes),
+            true => (Progress::Complete, changes),
+            false => (Progress::Incomplete, changes),
+        }
     }
 
     /// Summarises the largest origins while the filters exceed their share, or schedules a return to an exact set.
@@ -123,10 +129,11 @@ impl Interests {
         {
             self.summarise(largest, router, cx);
         }
-        for &origin in &self.remote.summarised {
-            if self.has_room_for(origin, cx) {
-                cx.timers.start(Timer::Resync(origin), cx.now + REFETCH_DELAY);
-            }
+        // The room is for one at a time. The arrival of its filters causes the next review.
+        let is_due =
+            |origin: &&BrokerId| self.has_room_for(**origin, cx) && router.topology().route(**origin).is_some();
+        if let Some(&origin) = self.remote.summarised.iter().find(is_due) {
+            cx.timers.start(Timer::Resync(origin), cx.now + REFETCH_DELAY);
         }
     }
 

@@ -26,7 +26,7 @@ pub(crate) fn is_leaving(record: &LinkState) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Departure {
     began_at: Time,
-    /// The arrival of the last event in transit that its sender would not repeat.
+    /// The arrival of the last event that its sender would not repeat, and that was in transit or for an ended subscription.
     passed_at: Time,
 }
 
@@ -51,11 +51,20 @@ impl Router {
         }
     }
 
+    /// Notes an event for an ended subscription. Brokers on the way would count those behind it as lost.
+    pub(crate) fn note_unwanted(&mut self, cx: &Context) {
+        if let Some(departure) = &mut self.departure {
+            departure.passed_at = cx.now;
+        }
+    }
+
     /// Whether the other brokers have had time to change their routes, and have stopped sending events through here.
     pub(crate) fn is_bypassed(&self, cx: &Context) -> bool {
         let quiet_time = QUIET_TIME.max(3 * cx.round_trips.across_core());
-        self.links.neighbours().nth(1).is_none() && !cx.timers.is_running(Timer::FloodLinkState)
-            || self.departure.is_some_and(|departure| cx.now.since(departure.passed_at) >= quiet_time)
+        let is_dead_end = self.links.neighbours().nth(1).is_none() && !cx.timers.is_running(Timer::FloodLinkState);
+        self.departure.is_some_and(|Departure { began_at, passed_at }| {
+            is_dead_end && passed_at == began_at || cx.now.since(passed_at) >= quiet_time
+        })
     }
 
     /// Whether an unreachable broker has stopped in order, so that nothing needs to wait for its return.

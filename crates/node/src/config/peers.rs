@@ -19,18 +19,31 @@ fn names(key: &Multiaddr, peer: &Multiaddr) -> bool {
     key == peer || peer.iter().filter(|part| !matches!(part, Protocol::P2p(_))).eq(key.iter())
 }
 
+fn invalid_cost(reason: String) -> NodeError {
+    NodeError::Config(format!("peer_costs: {reason}"))
+}
+
+/// Reads an entry of `peer_costs`.
+pub(super) fn address_with_cost(text: &str, cost: u32) -> Result<Multiaddr, NodeError> {
+    if !(1..=MAX_FIXED_COST).contains(&cost) {
+        return Err(invalid_cost(format!("the cost of '{text}' is {cost}, but must be from 1 to {MAX_FIXED_COST}")));
+    }
+    parse_address(text).map_err(|error| invalid_cost(error.to_string()))
+}
+
 /// Gives each peer its cost.
 pub(crate) fn with_costs(peers: &[Multiaddr], costs: &BTreeMap<String, u32>) -> Result<Vec<ConfiguredPeer>, NodeError> {
     let mut all: Vec<_> = peers.iter().map(|address| ConfiguredPeer { address: address.clone(), cost: None }).collect();
     for (text, &cost) in costs {
-        let wrong = |reason: String| NodeError::Config(format!("peer_costs: {reason}"));
-        let key = parse_address(text).map_err(|error| wrong(error.to_string()))?;
-        if !(1..=MAX_FIXED_COST).contains(&cost) {
-            return Err(wrong(format!("the cost of '{text}' is {cost}, but must be from 1 to {MAX_FIXED_COST}")));
-        } else if !peers.iter().any(|peer| names(&key, peer)) {
-            return Err(wrong(format!("'{text}' is not among the `peers`: add it there, or remove its cost")));
+        let key = address_with_cost(text, cost)?;
+        if !peers.iter().any(|peer| names(&key, peer)) {
+            return Err(invalid_cost(format!("'{text}' is not among the `peers`: add it there, or remove its cost")));
         }
-        all.iter_mut().filter(|peer| names(&key, &peer.address)).for_each(|peer| peer.cost = Some(cost));
+        for peer in all.iter_mut().filter(|peer| names(&key, &peer.address)) {
+            if peer.cost.replace(cost).is_some() {
+                return Err(invalid_cost(format!("'{text}' is listed twice")));
+            }
+        }
     }
     Ok(all)
 }
@@ -92,6 +105,7 @@ mod tests {
             ("peers = 'a:1'\npeer_costs = { 'a:2' = 5 }", "not among the `peers`"),
             ("peers = 'a:1'\npeer_costs = { 'a:1' = 0 }", "from 1 to 10000"),
             ("peers = 'a:1'\npeer_costs = { 'a:1' = 10001 }", "from 1 to 10000"),
+            ("peers = 'a:1'\npeer_costs = { 'a:1' = 5, '/dns/a/tcp/1' = 6 }", "listed twice"),
             ("leaf = 'a:1'\nregion = 'west'", "only to a core broker"),
             ("region = ''", "1 to 63"),
             ("region = 'us east'", "1 to 63"),

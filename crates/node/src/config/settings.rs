@@ -307,6 +307,7 @@ impl Settings {
         }
         self.memory_limit.map_or(Ok(()), MemoryLimit::check)?;
         self.check_region_name()?;
+        self.peer_costs.iter().try_for_each(|(text, cost)| super::peers::address_with_cost(text, *cost).map(drop))?;
         self.membership().map(drop)
     }
 

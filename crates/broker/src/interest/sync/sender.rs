@@ -209,11 +209,12 @@ impl InterestSender {
                 (0, self.marks.replace(whole()), Vec::new())
             }
             None => {
-                let next_scope = pending.next_scope.take();
-                self.scope_version = next_scope.unwrap_or(self.scope_version);
-                let mut budget = if is_urgent || next_scope.is_some() { usize::MAX } else { STEP_BYTES };
+                let mut budget = if is_urgent { usize::MAX } else { STEP_BYTES };
                 let [added, removed] =
                     [&mut pending.added, &mut pending.removed].map(|all| take_within(all, &mut budget));
+                // Only the last step of a difference answers the new scope.
+                let next_scope = if pending.has_no_changes() { pending.next_scope.take() } else { None };
+                self.scope_version = next_scope.unwrap_or(self.scope_version);
                 (next_scope.map_or(pending.oldest_queued_version, |_| 0), added, removed)
             }
         };

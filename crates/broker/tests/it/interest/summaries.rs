@@ -88,3 +88,14 @@ fn a_new_advertisement_delays_no_event_of_an_earlier_one() {
         }
     }
 }
+
+#[test]
+fn a_large_difference_is_complete_when_its_advertisement_is_answered() {
+    let (mut world, [publisher, _]) = with_filters(9_000, None);
+    world.advertise(publisher, "x < 10");
+    world.advance(SECOND);
+    let wider = world.advertise(publisher, "x >= 10");
+    world.answer(publisher, 1, wider);
+    assert!((0..18_000).step_by(2).all(|x| world.interested(publisher, x) == Interested::Yes));
+    assert_eq!(world.status(publisher).brokers.iter().map(|it| it.interest).sum::<u64>(), 9_000);
+}

@@ -55,6 +55,22 @@ fn a_leaving_broker_is_bypassed_and_leaves_no_subscription_behind() {
 }
 
 #[test]
+fn a_leaving_broker_waits_for_the_events_that_its_withdrawal_has_overtaken() {
+    let mut world = World::new();
+    let line = world.line(3);
+    world.await_subscribe(line[2], 1, "s", "x > 0");
+    world.await_publish(line[0], 1, event("x", 1));
+    world.slow_down(line[0], line[1], 1_000, 2 * DELAY);
+    for x in 2..2_000 {
+        world.publish(line[0], 1, event("x", x));
+    }
+    world.disconnect(line[2], 1);
+    leave(&mut world, line[2], line[0], &mut 0);
+    world.advance(120 * SECOND);
+    assert_eq!(world.status(line[1]).counters.lost_no_path, 0);
+}
+
+#[test]
 fn a_broker_on_the_only_path_leaves_after_five_seconds() {
     let mut world = World::new();
     let line = world.line(3);

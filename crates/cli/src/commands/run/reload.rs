@@ -179,7 +179,10 @@ impl Reloader {
             if peers.is_option {
                 (new.node.peers, new.node.leaf) = (peers.addresses.clone(), Vec::new());
             }
-            new.settings.check_links(&new.node).map_err(|error| error.to_string())?;
+            new.settings.check_links(&new.node).map_err(|error| match error {
+                enroute_node::NodeError::Config(reason) => reason,
+                other => other.to_string(),
+            })?;
         }
         // Rules that a node would refuse must not be kept for the next one.
         if let Some(invitation) = &self.invitation {
@@ -199,6 +202,13 @@ impl Reloader {
 
     fn accept(&self, new: &Configuration) {
         if let Some(peers) = self.peers.lock().as_mut().filter(|_| new.node.leaf.is_empty()) {
+            if (&peers.addresses, &peers.costs) != (&new.node.peers, &new.settings.peer_costs) {
+                tracing::info!(
+                    peers = new.node.peers.len(),
+                    costs = new.settings.peer_costs.len(),
+                    "reloaded the peers"
+                );
+            }
             (peers.addresses, peers.costs) = (new.node.peers.clone(), new.settings.peer_costs.clone());
         }
         self.rules.lock().clone_from(&new.access);
