@@ -1,9 +1,9 @@
-"""The tables from netsim."""
+"""The tables of whole networks, mostly from netsim."""
 
 from statistics import mean
 
 from .cells import markdown
-from .runner import Runner, table
+from .runner import Runner, table, table_in
 
 STRATEGIES = {"flooding": "flooding", "one shared tree, covering": "shared tree", "enroute": "Enroute"}
 FLEET = "netsim/scenarios/fleet/sites.toml"
@@ -57,6 +57,12 @@ def fleets(run: Runner) -> list[str]:
     ]
     rows.append(["a month, estimated", *(f"{report['month']['site_megabytes']:.1f} MB" for report in reports)])
     return markdown(["phase", *(f"bytes per uplink, {leaves:,} leaves" for leaves in sizes)], rows)
+
+
+@table("nats-server")
+def regions(run: Runner) -> list[str]:
+    sizes = ["--brokers=4", "--events=20"] if run.is_quick else []
+    return table_in(run.output("python3 crates/tools/bench/regions", f"--enroute={run.programs / 'enroute'}", *sizes))
 
 
 @table("netsim-real", is_timed=False)
