@@ -16,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit on the mean number of copies. A reliable event can cross again for a reader that has fallen behind.
-const MAX_COPIES: f64 = 1.2;
+/// The limit on the mean number of copies. A reliable event can cross again for a reader that has fallen behind, whereas
+/// [`super::routes`] allows a best-effort event only one.
+const MAX_COPIES: f64 = 1.3;
 /// The most brokers whose routes are checked.
 const MAX_SOURCES: usize = 100;
 

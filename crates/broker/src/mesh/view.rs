@@ -19,7 +19,7 @@ pub struct Member {
     pub is_restricted: bool,
     /// Whether it can be dialled now: it has an address, and no backoff is pending. The driver sets this.
     pub dialable: bool,
-    /// The number of recent dials that have failed. The driver sets this.
+    /// The number of recent dials that have failed, or 0 if it has only had no room. The driver sets this.
     pub failures: u32,
 }
 
@@ -94,10 +94,11 @@ impl View {
     }
 
     /// Whether a peer may refuse a link from this broker if it is full: another path to it exists within the region,
-    /// and this broker has its minimum of links or may find them elsewhere.
+    /// and this broker has its minimum of links or may find them elsewhere. Only failed dials show that it cannot.
     pub fn is_spare(&self, peer: BrokerId) -> bool {
         let is_untried = |to: BrokerId| to != peer && self.members.get(&to).is_some_and(|it| it.failures == 0);
         let can_choose = self.local_links() >= self.limits.min
+            || self.members.values().all(|member| member.failures == 0)
             || self.choices().map(|(to, _)| to).chain(self.dials.keys().copied()).any(is_untried);
         can_choose
             && !self.links.is_empty()

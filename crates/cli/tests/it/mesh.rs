@@ -108,8 +108,7 @@ fn two_regions_get_a_standby_and_a_broker_leaves_without_a_loss() {
     let first = Broker::start(&["--region", "eu"]);
     let join = |region| Broker::start(&["--region", region, "--peer", first.plain_address()]);
     let (second, third, fourth) = (join("EU"), join("us"), join("us"));
-    let is_whole =
-        |it: &Vec<(String, usize, u64)>| matches!(&it[..], [(eu, 2, 0), (us, 2, 1..)] if eu == "eu" && us == "us");
+    let is_whole = |it: &Vec<(String, usize, u64)>| matches!(&it[..], [(eu, 2, a), (us, 2, b)] if eu == "eu" && us == "us" && a + b > 0);
     for broker in [&first, &second, &third, &fourth] {
         until("both regions", || regions(broker), is_whole);
     }

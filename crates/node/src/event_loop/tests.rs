@@ -371,7 +371,8 @@ async fn collected_deliveries_wait_for_an_idle_loop_their_age_a_reply_or_a_full_
     event_loop.handle(Input::Command { client: SUBSCRIBER, request: RequestId(2), command });
     assert_eq!(waiting(), 15);
     assert!((500..1_500).contains(&publish(&mut event_loop, 1_500)));
-    event_loop.close_all(mpsc::channel(1).1, mpsc::channel(1).1).await;
+    let (control, traffic) = (mpsc::channel(1).1, mpsc::channel(1).1);
+    event_loop.close_all(control, traffic).await;
     assert_eq!(waiting(), 1_515);
 }
 

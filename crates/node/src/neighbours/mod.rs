@@ -89,6 +89,8 @@ struct RemoteBroker {
 struct Retry {
     at: Instant,
     failures: u32,
+    /// Whether the member has answered that it has no room.
+    is_full: bool,
     error: String,
 }
 
@@ -238,7 +240,8 @@ impl NeighbourSelector {
         let member = |(&id, other): (&BrokerId, &RemoteBroker)| {
             let retry = self.retries.get(&id);
             let waits = retry.is_some_and(|retry| now < retry.at) || self.dropped.contains(&id);
-            let (dialable, failures) = (!other.addresses.is_empty() && !waits, retry.map_or(0, |it| it.failures));
+            let (dialable, failures) =
+                (!other.addresses.is_empty() && !waits, retry.filter(|it| !it.is_full).map_or(0, |it| it.failures));
             (id, Member { dialable, failures, ..other.member.clone() })
         };
         let links = linked.iter().map(|(peer, configured)| (id_of(peer), self.reason(id_of(peer), *configured)));
@@ -285,6 +288,7 @@ impl NeighbourSelector {
         let (peer, addresses) = (other.peer, other.addresses.iter().filter(is_worth_it).cloned().collect::<Vec<_>>());
         if addresses.is_empty() {
             self.failed(to, "the broker announces no address that is reachable from here".into(), true, now);
+            self.retries.entry(to).and_modify(|retry| retry.is_full = false);
             return None;
         }
         let measuring = purpose == Purpose::Measure;
@@ -377,7 +381,7 @@ impl NeighbourSelector {
         let failures = self.retries.get(&id).map_or(0, |retry| retry.failures);
         let first = if full { MAX_RETRY_DELAY } else { INITIAL_RETRY_DELAY };
         let at = now + backoff(first, MAX_RETRY_DELAY, failures, self.random.random());
-        self.retries.insert(id, Retry { at, failures: failures.saturating_add(1), error });
+        self.retries.insert(id, Retry { at, failures: failures.saturating_add(1), is_full: full, error });
     }
 
     /// Whether the last snapshot has a path to a peer.

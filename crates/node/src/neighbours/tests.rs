@@ -40,7 +40,10 @@ impl Fixture {
             version: Version::default(),
             starting: false,
             addresses,
-            links: links.map(|(neighbour, cost)| LinkEnd { neighbour, cost, nonce: 0 }).collect(),
+            links: BTreeMap::from_iter(links)
+                .into_iter()
+                .map(|(neighbour, cost)| LinkEnd { neighbour, cost, nonce: 0 })
+                .collect(),
             invitation: None,
             letter_key: None,
             seal: None,

@@ -255,7 +255,7 @@ impl World {
         let at = self.after([delay / 2, delay]);
         if let Some(selector) = self.selector(host) {
             selector.dials.remove(&to);
-            selector.retries.insert(to, (at, failures + 1));
+            selector.retries.insert(to, (at, if first < RETRY_DELAYS[1] { failures + 1 } else { 0 }));
         }
     }
 
