@@ -1,20 +1,22 @@
 //! Consumers of durable subscriptions and queue groups, and their acknowledgements.
 
 use crate::failure::{Failure, ffi_call};
-use crate::pointers::{handle, into_handle, optional_text, required, take_handle, text};
+use crate::pointers::{handle, into_handle, optional_text, required, take_handle, text, write};
+use crate::poll::Prefetcher;
 use crate::{enroute_client, enroute_code, enroute_event};
 use ::enroute_client::consumer::{Consumer, ConsumerBuilder};
 use ::enroute_client::{Answers, ClientError, Filter};
 use futures::StreamExt;
-use std::ffi::c_char;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::ffi::{c_char, c_int};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A source of events: a durable subscription, a queue group, or the replies to a request.
 #[derive(Debug)]
 pub struct enroute_consumer {
     /// Locked by the waiting thread, because a source wakes only one.
-    source: tokio::sync::Mutex<Source>,
+    source: Arc<tokio::sync::Mutex<Source>>,
+    prefetcher: Prefetcher,
 }
 
 // The type was released with this trait.
@@ -28,7 +30,7 @@ pub(crate) enum Source {
 
 impl enroute_consumer {
     pub(crate) fn new(source: Source) -> enroute_consumer {
-        enroute_consumer { source: source.into() }
+        enroute_consumer { source: Arc::new(source.into()), prefetcher: Prefetcher::default() }
     }
 
     /// Subscribes. A `max_in_flight` of 0 selects the default.
@@ -47,8 +49,8 @@ impl enroute_consumer {
         Ok(enroute_consumer::new(Source::Events(builder.ignore_losses().await?)))
     }
 
-    async fn next(&self) -> Result<enroute_event, Failure> {
-        match &mut *self.source.lock().await {
+    async fn next(source: Arc<tokio::sync::Mutex<Source>>) -> Result<enroute_event, Failure> {
+        match &mut *source.lock().await {
             Source::Events(consumer) => {
                 let message = consumer.next().await.and_then(Result::ok).ok_or_else(|| ended(consumer.ended()))?;
                 let mut event = enroute_event::delivered(&message);
@@ -196,9 +198,31 @@ pub unsafe extern "C" fn enroute_consumer_next(
         // SAFETY: as the caller promises.
         let consumer = unsafe { handle(consumer) }?;
         required(event)?;
-        let next = runtime.wait(timeout_ms, consumer.next())??;
+        let next = runtime
+            .wait(timeout_ms, consumer.prefetcher.next_or(enroute_consumer::next(consumer.source.clone())))??;
         // SAFETY: as the caller promises.
         unsafe { into_handle(event, next) }
+    })
+}
+
+/// As enroute_descriptor(), for enroute_consumer_next(). enroute_consumer_close() closes the descriptor.
+///
+/// # Safety
+/// `consumer` is a consumer that has not been closed, and that no thread waits on yet. `descriptor` is writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_consumer_descriptor(
+    consumer: *const enroute_consumer,
+    descriptor: *mut c_int,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let consumer = unsafe { handle(consumer) }?;
+        required(descriptor)?;
+        let source = consumer.source.clone();
+        let number = consumer.prefetcher.descriptor(runtime, move || enroute_consumer::next(source.clone()))?;
+        // SAFETY: as the caller promises.
+        unsafe { write(descriptor, number) };
+        Ok(())
     })
 }
 
@@ -211,7 +235,9 @@ pub unsafe extern "C" fn enroute_consumer_next(
 pub unsafe extern "C" fn enroute_consumer_close(consumer: *mut enroute_consumer) {
     let _ = ffi_call(|runtime| {
         // SAFETY: as the caller promises.
-        runtime.dispose(unsafe { take_handle(consumer) });
+        if let Some(consumer) = unsafe { take_handle(consumer) } {
+            runtime.block_on(async move { consumer.prefetcher.stop().await });
+        }
         Ok(())
     });
 }

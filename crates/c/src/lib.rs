@@ -7,7 +7,10 @@ mod consumer;
 mod event;
 mod failure;
 mod identity;
+mod log;
+mod node;
 mod pointers;
+mod poll;
 mod publish;
 mod request;
 mod runtime;
@@ -15,15 +18,18 @@ mod runtime;
 pub use consumer::*;
 pub use event::*;
 pub use identity::*;
+pub use log::*;
+pub use node::*;
 pub use publish::*;
 pub use request::*;
 
 use ::enroute_client::{Builder, parse_address};
 use ::enroute_node::filter::JsonReader;
-use ::enroute_node::{Client, Event, Limits, Node, Settings, read_keypair};
+use ::enroute_node::{Client, Event, Limits, read_keypair};
 use failure::{Failure, ffi_call, last_error};
 use pointers::{bytes, handle, into_handle, optional_text, take_handle, text};
-use std::ffi::{CString, c_char};
+use poll::Prefetcher;
+use std::ffi::{c_char, c_int};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -52,24 +58,18 @@ pub enum enroute_code {
     ENROUTE_FAILED = 6,
 }
 
-/// A broker embedded in the program.
-#[derive(Debug)]
-pub struct enroute_node {
-    node: Node,
-    address: CString,
-}
-
 /// A session with a broker.
 #[derive(Debug)]
 pub struct enroute_client {
     client: Client,
     /// Whether a publisher is open. A session has one producer id, so a second publisher would use the wrong numbers.
     has_publisher: Arc<AtomicBool>,
+    prefetcher: Prefetcher,
 }
 
 impl enroute_client {
     fn new(client: Client) -> enroute_client {
-        enroute_client { client, has_publisher: Arc::default() }
+        enroute_client { client, has_publisher: Arc::default(), prefetcher: Prefetcher::default() }
     }
 }
 
@@ -100,68 +100,6 @@ pub extern "C" fn enroute_error_kind() -> *const c_char {
 #[unsafe(no_mangle)]
 pub extern "C" fn enroute_warning() -> *const c_char {
     failure::last_warning()
-}
-
-/// Starts a node. `settings` is the text of a configuration file, such as "listen = ['0.0.0.0:7440']", or
-/// "leaf = ['192.0.2.1:7440']" for a leaf broker. It can set `data_dir` for a lasting identity, and `invitation`.
-///
-/// # Safety
-/// `settings` is a string, and `node` is writable.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_node_start(settings: *const c_char, node: *mut *mut enroute_node) -> enroute_code {
-    ffi_call(|runtime| {
-        // SAFETY: as the caller promises.
-        let settings = unsafe { text(settings) }?;
-        let (config, settings) = Settings::from_toml(settings).map_err(Failure::invalid)?;
-        let started = runtime.block_on(Node::builder().config(config).settings(settings).start());
-        let started = started.map_err(Failure::failed)?;
-        let address = started.addresses().first().map(ToString::to_string).unwrap_or_default();
-        // SAFETY: as the caller promises.
-        unsafe { into_handle(node, enroute_node { node: started, address: failure::c_text(&address) }) }
-    })
-}
-
-/// Returns the node's first listening address, or an empty string. The string is valid until the node is stopped.
-///
-/// # Safety
-/// `node` is a node that has not been stopped.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_node_address(node: *const enroute_node) -> *const c_char {
-    // SAFETY: as the caller promises.
-    unsafe { handle(node) }.map_or(c"".as_ptr(), |node| node.address.as_ptr())
-}
-
-/// Creates an in-process client of a node.
-///
-/// # Safety
-/// `node` is a node that has not been stopped. `client` is writable.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_node_client(
-    node: *const enroute_node,
-    client: *mut *mut enroute_client,
-) -> enroute_code {
-    ffi_call(|runtime| {
-        // SAFETY: as the caller promises.
-        let node = unsafe { handle(node) }?;
-        let started = runtime.block_on(node.node.client())?;
-        // SAFETY: as the caller promises.
-        unsafe { into_handle(client, enroute_client::new(started)) }
-    })
-}
-
-/// Sends the pending events, stops the node and frees it. Its clients must be closed separately.
-///
-/// # Safety
-/// `node` is NULL, or a node that has not been stopped and that no other call uses.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn enroute_node_stop(node: *mut enroute_node) {
-    let _ = ffi_call(|runtime| {
-        // SAFETY: as the caller promises.
-        if let Some(node) = unsafe { take_handle(node) } {
-            runtime.block_on(async move { node.node.shutdown().await });
-        }
-        Ok(())
-    });
 }
 
 /// Connects to the first broker that answers. `addresses` is a comma-separated list, such as "192.0.2.1:7440".
@@ -268,7 +206,7 @@ pub unsafe extern "C" fn enroute_unsubscribe(client: *const enroute_client, name
 /// Publishes a best-effort event. `json` is an object with its attributes: nested objects become dotted names, and
 /// nulls are dropped. An array is kept if it fits in the 64 KiB of attributes; enroute_publish_document() keeps
 /// everything. `payload` may be NULL if its length is 0. The call returns when the broker has accepted the event. While
-/// the client is disconnected, the call buffers the event and returns immediately.
+/// the client is disconnected, the call buffers the event and returns immediately; see enroute_unpublished().
 ///
 /// # Safety
 /// `client` is a client that has not been closed. `json` is a string. `payload` points to `payload_length` bytes.
@@ -332,11 +270,81 @@ pub unsafe extern "C" fn enroute_next(
     ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         let client = unsafe { handle(client) }?;
-        let delivery = runtime.wait(timeout_ms, client.client.next())?.ok_or_else(Failure::closed)?;
-        let next = enroute_event::delivered(&delivery);
+        let next = runtime.wait(timeout_ms, client.prefetcher.next_or(next_of(&client.client)))??;
         // SAFETY: as the caller promises.
         unsafe { into_handle(event, next) }
     })
+}
+
+async fn next_of(client: &Client) -> Result<enroute_event, Failure> {
+    Ok(enroute_event::delivered(&client.next().await.ok_or_else(Failure::closed)?))
+}
+
+/// Returns a descriptor for poll(), which is readable while enroute_next() has an event or a failure to return. Call
+/// that with a timeout of 0 then. Do not read or close the descriptor; enroute_close() closes it. On Windows, the call
+/// fails.
+///
+/// # Safety
+/// `client` is a client that has not been closed, and that no thread waits on yet. `descriptor` is writable.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_descriptor(client: *const enroute_client, descriptor: *mut c_int) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let client = unsafe { handle(client) }?;
+        pointers::required(descriptor)?;
+        let source = client.client.clone();
+        let next = move || {
+            let source = source.clone();
+            async move { next_of(&source).await }
+        };
+        let number = client.prefetcher.descriptor(runtime, next)?;
+        // SAFETY: as the caller promises.
+        unsafe { pointers::write(descriptor, number) };
+        Ok(())
+    })
+}
+
+/// Promises that this client publishes only events that match one of its advertisements, so that its broker fetches only
+/// the subscriptions for those. The call replaces any advertisement of the same name. Other events are then refused.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` and `filter` are strings.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_advertise(
+    client: *const enroute_client,
+    name: *const c_char,
+    filter: *const c_char,
+) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name, filter) = unsafe { (handle(client)?, text(name)?, text(filter)?) };
+        runtime.block_on(client.client.advertise(name, filter.parse()?))?;
+        Ok(())
+    })
+}
+
+/// Removes an advertisement.
+///
+/// # Safety
+/// `client` is a client that has not been closed. `name` is a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_unadvertise(client: *const enroute_client, name: *const c_char) -> enroute_code {
+    ffi_call(|runtime| {
+        // SAFETY: as the caller promises.
+        let (client, name) = unsafe { (handle(client)?, text(name)?) };
+        Ok(runtime.block_on(client.client.unadvertise(name))?)
+    })
+}
+
+/// Returns the number of published events that the client has dropped because it was disconnected and its buffer was
+/// full.
+///
+/// # Safety
+/// `client` is a client that has not been closed.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn enroute_unpublished(client: *const enroute_client) -> u64 {
+    // SAFETY: as the caller promises.
+    unsafe { handle(client) }.map_or(0, |client| client.client.connection().borrow().unpublished())
 }
 
 /// Reports the losses since the client connected: the number of events that were dropped because it read too
@@ -372,7 +380,10 @@ pub unsafe extern "C" fn enroute_close(client: *mut enroute_client) {
     let _ = ffi_call(|runtime| {
         // SAFETY: as the caller promises.
         if let Some(client) = unsafe { take_handle(client) } {
-            runtime.block_on(async move { client.client.close().await });
+            runtime.block_on(async move {
+                client.prefetcher.stop().await;
+                client.client.close().await;
+            });
         }
         Ok(())
     });

@@ -5,6 +5,7 @@ use std::panic::resume_unwind;
 use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
+use tokio::task::JoinHandle;
 
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     let threads = Builder::new_multi_thread().worker_threads(2).thread_name("enroute").enable_all().build()?;
@@ -36,6 +37,16 @@ impl Runtime {
             return joined.unwrap_or_else(|panic| resume_unwind(panic));
         }
         self.threads.block_on(future)
+    }
+
+    pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(&self, future: F) -> JoinHandle<F::Output> {
+        self.threads.spawn(Box::pin(future))
+    }
+
+    /// Runs a future on the library's threads, which have large stacks, and waits for it.
+    pub(crate) fn run<F: Future<Output: Send> + Send + 'static>(&self, future: F) -> F::Output {
+        // The runtime never shuts down, so only a panic ends a task early.
+        self.block_on(self.spawn(future)).unwrap_or_else(|error| resume_unwind(error.into_panic()))
     }
 
     /// Waits for a future for up to `timeout_ms` milliseconds, or indefinitely if that is negative.

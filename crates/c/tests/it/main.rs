@@ -126,6 +126,44 @@ fn the_example_in_the_manual() {
     assert_eq!(run(&mut program), "", "the second run neither publishes nor receives an order again");
 }
 
+#[cfg(unix)]
+#[test]
+fn the_poll_program_of_the_manual_runs_a_site_on_a_small_stack() {
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::process::Stdio;
+    let page = std::fs::read_to_string(here("../../docs/guides/device.md")).unwrap();
+    let directory = TempDir::new("poll");
+    let source = directory.write("site.c", page.split("```c\n").nth(1).unwrap().split("```").next().unwrap());
+    let settings =
+        "data_dir = 'data'\ndata_dir_relative_to = 'file'\nunattended = true\n[gateway]\nmqtt = '127.0.0.1:0'";
+    let mut command = linked_program(Path::new("sh"));
+    command
+        .args(["-c", r#"ulimit -s 128 && exec "$@""#, "sh"])
+        .arg(compile(Path::new(&source), &directory).get_program());
+    command.arg(directory.write("enroute.toml", settings));
+    let mut site = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut input, mut lines) = (site.stdin.take().unwrap(), BufReader::new(site.stdout.take().unwrap()).lines());
+    for (kind, n) in [("command", 1), ("reading", 2), ("command", 3)] {
+        writeln!(input, r#"{{"topic": {{"l1": "van", "l2": "{kind}"}}, "n": {n}}}"#).unwrap();
+    }
+    for n in [1, 3] {
+        let line = lines.next().unwrap().unwrap();
+        assert!(line.starts_with("command: ") && line.contains(&format!(r#""n":{n}"#)), "{line}");
+    }
+    drop(input);
+    let status: serde_json::Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+    let mut log = String::new();
+    site.stderr.take().unwrap().read_to_string(&mut log).unwrap();
+    assert!(site.wait().unwrap().success() && log.starts_with("<4>the library has no gateway"), "{log}");
+    assert!(status["broker"]["counters"]["published"] == 3 && directory.join("data/log").exists(), "{status}");
+}
+
+#[test]
+fn a_consumer_s_descriptor_advertisements_and_drops_while_offline() {
+    let directory = TempDir::new("events");
+    assert_eq!(run(&mut compile(&here("tests/it/events.c"), &directory)), "passed\n");
+}
+
 #[test]
 fn python() {
     let library = libraries().join(format!("{}enroute{}", std::env::consts::DLL_PREFIX, std::env::consts::DLL_SUFFIX));
